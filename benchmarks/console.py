@@ -18,7 +18,7 @@ from benchmarks.report import Figure, Options
 from benchmarks.service import run_temporary_keystead
 from keystead.core.audit.event_counts import CounterKey
 from keystead.core.protocols.event_counts import TIME_SLOT_DURATION_MS
-from keystead.persistence.event_counters import update_counters
+from keystead.persistence.events.event_counters import update_counters
 from tests.acceptance.browser import run_chromium, run_console, wait_until_idle
 from tests.acceptance.console_data import add_day_of_events, format_session_name, generate_requests
 from tests.acceptance.service import Service

@@ -20,9 +20,9 @@ from benchmarks.service import make_root_signer
 from benchmarks.signed import Signer
 from keystead.core.operations.paging import encode_marker
 from keystead.identifiers import KeyId
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.rewrapping import SqlKeysToRewrapReader
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.persistence.keys.rewrapping import SqlKeysToRewrapReader
 from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_LISTING
 from tests.acceptance.service import running_keystead
 from tests.postgresql import running_server

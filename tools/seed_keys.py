@@ -13,8 +13,8 @@ import sqlite3
 from contextlib import closing
 from typing import Final
 
-from keystead.persistence import postgresql
-from keystead.persistence.engine import is_postgresql_url
+from keystead.persistence.engines import postgresql
+from keystead.persistence.engines.engine import is_postgresql_url
 
 _COPIED_COLUMNS: Final = {
     "keys": "account, region, head, head_hash, head_domain_key, unsettled",

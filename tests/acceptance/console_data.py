@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import serialization
 from keystead.core.audit import blocks
 from keystead.core.protocols.proof import CallerClaims, IdentityPolicyClaims
 from keystead.identifiers import ModuleId, OperatorId
-from keystead.persistence.event_index import EventIndex, TrailPosition
+from keystead.persistence.events.event_index import EventIndex, TrailPosition
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import REPOSITORY, Service, call_extension_operation
 

@@ -35,7 +35,7 @@ from keystead.core.protocols.module_session.messages import (
 from keystead.errors import PeerUnavailable
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.clients.coordinator_client import (
     abandon_pending_domain_token,

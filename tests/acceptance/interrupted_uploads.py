@@ -10,8 +10,8 @@ from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.layout import MIN_PART_BYTES
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.primitives.digest import sha256
-from keystead.services.storage.upload_records import build_upload_record_path
-from keystead.services.storage.uploads import ListedPart, _format_part_list
+from keystead.services.storage.handlers.uploads import ListedPart, _format_part_list
+from keystead.services.storage.records.upload_records import build_upload_record_path
 from tests.acceptance.s3_model.targets import NO_RETRIES, create_backend, stranding_new_version
 
 KEY = "dumps/50%+ä.sql"

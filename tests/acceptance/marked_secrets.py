@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from keystead.host.data_directory import locate_repository
-from keystead.persistence.copying import copy_to_sqlite
-from keystead.persistence.engine import is_postgresql_url
+from keystead.persistence.engines.copying import copy_to_sqlite
+from keystead.persistence.engines.engine import is_postgresql_url
 from tests.acceptance.marking.sitecustomize import MASKED_MARKS, get_mark
 from tests.acceptance.service import Service, running_keystead
 from tests.simulators.history import Exposure

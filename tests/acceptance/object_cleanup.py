@@ -11,8 +11,8 @@ from botocore.config import Config
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
-from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.sweep import LeftoverMetadataCleaner
+from keystead.services.storage.records.sweep import LeftoverMetadataCleaner
+from keystead.services.storage.store.object_store import ObjectStore
 from tests.simulators.simulated_host import SettableClock
 
 TAGS = [{"Key": "patient", "Value": "17"}]

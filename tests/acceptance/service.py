@@ -34,7 +34,7 @@ from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.host.data_directory import DEFAULT_REGION, DataDirectory, list_region_directories, locate_repository
 from keystead.host.endpoint import build_client_environment
 from keystead.persistence.database import Transaction, Value
-from keystead.persistence.engine import is_postgresql_url, open_database_context
+from keystead.persistence.engines.engine import is_postgresql_url, open_database_context
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.forking.programs import get_keystead_command, get_service_command, require_real_process, start_aws_cli
 from tests.postgresql import PostgresqlServer, running_server

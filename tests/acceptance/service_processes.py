@@ -33,7 +33,7 @@ from keystead.host.config.schema import (
 from keystead.host.config.toml_io import dump
 from keystead.host.data_directory import INSTALLATION_FILE, locate_repository
 from keystead.host.endpoint import build_client_environment
-from keystead.persistence.engine import is_postgresql_url
+from keystead.persistence.engines.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.acceptance.service import get_postgresql_server, running_keystead

@@ -16,7 +16,7 @@ from keystead.host.data_directory import OBJECT_STORE_READER_CREDENTIALS_FILE
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
-from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.store.object_store import ObjectStore
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.service import Service, run_keystead_command
 

@@ -24,7 +24,7 @@ from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.protocols.coordination import DomainStatus, RotationAction, RotationStatus
 from keystead.errors import KeysteadError
 from keystead.host.data_directory import locate_repository
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork

@@ -8,8 +8,8 @@ import pytest
 
 from keystead.core.kmip.constants import Operation, Reason
 from keystead.host.data_directory import locate_repository
-from keystead.persistence import kmip_index
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys import kmip_index
 from keystead.primitives.certificates import has_rsa_key
 from tests import kmip_messages as kmip
 from tests.acceptance.kmip_client import KmipClient, create_tls_context

@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.engines.engine import open_database_context
 from tests.acceptance.service import REPOSITORY, run_keystead_command, running_keystead
 from tests.postgresql import PostgresqlServer, running_server
 

@@ -11,8 +11,8 @@ from keystead.admin.objects.store_check.command import CheckOutcome, run_checks
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
-from keystead.services.storage import object_store
-from keystead.services.storage.store_products import ObjectStoreSoftware
+from keystead.services.storage.store import object_store
+from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware
 from tests.acceptance.invalid_s3_requests import check_invalid_requests
 from tests.acceptance.object_cleanup import (
     Backend,

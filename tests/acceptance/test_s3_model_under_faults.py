@@ -11,7 +11,7 @@ from threading import Event
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from keystead.services.storage import stored_listings
+from keystead.services.storage.store import stored_listings
 from tests.acceptance.interrupted_uploads import EARLIER_CONTENT, Upload
 from tests.acceptance.radosgw import running_radosgw
 from tests.acceptance.s3_model.client import BucketClient, Request

@@ -10,7 +10,7 @@ from uuid import uuid4
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.services.storage.write_locks import _compute_lock_number
+from keystead.services.storage.store.write_locks import _compute_lock_number
 from tests.acceptance.s3_model.targets import NO_RETRIES
 from tests.acceptance.storage_process import running_storage
 from tests.effort import choose_repetitions

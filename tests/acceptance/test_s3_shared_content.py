@@ -11,8 +11,8 @@ from botocore.exceptions import ClientError
 from keystead.core.objects.documents import encode_document, parse_document
 from keystead.host.object_store import FILER_SOCKET, load_request_signer
 from keystead.host.system import HostClock
-from keystead.services.storage import completions
-from keystead.services.storage.object_store import ObjectStore, build_store_unavailable_error
+from keystead.services.storage.store.object_store import ObjectStore, build_store_unavailable_error
+from keystead.services.storage.workarounds import completions
 from tests.acceptance.interrupted_uploads import EARLIER_CONTENT, KEY, Upload
 from tests.acceptance.s3_model.targets import (
     create_backend,

@@ -21,8 +21,8 @@ from keystead.host.config.schema import AuthenticationConfiguration
 from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
 from keystead.identifiers import KeyId
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.server import CachingMacKeyProvider

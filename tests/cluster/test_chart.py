@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
-from keystead.admin.provision.kubernetes import build_objects
+from keystead.admin.provision.layouts.kubernetes import build_objects
 from keystead.host.config.pods import format_host_name, list_pod_services
 from keystead.host.config.production import IdentityServiceSettings, ProductionSettings
 from keystead.host.config.service_table import TlsServerSettings

@@ -21,8 +21,8 @@ from keystead.core.policy.document import parse_policy
 from keystead.core.policy.evaluation import evaluate
 from keystead.core.policy.named_principals import find_policy_principals, rename_principals_in_policy
 from keystead.errors import ServiceError
-from keystead.services.storage.deletions import format_deletions, parse_deletions
-from keystead.services.storage.uploads import parse_listed_parts
+from keystead.services.storage.handlers.deletions import format_deletions, parse_deletions
+from keystead.services.storage.handlers.uploads import parse_listed_parts
 from tests.unit.core.policy import world
 
 _TAG = {"Key": "a", "Value": "b"}

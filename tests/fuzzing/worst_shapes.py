@@ -35,8 +35,8 @@ from keystead.core.protocols.aws_query.iam_shapes import CreatePolicyRequest
 from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.primitives import age
 from keystead.services.storage.bodies import RequestBody
-from keystead.services.storage.deletions import parse_deletions
-from keystead.services.storage.uploads import parse_listed_parts
+from keystead.services.storage.handlers.deletions import parse_deletions
+from keystead.services.storage.handlers.uploads import parse_listed_parts
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 from keystead.transport.http.parsing import HttpLimits, RequestMemoryCounter, RequestReader
 from keystead.transport.proxy_protocol import parse_header

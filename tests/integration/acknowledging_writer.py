@@ -9,8 +9,8 @@ from uuid import UUID
 
 from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
-from keystead.persistence.engine import open_database
-from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
+from keystead.persistence.engines.engine import open_database
+from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 
 DOMAIN_KEY = DomainKeyId(bytes(16))
 WRITER_COUNT = 16

@@ -23,8 +23,8 @@ from keystead.host.config.schema import CoordinatorConfiguration, ModuleConfigur
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import DomainDirectory, publish_genesis_document
-from keystead.persistence.sqlite import connect_to_read, upgrade
+from keystead.persistence.domain.domain_directory import DomainDirectory, publish_genesis_document
+from keystead.persistence.engines.sqlite import connect_to_read, upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.clients.coordinator_client import fetch_status, install_domain_token

@@ -10,8 +10,8 @@ import pytest
 
 from keystead.core.keys.record import KeyRecord
 from keystead.identifiers import KeyId
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.sqlite import SqliteDatabase, connect_to_read, upgrade
+from keystead.persistence.engines.sqlite import SqliteDatabase, connect_to_read, upgrade
+from keystead.persistence.keys.key_reader import SqlKeyReader
 from tests.effort import choose_repetitions
 
 WRITER = Path(__file__).with_name("acknowledging_writer.py")

@@ -16,7 +16,7 @@ from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore
 from keystead.errors import UnknownSealingKey
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import AccountId
-from keystead.persistence.sqlite import upgrade
+from keystead.persistence.engines.sqlite import upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore

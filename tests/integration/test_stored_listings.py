@@ -11,10 +11,10 @@ from keystead.core.objects.requests import parse_s3_request
 from keystead.host.data_directory import OBJECT_STORE_KEY_FILE
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
-from keystead.services.storage import stored_listings
-from keystead.services.storage.listings import ListingHandler
-from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.handlers.listings import ListingHandler
 from keystead.services.storage.requests import ReceivedRequest
+from keystead.services.storage.store import stored_listings
+from keystead.services.storage.store.object_store import ObjectStore
 from tests.integration import test_object_store
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("stored listings")]

@@ -21,7 +21,7 @@ SECURITY_FILES = (
     "admin/audit/trails.py",
     "admin/domain/requests.py",
     "client/login/",
-    "admin/provision/join_hosts.py",
+    "admin/provision/setup/join_hosts.py",
     "client/web_console/",
     "bootstrap/link.py",
     "core/audit/event_pages.py",

@@ -25,7 +25,7 @@ from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.persistence.domain_directory import (
+from keystead.persistence.domain.domain_directory import (
     DomainDirectory,
     DomainTokenFiles,
     poll_for_new_domain_tokens,

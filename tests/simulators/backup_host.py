@@ -30,9 +30,10 @@ from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.keys.record import KeyTransaction
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence import domain_directory, sqlite
-from keystead.persistence.database_copy import copy_database
-from keystead.persistence.journal import SqlJournal
+from keystead.persistence.domain import domain_directory
+from keystead.persistence.engines import sqlite
+from keystead.persistence.engines.database_copy import copy_database
+from keystead.persistence.history.journal import SqlJournal
 from keystead.primitives import age
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore

@@ -23,7 +23,7 @@ from keystead.core.protocols.coordination import (
     sign_request_to_install_token,
 )
 from keystead.identifiers import DomainKeyId, ModuleId
-from keystead.persistence.domain_directory import DomainTokenFiles
+from keystead.persistence.domain.domain_directory import DomainTokenFiles
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import DomainTokenInstaller
 from keystead.services.coordinator.installation.ledger import DomainTokenChain

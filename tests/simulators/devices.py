@@ -9,7 +9,7 @@ from threading import Thread
 from keystead.core.ports import Buffer, Channel
 from keystead.core.protocols import device
 from keystead.errors import PeerUnavailable
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.services.device.domain import DomainMembershipTracker
 from keystead.services.device.pin import PinFile
 from keystead.services.device.server import DeviceConnection

@@ -21,7 +21,7 @@ from keystead.errors import FormatError, PeerUnavailable
 from keystead.identifiers import AccountId, KeyId, root_arn
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.execution import ExecutedRequest
-from keystead.persistence.event_index import EventIndex
+from keystead.persistence.events.event_index import EventIndex
 from keystead.services.event_reader.server import EventReader
 from keystead.services.frontend.stages.count_events import CountEventsStage
 from keystead.services.frontend.stages.lookup_events import LookupEventsStage

@@ -53,7 +53,7 @@ from keystead.core.protocols.module_session.work import (
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_authentication_mac_key
 from keystead.errors import Refusal
 from keystead.identifiers import AccountId, DomainId, DomainKeyId, KeyId, ModuleId, Region, root_arn
-from keystead.persistence.domain_directory import DomainTokenFiles, publish_genesis_document
+from keystead.persistence.domain.domain_directory import DomainTokenFiles, publish_genesis_document
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey

@@ -19,7 +19,7 @@ from multidict import CIMultiDict
 from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
 from keystead.core.objects.documents import encode_document
 from keystead.core.protocols.sigv4.s3 import Signer
-from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.store.object_store import ObjectStore
 from tests.simulators.simulated_host import SettableClock
 
 COPY_HEADER = "x-amz-copy-source"

@@ -22,7 +22,7 @@ from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, key_arn, parse_arn
 from keystead.primitives.digest import sha256
 from keystead.services.storage.application import StorageApplication
-from keystead.services.storage.write_locks import WriteLockManager
+from keystead.services.storage.store.write_locks import WriteLockManager
 from tests.simulators.object_store import SimObjectStore
 
 REGION, ACCOUNT = Region("us-east-1"), AccountId("1" * 12)

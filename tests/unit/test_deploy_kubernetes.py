@@ -15,7 +15,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from keystead.admin.provision.kubernetes import build_objects
+from keystead.admin.provision.layouts.kubernetes import build_objects
 from keystead.errors import NotFoundError
 from keystead.host.config.pods import (
     AUTHENTICATION_SERVICES,

@@ -6,7 +6,7 @@ import pytest
 
 from keystead import errors
 from keystead.core.objects.data_keys import decode_envelope
-from keystead.services.storage.streams import verify_metadata_headers
+from keystead.services.storage.encryption.streams import verify_metadata_headers
 from tools.generate_vectors import VECTORS
 
 

@@ -20,8 +20,8 @@ from keystead.identifiers import (
     key_id_from_arn,
     parse_arn,
 )
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys.key_reader import SqlKeyReader
 
 _NAMES_TIMEOUT_SECONDS: Final = 5
 

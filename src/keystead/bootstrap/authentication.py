@@ -27,7 +27,11 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import cores, service_names, system
 from keystead.host.config import other_hosts, schema
 from keystead.identifiers import Region
-from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_domain_tokens, read_data_format_level
+from keystead.persistence.domain.domain_directory import (
+    DomainDirectory,
+    poll_for_new_domain_tokens,
+    read_data_format_level,
+)
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining

@@ -27,21 +27,23 @@ from keystead.host.config.other_hosts import load_config_with_peer_addresses
 from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence import domain_directory, domain_tokens, key_reader, key_writer, schema
+from keystead.persistence import schema
 from keystead.persistence.database import Database
-from keystead.persistence.engine import (
+from keystead.persistence.domain import domain_directory, domain_tokens
+from keystead.persistence.domain.rotations import SqlRotationRepository
+from keystead.persistence.engines.engine import (
     format_display_name,
     is_postgresql_url,
     open_database,
     upgrade,
     wait_for_database_address,
 )
-from keystead.persistence.journal_copy import JournalCopy, build_copy_path
-from keystead.persistence.key_index import INDEX_SUFFIX, KeyIndex
-from keystead.persistence.lease import LeaseGuardedDatabase
-from keystead.persistence.measured import MeasuredDatabase
-from keystead.persistence.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
-from keystead.persistence.rotations import SqlRotationRepository
+from keystead.persistence.engines.measured import MeasuredDatabase
+from keystead.persistence.history.journal_copy import JournalCopy, build_copy_path
+from keystead.persistence.history.key_index import INDEX_SUFFIX, KeyIndex
+from keystead.persistence.keys import key_reader, key_writer
+from keystead.persistence.keys.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
+from keystead.persistence.locking.lease import LeaseGuardedDatabase
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator import (
@@ -406,7 +408,7 @@ async def _wait_for_end_of_leadership(
 
 async def _warn_about_durability(repository: str, log: ServiceLog) -> None:
     """Log each PostgreSQL setting that could cause the loss of acknowledged changes."""
-    from keystead.persistence.postgresql import list_durability_risks  # noqa: PLC0415 - takes 70 ms to load
+    from keystead.persistence.engines.postgresql import list_durability_risks  # noqa: PLC0415 - takes 70 ms to load
 
     with suppress(RepositoryUnavailable):  # the next statement reports it
         for concern in await list_durability_risks(repository):

@@ -20,8 +20,8 @@ from keystead.host.config import other_hosts
 from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, read_data_format_level
-from keystead.persistence.postgresql import PostgresqlDatabase
+from keystead.persistence.domain.domain_directory import DomainDirectory, read_data_format_level
+from keystead.persistence.engines.postgresql import PostgresqlDatabase
 from keystead.primitives.process_hardening import harden_process
 from keystead.services.database.agent import Agent
 from keystead.services.database.emergency_end import end_emergency_mode_when_due

@@ -15,7 +15,7 @@ from keystead.host.config.schema import DeviceConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.optional_packages import format_install_command
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import UnixNetwork

@@ -17,8 +17,8 @@ from keystead.errors import OperatorError
 from keystead.host.config.schema import EventsConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_domain_tokens
-from keystead.persistence.event_index import EventIndex
+from keystead.persistence.domain.domain_directory import DomainDirectory, poll_for_new_domain_tokens
+from keystead.persistence.events.event_index import EventIndex
 from keystead.primitives.process_hardening import harden_process
 from keystead.services.event_reader.server import EventReader
 from keystead.transport.exchange import RequestConnection

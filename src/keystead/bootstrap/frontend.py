@@ -36,9 +36,9 @@ from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
-from keystead.persistence import domain_directory
-from keystead.persistence.domain_progress import SqlDomainStatusReader
-from keystead.persistence.engine import fetch_server_time, is_postgresql_url
+from keystead.persistence.domain import domain_directory
+from keystead.persistence.domain.domain_progress import SqlDomainStatusReader
+from keystead.persistence.engines.engine import fetch_server_time, is_postgresql_url
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.frontend.application import KmsApplication

@@ -16,7 +16,7 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import system
 from keystead.host.config import other_hosts, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
-from keystead.persistence.domain_directory import poll_for_new_domain_tokens
+from keystead.persistence.domain.domain_directory import poll_for_new_domain_tokens
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, IdentityApplication

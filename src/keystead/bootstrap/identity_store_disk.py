@@ -4,8 +4,8 @@ from pathlib import Path
 from typing import Final
 
 from keystead.host.system import HostDisk
-from keystead.persistence.sealed_file import FINGERPRINT_BYTES, format_sealed_file_name
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME
+from keystead.persistence.stores.sealed_file import FINGERPRINT_BYTES, format_sealed_file_name
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 
 _IDENTITY_STORE_FILE_NAME: Final = format_sealed_file_name(IDENTITY_STORE_NAME)
 

@@ -9,7 +9,7 @@ from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS
 from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
-from keystead.persistence.domain_directory import read_data_format_level
+from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.authentication.audit_trail import ArchivableAuditTrail, IdentityAuditTrail
 

@@ -10,7 +10,7 @@ from keystead.errors import NotWrittenDown
 from keystead.host.config.request_quotas import compute_sts_and_iam_rate_limits
 from keystead.host.config.schema import AuthenticationConfiguration
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import read_data_format_level
+from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.last_use_store import DIRECTORY_NAME, LastUsedTimeSynchronizer
 

@@ -23,9 +23,11 @@ from keystead.host.config.schema import KeyStoreBackends
 from keystead.host.config.toml_io import load
 from keystead.host.optional_packages import format_install_command
 from keystead.host.small_files import read_certificate_file
-from keystead.persistence import domain_directory, engine, shared_store
-from keystead.persistence.lease import LeaseGuardedDatabase
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.domain import domain_directory
+from keystead.persistence.engines import engine
+from keystead.persistence.locking.lease import LeaseGuardedDatabase
+from keystead.persistence.stores import shared_store
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret

@@ -19,8 +19,8 @@ from keystead.host import system
 from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import ReloadableCertificate, load_tls_context, open_listener
 from keystead.key_requests.admission import AdmissionController
-from keystead.persistence import kmip_index
-from keystead.persistence.domain_directory import poll_for_new_domain_tokens
+from keystead.persistence.domain.domain_directory import poll_for_new_domain_tokens
+from keystead.persistence.keys import kmip_index
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.kmip import rsa_certificate

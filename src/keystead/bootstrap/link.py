@@ -25,7 +25,7 @@ from keystead.host.config.schema import LinkConfiguration
 from keystead.host.config.toml_io import dump, load
 from keystead.host.listener import bind_listener
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness

@@ -29,22 +29,22 @@ from keystead.host.listener import load_certificate, open_listener, require_tls_
 from keystead.host.object_store import get_free_capacity, load_request_signer
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
-from keystead.persistence.domain_directory import poll_for_new_domain_tokens
-from keystead.persistence.engine import is_postgresql_url
-from keystead.persistence.locks import FileLockTable
+from keystead.persistence.domain.domain_directory import poll_for_new_domain_tokens
+from keystead.persistence.engines.engine import is_postgresql_url
+from keystead.persistence.locking.locks import FileLockTable
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.storage.application import StorageApplication
-from keystead.services.storage.bucket_records import BucketRecordStore
-from keystead.services.storage.key_writer import KeyCreationWaiter
-from keystead.services.storage.lifecycle_monitor import LifecycleRuleMonitor
-from keystead.services.storage.module_key_service import SecurityModuleKmsClient
-from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.record_renewal import BucketRecordReencryptor, RenewRecords
-from keystead.services.storage.sweep import LeftoverMetadataCleaner
-from keystead.services.storage.ttl_cache import TtlCache
-from keystead.services.storage.write_locks import WriteLockManager
+from keystead.services.storage.encryption.key_writer import KeyCreationWaiter
+from keystead.services.storage.encryption.module_key_service import SecurityModuleKmsClient
+from keystead.services.storage.lifecycle.lifecycle_monitor import LifecycleRuleMonitor
+from keystead.services.storage.records.bucket_records import BucketRecordStore
+from keystead.services.storage.records.record_renewal import BucketRecordReencryptor, RenewRecords
+from keystead.services.storage.records.sweep import LeftoverMetadataCleaner
+from keystead.services.storage.records.ttl_cache import TtlCache
+from keystead.services.storage.store.object_store import ObjectStore
+from keystead.services.storage.store.write_locks import WriteLockManager
 from keystead.transport import unix
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.clients.authentication_client import AuthenticationClient
@@ -177,7 +177,7 @@ def _create_write_locks(
     databases = {}
     for region in configuration.regions:
         if is_postgresql_url(region.repository):
-            from keystead.persistence.advisory_locks import AdvisoryLockTable  # noqa: PLC0415 - slow to load
+            from keystead.persistence.locking.advisory_locks import AdvisoryLockTable  # noqa: PLC0415 - slow to load
 
             databases[Region(region.region)] = AdvisoryLockTable(region.repository, warn)
     return WriteLockManager(host, databases, randomness), [table.run() for table in databases.values()]

@@ -135,7 +135,7 @@ def add_host(
     application: Annotated[Path, typer.Argument(help="The application file that keystead join wrote on the new host.")],
 ) -> None:
     """Add a host's security module and services to the domain. Check the fingerprint against 'keystead join'."""
-    from keystead.admin.provision.join_hosts import read_join_request
+    from keystead.admin.provision.setup.join_hosts import read_join_request
 
     _request_change(context, lambda *_: read_join_request(application)[1])
 

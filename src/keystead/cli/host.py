@@ -181,7 +181,7 @@ def invite(
     as_json: JsonOption = False,
 ) -> None:
     """Write an invitation file for keystead join on a new host. It contains no secrets."""
-    from keystead.admin.provision.join_hosts import write_invitation
+    from keystead.admin.provision.setup.join_hosts import write_invitation
 
     raise typer.Exit(write_invitation(root, address, invitation, as_json=as_json))
 
@@ -195,7 +195,7 @@ def accept_new_host(
     as_json: JsonOption = False,
 ) -> None:
     """Let this host connect to the services of a new host, as soon as a quorum has approved that host."""
-    from keystead.admin.provision.join_hosts import accept_join_request
+    from keystead.admin.provision.setup.join_hosts import accept_join_request
 
     raise typer.Exit(accept_join_request(root, application, fingerprint, as_json=as_json))
 
@@ -208,7 +208,7 @@ def update_database_password(
     as_json: JsonOption = False,
 ) -> None:
     """Update the database password of this host's services, after checking that the database accepts it."""
-    from keystead.admin.provision.database_password import replace_password
+    from keystead.admin.provision.database.database_password import replace_password
 
     raise typer.Exit(replace_password(root, file, as_json=as_json))
 
@@ -223,7 +223,7 @@ def set_core_count(
     as_json: JsonOption = False,
 ) -> None:
     """Set the number of cores for front ends and authentication services. Takes effect when they restart."""
-    from keystead.admin.provision.host_cores import set_cpu_core_count
+    from keystead.admin.provision.changes.host_cores import set_cpu_core_count
 
     raise typer.Exit(set_cpu_core_count(root, number or ALL_CORES, as_json=as_json))
 
@@ -244,7 +244,7 @@ def change_endpoint(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Change the address, port or TLS certificate for clients, and restart what serves them. Omitted settings stay."""
-    from keystead.admin.provision import host_endpoint
+    from keystead.admin.provision.changes import host_endpoint
 
     options = host_endpoint.EndpointOptions(
         host=host,
@@ -269,7 +269,7 @@ def declare_disk_encryption(
     as_json: JsonOption = False,
 ) -> None:
     """Declare that this host's disks and swap space are encrypted in a way that the host cannot see."""
-    from keystead.admin.provision.disk_encryption import declare_encryption
+    from keystead.admin.provision.changes.disk_encryption import declare_encryption
 
     raise typer.Exit(declare_encryption(root, description, withdraws=withdraw, as_json=as_json))
 
@@ -285,7 +285,7 @@ def remove_operator_key(
     as_json: JsonOption = False,
 ) -> None:
     """Delete an operator's key from this host, after testing that the copy is identical."""
-    from keystead.admin.provision import operator_keys
+    from keystead.admin.provision.changes import operator_keys
 
     raise typer.Exit(operator_keys.remove_operator_key(root, file, copy_sha256, as_json=as_json))
 
@@ -525,11 +525,11 @@ def init(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Set up the first production host, on which each service runs as its own user."""
-    from keystead.admin.provision import storage_setup
-    from keystead.admin.provision.database_setup import select_database_url
-    from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
-    from keystead.admin.provision.host_options import HostOptions
-    from keystead.admin.provision.init import initialize_host
+    from keystead.admin.provision.database.database_setup import select_database_url
+    from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
+    from keystead.admin.provision.setup import storage_setup
+    from keystead.admin.provision.setup.host_options import HostOptions
+    from keystead.admin.provision.setup.init import initialize_host
 
     options = HostOptions(
         layout=layout,
@@ -617,10 +617,10 @@ def join(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Set up an additional host, and write its request to join the domain."""
-    from keystead.admin.provision import storage_setup
-    from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
-    from keystead.admin.provision.host_options import HostOptions
-    from keystead.admin.provision.join_hosts import join_domain, read_invitation
+    from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
+    from keystead.admin.provision.setup import storage_setup
+    from keystead.admin.provision.setup.host_options import HostOptions
+    from keystead.admin.provision.setup.join_hosts import join_domain, read_invitation
 
     invited = read_invitation(invitation, fingerprint)
     options = HostOptions(

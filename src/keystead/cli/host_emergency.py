@@ -23,7 +23,7 @@ def turn_emergency_mode_on(
     as_json: JsonOption = False,
 ) -> None:
     """Decrypt, verify and describe keys from this host's copy of the database, which may lack recent revocations."""
-    from keystead.admin.provision import emergency_mode
+    from keystead.admin.provision.changes import emergency_mode
 
     raise typer.Exit(emergency_mode.turn_on(expires, yes=yes, as_json=as_json))
 
@@ -31,6 +31,6 @@ def turn_emergency_mode_on(
 @app.command("off")
 def turn_emergency_mode_off(*, as_json: JsonOption = False) -> None:
     """End emergency mode now. It also ends by itself when it expires, or when a primary returns."""
-    from keystead.admin.provision import emergency_mode
+    from keystead.admin.provision.changes import emergency_mode
 
     raise typer.Exit(emergency_mode.turn_off(as_json=as_json))

@@ -34,8 +34,8 @@ def add_storage_service(
 ) -> None:
     """Add the storage service, and write a change request for a quorum to approve."""
     from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.provision.add_service import ServiceOptions, add_service
-    from keystead.admin.provision.storage_setup import ObjectStoreAccess
+    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
+    from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
 
     store = ObjectStoreAccess(object_store, object_store_credentials)
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
@@ -56,7 +56,7 @@ def add_identity_service(
 ) -> None:
     """Add the identity service (AWS STS and AWS IAM), and write a change request for a quorum to approve."""
     from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.provision.add_service import ServiceOptions, add_service
+    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
     service = ServiceOptions(
@@ -83,7 +83,7 @@ def add_kmip_service(  # noqa: PLR0913, options of a command
 ) -> None:
     """Add the KMIP service, and write a change request for a quorum to approve."""
     from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.provision.add_service import ServiceOptions, add_service
+    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
     settings = host.parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=True)
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
@@ -94,7 +94,7 @@ def add_kmip_service(  # noqa: PLR0913, options of a command
 @app.command("events")
 def add_audit_event_reader(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the event reader, so that accounts can look up who used their keys. Restarts the modules one at a time."""
-    from keystead.admin.provision.add_service import ServiceOptions, add_service
+    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
     raise typer.Exit(
         add_service(ServiceOptions(service_name=service_names.EVENT_READER_SERVICE, root=root), None, as_json=as_json)
@@ -112,7 +112,7 @@ def add_issuer_key_fetcher(
     as_json: JsonOption = False,
 ) -> None:
     """Add the service that downloads identity providers' public keys. Restarts the authentication service."""
-    from keystead.admin.provision.add_service import ServiceOptions, add_service
+    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
     service = ServiceOptions(
         service_name=service_names.JWKS_FETCHER_SERVICE, root=root, issuer_hosts=tuple(issuer_host)
@@ -135,7 +135,7 @@ def add_audit_archiver(
     as_json: JsonOption = False,
 ) -> None:
     """Add the audit trail archiver. Restarts the authentication service, and the modules one at a time."""
-    from keystead.admin.provision.add_service import ServiceOptions, add_service
+    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
     service = ServiceOptions(
         service_name=service_names.AUDIT_ARCHIVER_SERVICE,
@@ -149,7 +149,7 @@ def add_audit_archiver(
 @app.command("keystores")
 def add_key_store_service(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the key store service, configured in /etc/keystead/key-stores.toml. Dependent services restart one by one."""
-    from keystead.admin.provision.add_service import ServiceOptions, add_service
+    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
     raise typer.Exit(
         add_service(ServiceOptions(service_name=service_names.KEY_STORE_SERVICE, root=root), None, as_json=as_json)

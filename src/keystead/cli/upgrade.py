@@ -13,7 +13,7 @@ app = typer.Typer(name="upgrade", help="Upgrade without downtime, or roll an upg
 @app.command("status")
 def show_upgrade_status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show which older version you can still roll back to. Exits with 6 until the upgrade is finished."""
-    from keystead.admin.provision.format_upgrade import show_upgrade
+    from keystead.admin.provision.upgrade.format_upgrade import show_upgrade
 
     raise typer.Exit(show_upgrade(data, as_json=as_json))
 
@@ -25,7 +25,7 @@ def upgrade_this_host(
     as_json: JsonOption = False,
 ) -> None:
     """Switch this host's systemd units to this version, one service at a time, while keys stay usable."""
-    from keystead.admin.provision.host_upgrade import upgrade_host
+    from keystead.admin.provision.upgrade.host_upgrade import upgrade_host
 
     raise typer.Exit(upgrade_host(back=back, as_json=as_json))
 
@@ -38,7 +38,7 @@ def finish(
     as_json: JsonOption = False,
 ) -> None:
     """Enable new data formats, which older versions cannot read. You cannot roll back afterwards."""
-    from keystead.admin.provision.format_upgrade import finish_upgrade
+    from keystead.admin.provision.upgrade.format_upgrade import finish_upgrade
 
     raise typer.Exit(finish_upgrade(data, yes=yes, as_json=as_json))
 
@@ -46,6 +46,6 @@ def finish(
 @app.command()
 def undo(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Remove this version's additions to the database, for a rollback. The older version may already be running."""
-    from keystead.admin.provision.format_upgrade import undo_upgrade
+    from keystead.admin.provision.upgrade.format_upgrade import undo_upgrade
 
     raise typer.Exit(undo_upgrade(data, as_json=as_json))

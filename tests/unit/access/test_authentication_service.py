@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import authentication as messages
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.labels import DomainSeparationLabel as Label

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.manual_install import complete_manual_install
+from keystead.admin.provision.upgrade.manual_install import complete_manual_install
 from keystead.errors import OperatorError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import read_endpoint_file

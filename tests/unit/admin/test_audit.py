@@ -20,7 +20,7 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.output.formatting import format_time
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.services.archiver.archives import format_audit_file_name
 from tests.simulators.audit_trails import (
     ACCOUNT,

@@ -18,7 +18,7 @@ from keystead.host.service_names import OPERATOR_KEY_FILE
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from tests.simulators.identity_trail import SERVICE, initialize_authentication
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
 

@@ -18,8 +18,8 @@ from keystead.cli.app import run_cli
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
 from keystead.core.domain.state import MemberRole, RootSlotKind
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import publish_data_format_level
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.domain.domain_directory import publish_data_format_level
+from keystead.persistence.engines.engine import open_database_context
 from keystead.services.coordinator.monitoring import read_backup_metrics
 from tests.simulators.modules import ModuleDomain
 from tests.unit.bootstrap.test_backing_up import RotatedDataDirectory, make_data_directory_with_domain

@@ -20,8 +20,8 @@ from keystead.core.backup.catalog import BackupPolicy
 from keystead.core.backup.notices import BackupChoices, Notice, open_notice, seal_notice
 from keystead.core.journal import Checkpoint
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, SealError
-from keystead.persistence import lost_changes
-from keystead.persistence.domain_directory import publish_data_format_level
+from keystead.persistence.domain.domain_directory import publish_data_format_level
+from keystead.persistence.history import lost_changes
 from keystead.primitives import age
 from tests.unit.admin import test_continuous_backup
 

@@ -27,8 +27,8 @@ from keystead.core.keys.record import KeyTransaction
 from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from tests.unit.admin import test_continuous_backup
@@ -138,7 +138,7 @@ def test_several_uploads_with_lost_responses_are_not_a_rollback(host, monkeypatc
 
 
 def test_a_coordinator_that_stops_ships_every_pending_change(host, monkeypatch):
-    monkeypatch.setattr("keystead.persistence.journal.MAX_BATCH_ROWS", 1)
+    monkeypatch.setattr("keystead.persistence.history.journal.MAX_BATCH_ROWS", 1)
     monkeypatch.setattr(service, "FINAL_UPLOAD_TIMEOUT_SECONDS", None)
 
     async def change_and_stop(backup):

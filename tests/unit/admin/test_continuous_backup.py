@@ -30,10 +30,11 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import ChangesStopped, KeysteadError, OperatorError
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence import lost_changes, sqlite
-from keystead.persistence.domain_directory import DomainTokenFiles, publish_data_format_level
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.domain.domain_directory import DomainTokenFiles, publish_data_format_level
+from keystead.persistence.engines import sqlite
+from keystead.persistence.history import lost_changes
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.memory_root_slots import MemorySlotDomain

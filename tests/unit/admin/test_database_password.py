@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision import database_password
+from keystead.admin.provision.database import database_password
 from keystead.host import open_directories
 from keystead.host.config import production
 from keystead.host.config.toml_io import dump

@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision import database_upgrade, systemd_units
+from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.upgrade import database_upgrade
 from keystead.core.database_health import PatroniInfo, Replica, ServerStatus
 from keystead.errors import ForbiddenError, UnreachableError
 

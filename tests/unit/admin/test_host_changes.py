@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.systemd_units import find_last_error
-from keystead.admin.provision.unapplied_options import OPTIONS_OF_THE_RUN
+from keystead.admin.provision.layouts.systemd_units import find_last_error
+from keystead.admin.provision.setup.unapplied_options import OPTIONS_OF_THE_RUN
 from keystead.admin.status.readiness import list_missing_items
 from keystead.cli.app import build_cli, run_cli
 from keystead.core.domain.quorum import QuorumRules
@@ -23,7 +23,7 @@ from keystead.host.endpoint import build_client_environment, read_endpoint_file
 from keystead.host.listener import load_tls_context
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from tests.acceptance.production_hosts import ProductionHost
 from tests.certificates import create_localhost_certificate
 from tests.simulators.parties import Parties, make_person, make_quorum_rule

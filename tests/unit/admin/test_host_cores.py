@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.host_cores import replace_cores_field, set_cpu_core_count
+from keystead.admin.provision.changes.host_cores import replace_cores_field, set_cpu_core_count
 from keystead.errors import NotFoundError, OperatorError
 from keystead.host.config.schema import AuthenticationConfiguration, CryptographyConfiguration
 from keystead.host.config.toml_io import load

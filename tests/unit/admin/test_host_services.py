@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.admin.domain import files
-from keystead.admin.provision import service_restarts
-from keystead.admin.provision.deployment_targets import KubernetesTarget
-from keystead.admin.provision.host_options import HostOptions
+from keystead.admin.provision.changes import service_restarts
+from keystead.admin.provision.layouts.deployment_targets import KubernetesTarget
+from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
@@ -27,7 +27,7 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import read_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorPublicKey
 from tests.acceptance.production_hosts import ProductionHost
 from tests.certificates import create_localhost_certificate

@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision import host_upgrade, systemd_units
+from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.upgrade import host_upgrade
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import publish_data_format_level
+from keystead.persistence.domain.domain_directory import publish_data_format_level
 
 OLD_VERSION = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
 OLD_UNIT_TEXT = "[Service]\nExecStart=/opt/keystead/bin/keystead serve\n"

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.admin.provision import join_hosts
+from keystead.admin.provision.setup import join_hosts
 from keystead.cli.app import run_cli
 from keystead.core.domain.fingerprints import compute_host_fingerprint
 from keystead.core.domain.quorum import QuorumRules
@@ -18,7 +18,7 @@ from keystead.host.config.other_hosts import PeerHost
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.parties import Parties, make_domain_member, make_person, make_quorum_rule
 from tests.simulators.simulated_host import SeededRandomness

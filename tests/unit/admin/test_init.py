@@ -13,13 +13,13 @@ import msgspec
 import pytest
 from asyncpg import connect_utils
 
-from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS, require_database_without_keys
-from keystead.admin.provision.host_options import HostOptions
-from keystead.admin.provision.init import initialize_host
-from keystead.admin.provision.install_files import create_runtime_directories
-from keystead.admin.provision.join_hosts import JOIN_REQUEST_FILE, HostJoinRequest, join_domain
-from keystead.admin.provision.production_host import write_database_password
-from keystead.admin.provision.storage_setup import ObjectStoreAccess, parse_object_store_options
+from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS, require_database_without_keys
+from keystead.admin.provision.setup.host_options import HostOptions
+from keystead.admin.provision.setup.init import initialize_host
+from keystead.admin.provision.setup.install_files import create_runtime_directories
+from keystead.admin.provision.setup.join_hosts import JOIN_REQUEST_FILE, HostJoinRequest, join_domain
+from keystead.admin.provision.setup.production_host import write_database_password
+from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess, parse_object_store_options
 from keystead.admin.repository.move import move_repository
 from keystead.core.domain.fingerprints import compute_host_fingerprint
 from keystead.core.domain.state import Permission
@@ -50,7 +50,7 @@ from keystead.host.endpoint import RootCredentials, reject_production_data_direc
 from keystead.host.listener import ReloadableCertificate
 from keystead.host.service_names import read_module_list, write_hsm_configuration, write_module_list
 from keystead.identifiers import DomainId
-from keystead.persistence import preflight, sqlite
+from keystead.persistence.engines import preflight, sqlite
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from tests.certificates import create_localhost_certificate
 from tests.simulators.parties import make_domain_member, make_person

@@ -12,7 +12,7 @@ from keystead.core.identities.store import IdentityStore
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import publish_data_format_level
+from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.identity_trail import initialize_authentication

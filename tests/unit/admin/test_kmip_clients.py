@@ -27,7 +27,7 @@ from keystead.host.config.schema import KmipConfiguration, ServedRegionConfigura
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import publish_data_format_level
+from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.primitives import pinned_certificates
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness

@@ -17,8 +17,8 @@ from keystead.host.endpoint import RootCredentials, read_credentials, write_cred
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import publish_data_format_level
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.domain.domain_directory import publish_data_format_level
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore

@@ -19,9 +19,9 @@ from keystead.core.journal import encode_rewrapped_key_changes
 from keystead.core.keys.record import KeyTransaction
 from keystead.errors import ChangesStopped, KeyRolledBack
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_pending import INSERT_PENDING_CHANGE
-from keystead.persistence.journal_replay import replay_change
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_pending import INSERT_PENDING_CHANGE
+from keystead.persistence.history.journal_replay import replay_change
 from keystead.primitives.randomness import SystemRandomness
 from tests.unit.admin import test_continuous_backup
 from tests.unit.persistence.test_keys import make_metadata_change

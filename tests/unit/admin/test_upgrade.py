@@ -70,7 +70,7 @@ def data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(FakeCoordinator, "level", 1)
     # This coordinator never writes the file that the command waits for.
-    monkeypatch.setattr("keystead.admin.provision.format_upgrade._MAX_WAIT_FOR_COORDINATOR_SECONDS", 0)
+    monkeypatch.setattr("keystead.admin.provision.upgrade.format_upgrade._MAX_WAIT_FOR_COORDINATOR_SECONDS", 0)
     (tmp_path / "run").mkdir()
     ready, loop = Event(), asyncio.new_event_loop()
     ended = asyncio.Event()

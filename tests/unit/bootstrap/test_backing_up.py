@@ -41,10 +41,10 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.safe_paths import write_new_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import DomainTokenFiles, publish_genesis_document
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.rotations import SqlRotationRepository
-from keystead.persistence.sqlite import Connection, connect_to_read, upgrade
+from keystead.persistence.domain.domain_directory import DomainTokenFiles, publish_genesis_document
+from keystead.persistence.domain.rotations import SqlRotationRepository
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.sqlite import Connection, connect_to_read, upgrade
 from tests.simulators.forgery import forge_genesis
 from tests.simulators.memory_root_slots import MemorySlotDomain
 

@@ -20,9 +20,9 @@ from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock
 from keystead.identifiers import OperatorId
-from keystead.persistence.domain_tokens import SqlTokenRepository
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.sqlite import connect_to_read, upgrade
+from keystead.persistence.domain.domain_tokens import SqlTokenRepository
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.sqlite import connect_to_read, upgrade
 from keystead.services.coordinator.installation.ledger import DomainTokenInstallation
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.parties import Parties, Person, make_person, make_quorum_rule

@@ -11,8 +11,8 @@ from keystead.bootstrap.frontend import serve
 from keystead.errors import OperatorError
 from keystead.host.config.schema import CryptographyConfiguration, ServedRegionConfiguration
 from keystead.host.config.toml_io import dump
-from keystead.persistence.engine import require_supported_database_schema
-from keystead.persistence.sqlite import connect_to_write, upgrade
+from keystead.persistence.engines.engine import require_supported_database_schema
+from keystead.persistence.engines.sqlite import connect_to_write, upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 

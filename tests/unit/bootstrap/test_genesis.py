@@ -20,7 +20,7 @@ from keystead.core.domain.succession import verify_next_domain_token
 from keystead.errors import NotPinned, OperatorError
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.security_module.server import ModuleHandler
 from keystead.transport.modules.module_client import ModuleClient

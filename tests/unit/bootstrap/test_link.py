@@ -11,7 +11,7 @@ from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.config.schema import LinkConfiguration, LinkPeer
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, publish_genesis_document
+from keystead.persistence.domain.domain_directory import DomainDirectory, publish_genesis_document
 from tests.unit.services.link.joined_hosts import LINKS, Domain
 
 

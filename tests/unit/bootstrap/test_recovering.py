@@ -39,7 +39,7 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.service_names import read_module_list
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import ModuleId
-from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
 from keystead.primitives import sealing
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityPublicKey

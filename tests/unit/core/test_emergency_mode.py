@@ -12,7 +12,7 @@ from keystead.core.standbys import ReplicationLagTracker, WalPosition
 from keystead.errors import ServiceError
 from keystead.host.system import HostClock
 from keystead.persistence.emergency_switch import EMERGENCY_FILE
-from keystead.persistence.standbys import is_emergency_switch_on
+from keystead.persistence.engines.standbys import is_emergency_switch_on
 from keystead.services.database.emergency_end import end_emergency_mode_when_due
 from tests.simulators.loop import simulate
 

@@ -20,7 +20,8 @@ from keystead.core.failpoints import (
 
 SOURCE = Path(keystead.__file__).parent
 REPOSITORIES = [
-    SOURCE / "persistence" / f"{name}.py" for name in ("domain_tokens", "key_writer", "rewrapping", "rotations")
+    SOURCE / "persistence" / f"{name}.py"
+    for name in ("domain/domain_tokens", "keys/key_writer", "keys/rewrapping", "domain/rotations")
 ]
 READ_ONLY_METHODS = {"get_latest", "list_accepted_domain_tokens", "list_abandoned_domain_tokens"}
 """Methods that read within a transaction that may write, so that nothing changes meanwhile."""
@@ -88,12 +89,12 @@ def test_every_sync_of_a_running_service_is_a_durable_step() -> None:
         "admin/backup/single.py",
         "backup/target/targets.py",  # the files of a backup target, which are read back
         "client/output_file.py",  # a user's file, not the service's own
-        "admin/provision/database_users.py",
-        "admin/provision/database_setup.py",
-        "admin/provision/install_files.py",
-        "admin/provision/operator_keys.py",  # an operator's file
-        "admin/provision/production_host.py",
-        "admin/provision/service_files.py",
+        "admin/provision/database/database_users.py",
+        "admin/provision/database/database_setup.py",
+        "admin/provision/setup/install_files.py",
+        "admin/provision/changes/operator_keys.py",  # an operator's file
+        "admin/provision/setup/production_host.py",
+        "admin/provision/changes/service_files.py",
         "admin/repository/recovery_safeguards.py",
         "bootstrap/database_clone.py",
         "services/database/skipped_timelines.py",  # PostgreSQL's files, not the service's own

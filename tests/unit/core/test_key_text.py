@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from keystead.admin.domain.changes import build_change_to_add_operator
 from keystead.admin.domain.files import read_signatures
 from keystead.admin.domain.signing import load_key
-from keystead.admin.provision.certificate_checks import check_certificate_files
+from keystead.admin.provision.setup.certificate_checks import check_certificate_files
 from keystead.admin.provision.up import read_certificate_names
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.client.signatures import SignatureOptions, verify_offline

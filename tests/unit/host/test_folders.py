@@ -9,7 +9,7 @@ import pytest
 from keystead.admin.backup.commands import inspect_backup, restore_to_directory, take_backup
 from keystead.admin.domain.operators import generate_key
 from keystead.admin.domain.signing import load_submitter_key
-from keystead.admin.provision.production_host import _lock_state_directory
+from keystead.admin.provision.setup.production_host import _lock_state_directory
 from keystead.backup.full import create
 from keystead.backup.full.create import _copy_files, create_backup
 from keystead.errors import ForbiddenError

@@ -10,11 +10,11 @@ import pytest
 from keystead.core.domain_key_rotation.repository import KeysToRewrapReader, RewrappedKeyWriter, RotationRepository
 from keystead.core.keys.repository import KeyReader, KeyWriter, WriteFenceForDomainKeys
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_database, upgrade
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
-from keystead.persistence.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
-from keystead.persistence.rotations import SqlRotationRepository
+from keystead.persistence.domain.rotations import SqlRotationRepository
+from keystead.persistence.engines.engine import open_database, upgrade
+from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
+from keystead.persistence.keys.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
 from tests.postgresql import PostgresqlServer, running_server
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.memory_rotations import MemoryRotationRepository

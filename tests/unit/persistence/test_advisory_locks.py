@@ -6,9 +6,10 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from keystead.errors import RepositoryUnavailable
-from keystead.persistence import advisory_locks, postgresql
-from keystead.persistence.advisory_locks import MAX_EXCLUSIVE_LOCKS, AdvisoryLockTable
-from keystead.persistence.locks import LockMode
+from keystead.persistence.engines import postgresql
+from keystead.persistence.locking import advisory_locks
+from keystead.persistence.locking.advisory_locks import MAX_EXCLUSIVE_LOCKS, AdvisoryLockTable
+from keystead.persistence.locking.locks import LockMode
 
 pytestmark = pytest.mark.slow
 SHARED, EXCLUSIVE, PROBE = LockMode

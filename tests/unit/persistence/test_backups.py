@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from keystead.persistence import backups, engine
+from keystead.persistence.domain import backups
+from keystead.persistence.engines import engine
 
 
 @pytest.mark.parametrize(("revision", "recorded"), [("0011", None), ("0013", True)])

@@ -9,10 +9,11 @@ from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import AliasQuery, FoundRecord, KeyIdQuery
 from keystead.errors import ChangesStopped, ConflictError, KeyRolledBack, RecordError
 from keystead.key_requests.batching import MAX_ITEMS_PER_BATCH
-from keystead.persistence import engine, lost_changes
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import MAX_USES_PER_STATEMENT, SqlKeyWriter
-from keystead.persistence.measured import MeasuredDatabase
+from keystead.persistence.engines import engine
+from keystead.persistence.engines.measured import MeasuredDatabase
+from keystead.persistence.history import lost_changes
+from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.persistence.keys.key_writer import MAX_USES_PER_STATEMENT, SqlKeyWriter
 from tests.unit.persistence.test_journal import open_cluster
 from tests.unit.persistence.test_keys import (
     ACCOUNT,

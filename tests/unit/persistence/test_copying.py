@@ -9,10 +9,10 @@ import pytest
 
 from keystead.core.keys.record import KeyTransaction
 from keystead.identifiers import KeyId
-from keystead.persistence import copying, postgresql
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
+from keystead.persistence.engines import copying, postgresql
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from tests.postgresql import PostgresqlServer
 from tests.unit.persistence.test_keys import OLD, make_new_key_change
 

@@ -7,7 +7,7 @@ from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.quorum import QuorumRules
 from keystead.errors import NoDomain, NotPinned, PromiseMissing, SignatureError, WrongDomain
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
 from tests.simulators.forgery import forge_token
 from tests.simulators.modules import ModuleDomain, ModuleHost, publish
 from tests.simulators.parties import Parties, make_person, make_quorum_rule

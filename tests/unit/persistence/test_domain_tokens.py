@@ -16,9 +16,9 @@ from keystead.core.domain.installation import (
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId, OperatorId
 from keystead.persistence.database import Database
-from keystead.persistence.domain_tokens import SqlTokenRepository, is_database_unused
-from keystead.persistence.engine import open_database, open_database_context
-from keystead.persistence.key_writer import SqlWriteFenceForDomainKeys
+from keystead.persistence.domain.domain_tokens import SqlTokenRepository, is_database_unused
+from keystead.persistence.engines.engine import open_database, open_database_context
+from keystead.persistence.keys.key_writer import SqlWriteFenceForDomainKeys
 from tests.postgresql import PostgresqlServer
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
 from tests.unit.persistence.conftest import ENGINES

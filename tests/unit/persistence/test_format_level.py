@@ -4,7 +4,12 @@ import asyncio
 
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.persistence.database import Transaction
-from keystead.persistence.engine import open_database_context, require_supported_database_schema, undo_upgrade, upgrade
+from keystead.persistence.engines.engine import (
+    open_database_context,
+    require_supported_database_schema,
+    undo_upgrade,
+    upgrade,
+)
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from keystead.errors import ConflictError, RepositoryUnavailable
-from keystead.persistence.grouped_writes import WriteGrouper
+from keystead.persistence.keys.grouped_writes import WriteGrouper
 
 
 class FakeDatabase:

@@ -12,10 +12,11 @@ from keystead.core.domain import change_request
 from keystead.core.keys.attachments import KeyGrant, encode_grants
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction
 from keystead.errors import ChangesStopped, ConflictError, InstallationDenied, KeyRolledBack, RepositoryUnavailable
-from keystead.persistence import copying, engine, lost_changes
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_copy import JournalCopy
-from keystead.persistence.journal_replay import replay_change
+from keystead.persistence.engines import copying, engine
+from keystead.persistence.history import lost_changes
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_copy import JournalCopy
+from keystead.persistence.history.journal_replay import replay_change
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.services.coordinator.journal_keeper import JournalManager
 from tests.unit.persistence.conftest import make_ports

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from keystead.errors import LeaseLost
-from keystead.persistence import lease
 from keystead.persistence.database import Transaction
-from keystead.persistence.engine import open_database
-from keystead.persistence.lease import LeaseGuardedDatabase
+from keystead.persistence.engines.engine import open_database
+from keystead.persistence.locking import lease
+from keystead.persistence.locking.lease import LeaseGuardedDatabase
 
 INSERT_DOMAIN_KEY_SQL = "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, 1)"
 COUNT_DOMAIN_KEYS_SQL = "SELECT count(*) FROM domain_keys"

@@ -12,12 +12,12 @@ import pytest
 from keystead.core.keys.record import POLICY_ATTACHMENT, KeyChange, KeyTokenChange, KeyTransaction
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.key_requests.batching import MAX_ITEMS_PER_BATCH
-from keystead.persistence import key_reader, key_writer, rewrapping
 from keystead.persistence.database import Transaction
-from keystead.persistence.engine import is_postgresql_url, open_database_context, upgrade
-from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
-from keystead.persistence.postgresql import connect, translate_statement
-from keystead.persistence.sqlite import connect_to_write
+from keystead.persistence.engines.engine import is_postgresql_url, open_database_context, upgrade
+from keystead.persistence.engines.postgresql import connect, translate_statement
+from keystead.persistence.engines.sqlite import connect_to_write
+from keystead.persistence.keys import key_reader, key_writer, rewrapping
+from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from tests.postgresql import PostgresqlServer
 from tests.unit.persistence.conftest import ENGINES
 from tools.seed_keys import seed

@@ -8,8 +8,8 @@ import pytest
 
 from keystead.errors import ConflictError, RepositoryUnavailable
 from keystead.persistence.database import ConstraintViolation, Transaction
-from keystead.persistence.engine import open_database
-from keystead.persistence.measured import MeasuredDatabase
+from keystead.persistence.engines.engine import open_database
+from keystead.persistence.engines.measured import MeasuredDatabase
 
 
 def test_durations_and_failures_are_counted(database: Path) -> None:

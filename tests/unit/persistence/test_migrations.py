@@ -9,8 +9,8 @@ import pytest
 
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.persistence import schema
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.sqlite import (
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.sqlite import (
     connect_to_read,
     connect_to_write,
     open_read_only,

@@ -19,17 +19,17 @@ import pytest
 from keystead.core.keys.record import KeyChange, KeyTransaction
 from keystead.errors import FencedError, OperatorError, QuotaExceeded, RepositoryError, RepositoryUnavailable
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
-from keystead.persistence import postgresql
 from keystead.persistence.database import Database, Transaction
-from keystead.persistence.engine import (
+from keystead.persistence.engines import postgresql
+from keystead.persistence.engines.engine import (
     format_display_name,
     open_database,
     open_database_context,
     require_supported_database_schema,
     upgrade,
 )
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys, require_writable_domain_key
+from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys, require_writable_domain_key
 from tests.acceptance.service_processes import find_free_port
 from tests.postgresql import PostgresqlServer, running_server
 

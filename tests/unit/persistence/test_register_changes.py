@@ -18,10 +18,10 @@ from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import ConflictError, UnknownSealingKey
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import DATA_FORMAT_LEVEL_FILE
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.sealed_file import list_key_file_names
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, fetch_encrypted_file
+from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores.sealed_file import list_key_file_names
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, fetch_encrypted_file
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder

@@ -21,9 +21,10 @@ from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage, WrappedKeyRecord
 from keystead.errors import ConflictError, FencedError
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
-from keystead.persistence import rewrapping
-from keystead.persistence.key_writer import SqlWriteFenceForDomainKeys
-from keystead.persistence.rewrapping import (
+from keystead.persistence.engines.sqlite import SqliteDatabase, WriteQueue, connect_to_read
+from keystead.persistence.keys import rewrapping
+from keystead.persistence.keys.key_writer import SqlWriteFenceForDomainKeys
+from keystead.persistence.keys.rewrapping import (
     COUNT_KEYS_SKIPPED_BY_REWRAP_SQL,
     COUNT_KEYS_TO_REWRAP_SQL,
     KEYS_PER_SQL_STATEMENT,
@@ -35,7 +36,6 @@ from keystead.persistence.rewrapping import (
     build_metadata_update_sql,
     build_query_for_keys_by_metadata_hash,
 )
-from keystead.persistence.sqlite import SqliteDatabase, WriteQueue, connect_to_read
 from tests.unit.persistence.test_keys import (
     ACCOUNT,
     KEY,

@@ -8,8 +8,8 @@ from keystead.core import journal
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.tokens.envelope import SealedContentType, encode_header
 from keystead.errors import KeyRolledBack
-from keystead.persistence import lost_changes, rolled_back_keys
-from keystead.persistence.key_index import KeyIndex
+from keystead.persistence.history import lost_changes, rolled_back_keys
+from keystead.persistence.history.key_index import KeyIndex
 from keystead.services.coordinator import key_rollback
 from tests.unit.persistence.test_journal import open_cluster
 from tests.unit.persistence.test_keys import KEY, OLD, OTHER, make_metadata_change, make_new_key_change

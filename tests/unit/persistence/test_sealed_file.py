@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 
 from keystead.errors import SealError, UnknownSealingKey
-from keystead.persistence.sealed_file import SealedFile, list_key_file_names, unseal_file
+from keystead.persistence.stores.sealed_file import SealedFile, list_key_file_names, unseal_file
 from keystead.primitives.labels import DomainSeparationLabel
 from tests.simulators.simulated_host import MemoryDisk, PowerCut, SeededRandomness
 

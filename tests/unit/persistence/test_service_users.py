@@ -12,12 +12,13 @@ import pytest
 from keystead.core.keys.attachments import encode_grants
 from keystead.core.keys.record import GRANTS_ATTACHMENT, AliasChange, KeyTransaction
 from keystead.errors import RepositoryUnavailable
-from keystead.persistence import engine, postgresql, schema, service_users
+from keystead.persistence import schema
 from keystead.persistence.database import Database
-from keystead.persistence.domain_progress import SqlDomainStatusReader
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
+from keystead.persistence.domain.domain_progress import SqlDomainStatusReader
+from keystead.persistence.engines import engine, postgresql, service_users
+from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
 from keystead.services.database.grants import PrivilegeManager
 from tests.postgresql import PostgresqlServer, running_server
 from tests.unit.persistence.test_keys import ACCOUNT, KEY, NAME, OLD, REGION, make_metadata_change, make_new_key_change

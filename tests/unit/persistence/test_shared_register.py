@@ -11,10 +11,10 @@ from keystead.errors import ConflictError, RepositoryError, SealError, StateMism
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.lease import LeaseGuardedDatabase
-from keystead.persistence.sealed_file import SealedFile
-from keystead.persistence.shared_store import (
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.locking.lease import LeaseGuardedDatabase
+from keystead.persistence.stores.sealed_file import SealedFile
+from keystead.persistence.stores.shared_store import (
     IDENTITY_STORE_NAME,
     UPSERT_ENCRYPTED_FILE_IF_NEWER_SQL,
     EncryptedFileSynchronizer,

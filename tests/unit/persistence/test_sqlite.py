@@ -17,13 +17,13 @@ import pytest
 from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.errors import RecordError, RepositoryUnavailable
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
-from keystead.persistence import key_reader as sqlite_reading
-from keystead.persistence import key_writer as sqlite_writing
-from keystead.persistence import sqlite as sql
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
-from keystead.persistence.sqlite import SqliteDatabase, connect_to_read
+from keystead.persistence.engines import sqlite as sql
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.sqlite import SqliteDatabase, connect_to_read
+from keystead.persistence.keys import key_reader as sqlite_reading
+from keystead.persistence.keys import key_writer as sqlite_writing
+from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 
 ACCOUNT = AccountId("111122223333")
 REGION = Region("eu-central-1")
@@ -249,8 +249,8 @@ def test_error_messages_contain_no_stored_values(database: Path) -> None:
 READ_ONLY_PROGRAM = """
 import asyncio, os, sys
 from pathlib import Path
-from keystead.persistence.sqlite import SqliteDatabase
-from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.engines.sqlite import SqliteDatabase
+from keystead.persistence.keys.key_reader import SqlKeyReader
 if os.getuid() == 0:
     os.setuid(65534)
 

@@ -8,9 +8,9 @@ import pytest
 
 from keystead.errors import RepositoryUnavailable
 from keystead.host.system import HostClock
-from keystead.persistence import postgresql
-from keystead.persistence.engine import open_database, open_database_context, open_standbys
-from keystead.persistence.standbys import PostgresqlStandbys
+from keystead.persistence.engines import postgresql
+from keystead.persistence.engines.engine import open_database, open_database_context, open_standbys
+from keystead.persistence.engines.standbys import PostgresqlStandbys
 from tests.postgresql import PostgresqlServer, running_server
 
 MAX_STALENESS_SECONDS = 3600.0

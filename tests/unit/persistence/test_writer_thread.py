@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from keystead.errors import ConflictError, RepositoryUnavailable
-from keystead.persistence import sqlite as sql
-from keystead.persistence.sqlite import (
+from keystead.persistence.engines import sqlite as sql
+from keystead.persistence.engines.sqlite import (
     MAX_WAL_BYTES,
     MAX_WRITES_PER_TRANSACTION,
     Connection,

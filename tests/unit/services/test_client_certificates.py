@@ -10,7 +10,7 @@ import pytest
 from keystead.core.protocols.introductions import DATABASE_SERVER_COMMON_NAME
 from keystead.errors import FormatError
 from keystead.host.system import HostDisk
-from keystead.persistence import service_users
+from keystead.persistence.engines import service_users
 from keystead.primitives import pinned_certificates
 from keystead.services.database.client_certificates import ClientCertificates, HostCertificatesRecord, decode_record
 from keystead.services.database.files import DatabaseDirectories

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision import systemd_units
+from keystead.admin.provision.layouts import systemd_units
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
@@ -27,7 +27,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
-from keystead.persistence.domain_directory import read_data_format_level
+from keystead.persistence.domain.domain_directory import read_data_format_level
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
 _SETUP_COMMAND: Final = "keystead backup setup"

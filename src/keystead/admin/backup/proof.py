@@ -21,7 +21,9 @@ from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import service_names
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostDisk
-from keystead.persistence import key_reader, sealed_file, shared_store, sqlite
+from keystead.persistence.engines import sqlite
+from keystead.persistence.keys import key_reader
+from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.backup_proof import ClosedKeys, ProofInput, ProofOutput
 from keystead.services.security_module.state import module_file

@@ -37,7 +37,7 @@ from keystead.host.data_directory import (
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, convert_os_error, print_message
-from keystead.persistence.domain_directory import read_data_format_level
+from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 _PIECE_BYTES: Final = 1024 * 1024

@@ -11,7 +11,7 @@ from keystead.host.advice import format_remote_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import GENESIS_FILE, DomainDirectory
+from keystead.persistence.domain.domain_directory import GENESIS_FILE, DomainDirectory
 
 _DOMAIN_ID_HEX_DIGITS: Final = 64
 

@@ -19,7 +19,7 @@ from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, UnreachableError
 from keystead.host import service_names
 from keystead.output.formatting import format_command
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork, parse_socket_path
 

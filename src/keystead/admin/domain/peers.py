@@ -27,8 +27,8 @@ from keystead.host.config import other_hosts, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address, read_module_list
 from keystead.identifiers import KeyId, key_arn
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.transport import unix

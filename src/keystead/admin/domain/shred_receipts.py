@@ -20,9 +20,9 @@ from keystead.host.data_directory import locate_repository, read_host_installati
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import KeyId, is_key_id
 from keystead.output.formatting import create_console, format_command, format_time, style_text
-from keystead.persistence.domain_directory import DomainDirectory
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey

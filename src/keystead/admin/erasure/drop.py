@@ -29,8 +29,8 @@ from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import confirm, print_message
 from keystead.identifiers import DomainKeyId
 from keystead.persistence.database import Database
-from keystead.persistence.ended_keys import list_keys_with_material_under
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys.ended_keys import list_keys_with_material_under
 from keystead.primitives.openssh import OperatorKey
 
 T = TypeVar("T")

@@ -17,9 +17,9 @@ from keystead.core.protocols.module_session import messages
 from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.output.formatting import format_time
-from keystead.persistence import ended_keys
 from keystead.persistence.database import Database
-from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.keys import ended_keys
+from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.unix import UnixNetwork, parse_socket_path

@@ -40,9 +40,9 @@ from keystead.output.formatting import (
     format_multiline_cell,
     print_fields,
 )
-from keystead.persistence.engine import is_postgresql_url
-from keystead.persistence.sealed_file import format_sealed_file_name
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME
+from keystead.persistence.engines.engine import is_postgresql_url
+from keystead.persistence.stores.sealed_file import format_sealed_file_name
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import last_use_store

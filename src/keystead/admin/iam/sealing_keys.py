@@ -20,7 +20,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
-from keystead.persistence.domain_directory import read_data_format_level
+from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.changes import lock_to_restore_old_version

@@ -26,8 +26,8 @@ from keystead.host.safe_paths import sync_with_parent
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import create_console, create_table, format_command, print_fields
-from keystead.persistence import kmip_index
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys import kmip_index
 from keystead.primitives.certificates import extract_certificates, has_rsa_key
 from keystead.primitives.client_certificates import (
     could_be_mistaken_for_issuer,

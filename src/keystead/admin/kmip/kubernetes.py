@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from keystead.admin.domain import files
 from keystead.admin.iam.principals import read_text
-from keystead.admin.provision import kubernetes
+from keystead.admin.provision.layouts import kubernetes
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io

@@ -15,7 +15,7 @@ from keystead.errors import FormatError, OperatorError
 from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import production
-from keystead.persistence.kmip_index import PendingObject
+from keystead.persistence.keys.kmip_index import PendingObject
 
 _SECONDS_PER_DAY: Final = 86_400
 _EXPIRY_WARNING_SECONDS: Final = 30 * _SECONDS_PER_DAY

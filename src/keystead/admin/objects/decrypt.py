@@ -29,10 +29,10 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.formatting import format_command
 from keystead.primitives.secret import Secret
-from keystead.services.storage.amendments import AmendmentStore
-from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.stored_objects import ObjectReader, StoredObject
-from keystead.services.storage.ttl_cache import TtlCache
+from keystead.services.storage.records.amendments import AmendmentStore
+from keystead.services.storage.records.ttl_cache import TtlCache
+from keystead.services.storage.store.object_store import ObjectStore
+from keystead.services.storage.store.stored_objects import ObjectReader, StoredObject
 
 _REQUIRED_VARIABLES: Final = ("AWS_ENDPOINT_URL_KMS", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _AMZ_DATE_FORMAT: Final = "%Y%m%dT%H%M%SZ"

@@ -20,12 +20,12 @@ from keystead.host.data_directory import OBJECT_STORE_KEY_FILE
 from keystead.host.object_store import FILER_SOCKET, find_embedded_store_url, load_request_signer
 from keystead.host.system import HostClock
 from keystead.primitives.tls import create_client_context
-from keystead.services.storage.bucket_records import iter_bucket_names
-from keystead.services.storage.object_store import ObjectStore, quote_name
-from keystead.services.storage.shared_content import read_headers, read_multipart_versions
-from keystead.services.storage.store_products import ObjectStoreSoftware
-from keystead.services.storage.stored_objects import build_object_path
-from keystead.services.storage.versions import NULL_VERSION, SEAWEEDFS_VERSIONS_SUFFIX
+from keystead.services.storage.records.bucket_records import iter_bucket_names
+from keystead.services.storage.store.object_store import ObjectStore, quote_name
+from keystead.services.storage.store.stored_objects import build_object_path
+from keystead.services.storage.store.versions import NULL_VERSION, SEAWEEDFS_VERSIONS_SUFFIX
+from keystead.services.storage.workarounds.shared_content import read_headers, read_multipart_versions
+from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware
 
 _FILER_TIMEOUT_SECONDS: Final = 60.0
 _FILER_ADVICE: Final = "pass the URL or the Unix socket of this store's filer to --filer"

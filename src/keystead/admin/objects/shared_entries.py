@@ -13,14 +13,14 @@ from keystead.core.objects.documents import parse_document
 from keystead.core.objects.key_encoding import decode_object_key
 from keystead.core.objects.locks import has_stronger_lock
 from keystead.core.objects.requests import ObjectName
-from keystead.services.storage import shared_content
-from keystead.services.storage.lost_content import LostContent, require_readable_content
-from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name, require_success
-from keystead.services.storage.shared_content import MultipartVersion
-from keystead.services.storage.stored_listings import LIST_MULTIPART_UPLOADS_API, ObjectStoreListing
-from keystead.services.storage.stored_objects import build_object_path, build_query_string_for_object
-from keystead.services.storage.upload_records import build_upload_record_path
-from keystead.services.storage.versions import NULL_VERSION, VERSION_HEADER
+from keystead.services.storage.records.upload_records import build_upload_record_path
+from keystead.services.storage.store.object_store import ObjectStore, StoreError, quote_name, require_success
+from keystead.services.storage.store.stored_listings import LIST_MULTIPART_UPLOADS_API, ObjectStoreListing
+from keystead.services.storage.store.stored_objects import build_object_path, build_query_string_for_object
+from keystead.services.storage.store.versions import NULL_VERSION, VERSION_HEADER
+from keystead.services.storage.workarounds import shared_content
+from keystead.services.storage.workarounds.lost_content import LostContent, require_readable_content
+from keystead.services.storage.workarounds.shared_content import MultipartVersion
 
 
 class Finding(msgspec.Struct, frozen=True):

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from keystead.admin.provision import systemd_units
-from keystead.admin.provision.install_files import prepend_root_directory
+from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import NotFoundError
 from keystead.host import service_names
 from keystead.host.config import production, schema

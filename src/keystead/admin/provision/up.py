@@ -32,7 +32,7 @@ from keystead.host.listener import bind_listener, choose_public_host_name, requi
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
-from keystead.persistence.engine import format_display_name, is_postgresql_url
+from keystead.persistence.engines.engine import format_display_name, is_postgresql_url
 
 SUPERVISE_COMMAND: Final = "supervise"
 _PORT_RELEASE_TIMEOUT_SECONDS: Final = 10.0

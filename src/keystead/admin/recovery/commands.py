@@ -36,7 +36,7 @@ from keystead.host import data_directory, safe_paths, service_names, system
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import format_command, format_start_command
-from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives import process_hardening, secret, self_test
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.state import module_file, root_slot, store

@@ -19,7 +19,7 @@ from keystead.core.protocols.module_session.messages import (
 )
 from keystead.errors import ForbiddenError, NotFoundError, OfferMissing, OperatorError, PromiseBroken, Refusal
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.membership.membership import Membership

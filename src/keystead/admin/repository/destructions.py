@@ -18,9 +18,9 @@ from keystead.host.advice import format_command
 from keystead.host.terminal import confirm, print_message
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
-from keystead.persistence import lost_changes
 from keystead.persistence.database import Queries
-from keystead.persistence.lost_changes import LostChange
+from keystead.persistence.history import lost_changes
+from keystead.persistence.history.lost_changes import LostChange
 
 _EFFECTS: Final = {
     Destruction.UNKNOWN: "may destroy it: no security module could check the change, so make sure that Keystead runs",

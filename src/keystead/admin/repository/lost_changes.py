@@ -32,13 +32,14 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.identifiers import KeyId, key_id_from_arn
 from keystead.output.formatting import format_command, format_time
-from keystead.persistence import lost_changes, rolled_back_keys, sqlite
-from keystead.persistence.backups import read_last_test
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_pending import has_journal
-from keystead.persistence.lost_changes import DataLossSummary
+from keystead.persistence.domain.backups import read_last_test
+from keystead.persistence.engines import sqlite
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.history import lost_changes, rolled_back_keys
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_pending import has_journal
+from keystead.persistence.history.lost_changes import DataLossSummary
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.digest import sha256
 

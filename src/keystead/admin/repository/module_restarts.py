@@ -3,7 +3,7 @@
 from contextlib import chdir
 from pathlib import Path
 
-from keystead.admin.provision import systemd_units
+from keystead.admin.provision.layouts import systemd_units
 from keystead.host import service_names
 from keystead.host.endpoint import is_production_directory
 from keystead.output.formatting import format_command

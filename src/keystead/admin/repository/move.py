@@ -12,7 +12,7 @@ from keystead.host.advice import format_command
 from keystead.host.data_directory import SQLITE_FILE, DataDirectory
 from keystead.host.endpoint import is_production_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.persistence import copying, engine, sqlite
+from keystead.persistence.engines import copying, engine, sqlite
 
 
 def move_repository(url: str, data: Path, *, as_json: bool) -> int:

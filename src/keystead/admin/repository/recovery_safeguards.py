@@ -17,8 +17,8 @@ from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.safe_paths import resolve_private_directory
 from keystead.host.system import fsync_directory
 from keystead.output.formatting import format_command
-from keystead.persistence import lost_changes
 from keystead.persistence.database import Queries
+from keystead.persistence.history import lost_changes
 
 
 async def build_plan(data: Path, database: Queries) -> RecoveryPlan:

@@ -14,9 +14,9 @@ from keystead.core.keys.shredding import are_domain_keys_destroyed, find_recipie
 from keystead.host.advice import format_command
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, locate_repository
 from keystead.identifiers import KeyId
-from keystead.persistence import ended_keys
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys import ended_keys
 
 _MAX_INSPECTED_KEYS: Final = 500
 _MAX_PRINTED_KEYS: Final = 10

@@ -36,12 +36,13 @@ from keystead.host.setup_record import read_setup_record
 from keystead.host.system import HostClock
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
-from keystead.persistence import emergency_switch, lost_changes, rolled_back_keys
+from keystead.persistence import emergency_switch
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.kmip_index import PendingObject, list_objects_pending_deletion
-from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.history import lost_changes, rolled_back_keys
+from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.persistence.keys.kmip_index import PendingObject, list_objects_pending_deletion
+from keystead.persistence.keys.rewrapping import list_domain_keys_used_by_metadata
 from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import (

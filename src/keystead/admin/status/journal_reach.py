@@ -7,8 +7,8 @@ import msgspec
 from keystead.core.journal import MAX_RETAINED_BYTES, RETENTION_MS
 from keystead.output.formatting import format_elapsed, format_time
 from keystead.persistence.database import Database
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_pending import has_journal
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_pending import has_journal
 
 _BYTES_PER_MIB: Final = 1024 * 1024
 _FULL_BYTES: Final = MAX_RETAINED_BYTES * 9 // 10

@@ -13,7 +13,7 @@ from keystead.core.domain.change_preview import list_state_warnings
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.host import builtin_database, service_names
 from keystead.host.advice import complete_commands
-from keystead.persistence.engine import format_display_name, is_postgresql_url
+from keystead.persistence.engines.engine import format_display_name, is_postgresql_url
 
 
 def build_report(facts: HostFacts) -> StatusReport:

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.provision import systemd_units
+from keystead.admin.provision.layouts import systemd_units
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport

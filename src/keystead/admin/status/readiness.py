@@ -7,7 +7,8 @@ import msgspec
 
 from keystead.admin.backup.advice import suggest_proved_backup
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision import disk_encryption, existing_host, operator_keys
+from keystead.admin.provision import existing_host
+from keystead.admin.provision.changes import disk_encryption, operator_keys
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.advice import format_command

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.provision import systemd_units
+from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.status import next_steps
 from keystead.admin.status.health import read_monitoring_address
 from keystead.admin.status.next_steps import Problem

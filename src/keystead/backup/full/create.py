@@ -54,10 +54,13 @@ from keystead.host.safe_paths import (
 )
 from keystead.host.terminal import print_message
 from keystead.identifiers import DomainId
-from keystead.persistence import backups, domain_directory, journal_copy, rewrapping, sqlite
 from keystead.persistence.database import Statement, Transaction
-from keystead.persistence.database_copy import SQLITE_WRITE_ERRORS, copy_database
-from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
+from keystead.persistence.domain import backups, domain_directory
+from keystead.persistence.engines import sqlite
+from keystead.persistence.engines.database_copy import SQLITE_WRITE_ERRORS, copy_database
+from keystead.persistence.engines.engine import format_display_name, is_postgresql_url, open_database_context
+from keystead.persistence.history import journal_copy
+from keystead.persistence.keys import rewrapping
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 from keystead.primitives.randomness import SystemRandomness
 

@@ -29,8 +29,8 @@ from keystead.core.backup import catalog as backup_catalog
 from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof
 from keystead.core.backup.segments import SegmentChain, derive_stream_id
 from keystead.errors import ChangesStopped, FormatError, KeysteadError, PeerUnavailable
-from keystead.persistence import backups
-from keystead.persistence.lost_changes import summarize_losses
+from keystead.persistence.domain import backups
+from keystead.persistence.history.lost_changes import summarize_losses
 
 T = TypeVar("T")
 

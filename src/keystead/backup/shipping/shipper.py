@@ -33,11 +33,11 @@ from keystead.core.backup.segments import (
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, KeysteadError
-from keystead.persistence import lost_changes
 from keystead.persistence.database import Database
-from keystead.persistence.domain_directory import PENDING_DOMAIN_TOKEN_FILE
-from keystead.persistence.journal import SqlJournal, contains_checkpoint
-from keystead.persistence.sealed_file import parse_header
+from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE
+from keystead.persistence.history import lost_changes
+from keystead.persistence.history.journal import SqlJournal, contains_checkpoint
+from keystead.persistence.stores.sealed_file import parse_header
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.coordinator.installation.coordinator import EventLogger
 

@@ -28,8 +28,8 @@ from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.safe_paths import read_regular_file, write_new_file
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
-from keystead.persistence import sqlite
-from keystead.persistence.sealed_file import format_sealed_file_name
+from keystead.persistence.engines import sqlite
+from keystead.persistence.stores.sealed_file import format_sealed_file_name
 from keystead.primitives.digest import sha256
 
 T = TypeVar("T")

@@ -11,9 +11,10 @@ from keystead.core.domain.state import DomainState
 from keystead.core.ports import Disk
 from keystead.errors import FormatError
 from keystead.identifiers import DomainId
-from keystead.persistence import domain_directory, shared_store
 from keystead.persistence.database import Database
-from keystead.persistence.sealed_file import format_sealed_file_name
+from keystead.persistence.domain import domain_directory
+from keystead.persistence.stores import shared_store
+from keystead.persistence.stores.sealed_file import format_sealed_file_name
 from keystead.primitives.digest import sha256
 
 OWNERS_OF_ENCRYPTED_FILES: Final[Mapping[str, str]] = {

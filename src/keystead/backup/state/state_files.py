@@ -12,7 +12,7 @@ from keystead.core.backup.segments import BACKUP_ENCRYPTION_KEY_BYTES, SegmentCh
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
-from keystead.persistence.sealed_file import parse_header
+from keystead.persistence.stores.sealed_file import parse_header
 from keystead.primitives.randomness import SystemRandomness
 
 T = TypeVar("T")

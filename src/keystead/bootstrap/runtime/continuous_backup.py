@@ -23,8 +23,8 @@ from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Database
-from keystead.persistence.database_copy import copy_database
-from keystead.persistence.engine import is_postgresql_url
+from keystead.persistence.engines.database_copy import copy_database
+from keystead.persistence.engines.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
 
 

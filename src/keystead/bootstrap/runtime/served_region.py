@@ -19,9 +19,10 @@ from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import CACHE_TTL_SECONDS, RecordsCache
-from keystead.persistence import domain_directory, key_reader, key_writer, measured
 from keystead.persistence.database import Queries
-from keystead.persistence.engine import (
+from keystead.persistence.domain import domain_directory
+from keystead.persistence.engines import measured
+from keystead.persistence.engines.engine import (
     allow_standbys_in_emergency_mode,
     format_display_name,
     open_database,
@@ -29,13 +30,14 @@ from keystead.persistence.engine import (
     require_supported_database_schema,
     wait_for_database_address,
 )
+from keystead.persistence.keys import key_reader, key_writer
 from keystead.transport.clients import key_store_client
 from keystead.transport.modules import module_pool, session_keeper
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 from keystead.transport.shared_memory.request_activity import RequestActivity
 
 if TYPE_CHECKING:
-    from keystead.persistence.standbys import PostgresqlStandbys
+    from keystead.persistence.engines.standbys import PostgresqlStandbys
 
 
 class WorkerProcessSettings(msgspec.Struct, frozen=True):

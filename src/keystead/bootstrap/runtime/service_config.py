@@ -20,7 +20,7 @@ from keystead.errors import FormatError, OperatorError, Refusal, SealError
 from keystead.host.config import other_hosts, schema
 from keystead.host.small_files import read_key_file
 from keystead.identifiers import Region, is_region
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.modules.session_keeper import OperatorIdentity
 

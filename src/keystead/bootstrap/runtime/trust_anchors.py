@@ -20,7 +20,7 @@ from keystead.host.config import schema
 from keystead.host.config.toml_io import load
 from keystead.host.small_files import read_small_file
 from keystead.identifiers import DomainId, Region
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorPublicKey
 
 PARTNER_DOMAIN_POLL_INTERVAL_SECONDS: Final = 0.25

@@ -37,9 +37,9 @@ from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.small_files import read_key_file
 from keystead.identifiers import AccountId, DomainId
-from keystead.persistence.domain_directory import GENESIS_FILE, publish_genesis_document
-from keystead.persistence.domain_tokens import is_database_unused
-from keystead.persistence.engine import format_display_name, open_database_context, upgrade
+from keystead.persistence.domain.domain_directory import GENESIS_FILE, publish_genesis_document
+from keystead.persistence.domain.domain_tokens import is_database_unused
+from keystead.persistence.engines.engine import format_display_name, open_database_context, upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.authentication.credentials import CredentialStore

@@ -15,7 +15,7 @@ from keystead.host.endpoint import READINESS_POLL_INTERVAL_SECONDS
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import try_print_message
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.certificates import create_self_signed
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork

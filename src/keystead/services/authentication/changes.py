@@ -8,9 +8,13 @@ from functools import partial
 from keystead.core.audit.unstored_changes import IDENTITY_CONFLICT_CODE, MAYBE_STORED_PREFIX
 from keystead.core.ports import LockableDirectory, Randomness
 from keystead.errors import ConflictError, RepositoryError
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.sealed_file import MAX_FILE_GENERATION_NUMBER, SealedFile
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer, fetch_encrypted_file
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores.sealed_file import MAX_FILE_GENERATION_NUMBER, SealedFile
+from keystead.persistence.stores.shared_store import (
+    IDENTITY_STORE_NAME,
+    EncryptedFileSynchronizer,
+    fetch_encrypted_file,
+)
 from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.credentials import CredentialStore, IdentityStoreCache
 from keystead.services.authentication.reconciling import IdentityStoreReconciler

@@ -22,7 +22,7 @@ from keystead.core.identities.store_index import IdentityStoreIndex
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, root_arn
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.secret import Secret
 from keystead.services.authentication.access_key_generation import generate_access_key, generate_id
 from keystead.services.authentication.session_tokens import seal_session

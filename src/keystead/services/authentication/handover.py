@@ -11,7 +11,7 @@ from keystead.core.identities.store import SEALING_KEYS_CODEC, IdentityStore, Tr
 from keystead.core.protocols import authentication
 from keystead.errors import NotPermitted, UnknownOperator
 from keystead.identifiers import OperatorId
-from keystead.persistence.sealed_file import SealedFile, compute_fingerprint, derive_key_id
+from keystead.persistence.stores.sealed_file import SealedFile, compute_fingerprint, derive_key_id
 from keystead.primitives.hpke import encrypt_to_public_key
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey

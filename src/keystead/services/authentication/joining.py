@@ -8,9 +8,9 @@ from typing import Final
 
 from keystead.core.ports import Disk
 from keystead.errors import PeerUnavailable, Refusal
-from keystead.persistence.domain_directory import DomainDirectory
-from keystead.persistence.sealed_file import format_sealed_file_name, list_key_file_names
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME
+from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.stores.sealed_file import format_sealed_file_name, list_key_file_names
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 from keystead.services.authentication.store_codec import StoreCodec
 from keystead.services.authentication.store_file import open_store
 from keystead.transport.clients.identity_store_client import IdentityStoreClient

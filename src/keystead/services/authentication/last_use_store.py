@@ -21,8 +21,8 @@ from keystead.core.identities.principals import Identities
 from keystead.core.ports import LockableDirectory
 from keystead.errors import FormatError, OperatorError, RepositoryError
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.shared_last_uses import read_credential_usage_times, replace_credential_usage_times
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores.shared_last_uses import read_credential_usage_times, replace_credential_usage_times
 
 DIRECTORY_NAME: Final = "last-used"
 """A separate directory, so that its lock is independent of the identity store's."""

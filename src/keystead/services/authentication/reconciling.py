@@ -8,8 +8,8 @@ from keystead.core.identities.merging import StoreReconciliationAction, choose_r
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import FormatError
 from keystead.persistence.database import Database
-from keystead.persistence.sealed_file import MAX_FILE_GENERATION_NUMBER, derive_key_id, has_key_id
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
+from keystead.persistence.stores.sealed_file import MAX_FILE_GENERATION_NUMBER, derive_key_id, has_key_id
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
 from keystead.primitives.secret import Secret
 from keystead.services.authentication.credentials import CredentialStore
 

@@ -18,8 +18,8 @@ from keystead.core.ports import Clock, LockableDirectory
 from keystead.errors import ConflictError, OperatorError, PeerUnavailable, Refusal, UnknownSealingKey
 from keystead.identifiers import OperatorId
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.sealed_file import compute_fingerprint, derive_key_id
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores.sealed_file import compute_fingerprint, derive_key_id
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.error_reporting import report_errors
 from keystead.services.authentication.joining import POLL_INTERVAL_SECONDS, ConnectionsToOtherHosts

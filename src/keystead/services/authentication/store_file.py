@@ -11,7 +11,7 @@ from keystead.core.identities.principals import Identities
 from keystead.core.identities.store import IdentityStore, SealingKey, SealingKeyPurpose
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError
-from keystead.persistence.sealed_file import KEY_BYTES, SealedFile, has_key_id, unseal_file
+from keystead.persistence.stores.sealed_file import KEY_BYTES, SealedFile, has_key_id, unseal_file
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 from keystead.services.authentication.store_codec import StoreCodec, encode_store, is_valid_identity

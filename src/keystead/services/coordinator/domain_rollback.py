@@ -9,7 +9,7 @@ from keystead.core.domain.installation import TokenInstallationStage
 from keystead.errors import FormatError, RepositoryError
 from keystead.identifiers import OperatorId
 from keystead.persistence.database import Queries
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
 
 POLL_INTERVAL_SECONDS: Final = 2.0

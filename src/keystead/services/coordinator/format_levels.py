@@ -24,7 +24,7 @@ from keystead.core.protocols.module_session.messages import (
 )
 from keystead.errors import FormatError, NeedsHigherLevel, PeerUnavailable, ProcessesTooOld, Refusal, RepositoryError
 from keystead.identifiers import ModuleId, OperatorId
-from keystead.persistence.domain_directory import publish_data_format_level
+from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
 

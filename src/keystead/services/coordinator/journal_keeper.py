@@ -12,9 +12,9 @@ from keystead.core.domain import change_request
 from keystead.core.ports import Clock
 from keystead.errors import InstallationDenied, KeysteadError
 from keystead.persistence.database import Database
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_copy import JournalCopy
-from keystead.persistence.lost_changes import (
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_copy import JournalCopy
+from keystead.persistence.history.lost_changes import (
     DataLossSummary,
     JournalComparisonOutcome,
     compare_with_journal_copy,

@@ -12,11 +12,11 @@ from keystead.core import journal, metrics
 from keystead.core.current_records import NO_RECORD, Fingerprint
 from keystead.errors import KeysteadError
 from keystead.identifiers import KeyId
-from keystead.persistence import rolled_back_keys
 from keystead.persistence.database import Database
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.key_index import IndexedKey, KeyIndex
-from keystead.persistence.lost_changes import summarize_losses
+from keystead.persistence.history import rolled_back_keys
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.key_index import IndexedKey, KeyIndex
+from keystead.persistence.history.lost_changes import summarize_losses
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.services.coordinator.journal_keeper import LOST_CHANGES_ADVICE, ThrottledLog
 

@@ -15,10 +15,10 @@ from keystead.core.protocols.coordination import DomainStatus
 from keystead.core.protocols.module_session.messages import ReadAlarm, TamperAlarmResponse
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.identifiers import ModuleId
-from keystead.persistence.backups import read_last_backup_content, read_last_test
 from keystead.persistence.database import Database
-from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
-from keystead.persistence.rotations import read_last_backup
+from keystead.persistence.domain.backups import read_last_backup_content, read_last_test
+from keystead.persistence.domain.rotations import read_last_backup
+from keystead.persistence.keys.rewrapping import list_domain_keys_used_by_metadata
 from keystead.services.coordinator.disk_space import DiskSpaceMonitor, LowDiskSpaceNotice
 from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.delay_monitor import (

@@ -6,7 +6,7 @@ from typing import Final
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.errors import PeerUnavailable
-from keystead.persistence.lease import LeaseGuardedDatabase
+from keystead.persistence.locking.lease import LeaseGuardedDatabase
 
 MAX_PENDING_MESSAGES: Final = 16
 """Limit on an operator's messages that are buffered until the leader is connected."""

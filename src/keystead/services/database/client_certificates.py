@@ -13,7 +13,7 @@ import msgspec
 from keystead.core.ports import Disk
 from keystead.core.protocols.introductions import DatabaseHostAnnouncement
 from keystead.errors import FormatError
-from keystead.persistence import service_users
+from keystead.persistence.engines import service_users
 from keystead.primitives.digest import sha256
 from keystead.primitives.pinned_certificates import require_subject
 from keystead.services.database import files

@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from keystead.persistence import service_users
 from keystead.persistence.database import Queries
+from keystead.persistence.engines import service_users
 
 _LIST_TABLES_SQL: Final = """
 SELECT CAST(relname AS TEXT), CAST(oid AS BIGINT), pg_is_in_recovery() FROM pg_class

@@ -16,7 +16,7 @@ from keystead.core.protocols.introductions import (
     DatabaseHostAnnouncement,
 )
 from keystead.errors import PeerUnavailable
-from keystead.persistence import service_users
+from keystead.persistence.engines import service_users
 from keystead.services.database.files import CLIENT_CERTIFICATES_FILE, DATA_DIRECTORY, DatabaseDirectories
 from keystead.services.database.json_client import LOOPBACK, JsonClient
 from keystead.services.database.skipped_timelines import PostgresqlTimelinePlaceholders

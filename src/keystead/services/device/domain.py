@@ -11,7 +11,7 @@ from keystead.core.domain import domain_token, promise, succession
 from keystead.core.domain.state import DomainState
 from keystead.errors import NotExportable
 from keystead.identifiers import ModuleId
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 
 
 class DomainMembershipTracker:

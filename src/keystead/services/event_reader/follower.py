@@ -22,7 +22,7 @@ from keystead.core.audit.blocks import (
 )
 from keystead.core.ports import Clock, Network
 from keystead.identifiers import ModuleId
-from keystead.persistence.event_index import EventIndex, TrailPosition
+from keystead.persistence.events.event_index import EventIndex, TrailPosition
 from keystead.transport.clients.audit_trail_client import query_audit_trail
 
 Reporter: TypeAlias = Callable[..., object]

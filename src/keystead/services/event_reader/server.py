@@ -32,7 +32,7 @@ from keystead.core.protocols.event_lookup import (
 from keystead.core.protocols.signed import get_active_member_keys, verify_module_message
 from keystead.errors import FormatError, PeerUnavailable, Refusal
 from keystead.identifiers import ModuleId
-from keystead.persistence.event_index import EventIndex
+from keystead.persistence.events.event_index import EventIndex
 from keystead.services.event_reader.follower import Reporter, TrailFollower
 from keystead.transport.unix import MAX_MESSAGE_BYTES
 

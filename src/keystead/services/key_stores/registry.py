@@ -9,7 +9,7 @@ from keystead.core.encoding import StrictCodec
 from keystead.core.key_stores.store import KeyStore
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import ProofReplayed
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 

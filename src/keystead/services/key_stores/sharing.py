@@ -11,8 +11,12 @@ from typing import Final, TypeAlias
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError, SealError
 from keystead.persistence.database import Database
-from keystead.persistence.sealed_file import SealedFile
-from keystead.persistence.shared_store import KEY_STORE_REGISTRY_NAME, EncryptedFileSynchronizer, fetch_encrypted_file
+from keystead.persistence.stores.sealed_file import SealedFile
+from keystead.persistence.stores.shared_store import (
+    KEY_STORE_REGISTRY_NAME,
+    EncryptedFileSynchronizer,
+    fetch_encrypted_file,
+)
 from keystead.primitives.secret import Secret
 from keystead.services.key_stores.registry import KeyStoreRegistry
 

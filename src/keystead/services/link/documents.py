@@ -13,7 +13,7 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import links
 from keystead.errors import Refusal, WrongPredecessor
 from keystead.identifiers import DomainId, ModuleId
-from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.services.link.hosts import KnownHosts
 
 POLL_INTERVAL_SECONDS: Final = 1.0

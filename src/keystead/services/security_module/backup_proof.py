@@ -11,7 +11,7 @@ from keystead.core.ports import Randomness
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import OperatorError, RecordError, Refusal
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.membership.membership import Membership
 from keystead.services.security_module.state import root_slot, store

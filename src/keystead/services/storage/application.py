@@ -18,28 +18,29 @@ from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.authentication import StorageRequest
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
 from keystead.errors import PeerUnavailable, ServiceError
-from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.authorization import RequestAuthorizer
-from keystead.services.storage.bucket_changes import WHOLE_BUCKET_OPERATIONS
-from keystead.services.storage.bucket_records import BucketRecordStore
-from keystead.services.storage.buckets import BucketHandler
-from keystead.services.storage.changes import ObjectMetadataHandler
-from keystead.services.storage.copies import CopyHandler
-from keystead.services.storage.cors_rules import CorsHandler
-from keystead.services.storage.data_key_provider import (
+from keystead.services.storage.encryption.data_key_provider import (
     AuthenticationService,
     DataKeyProvider,
     KeyService,
 )
-from keystead.services.storage.deletions import delete_objects, parse_deletions
-from keystead.services.storage.envelopes import EnvelopeBuilder
+from keystead.services.storage.encryption.envelopes import EnvelopeBuilder
 from keystead.services.storage.format_level import FormatLevelCache, FormatLevelReader
-from keystead.services.storage.listings import ListingHandler
-from keystead.services.storage.missing_objects import hide_missing_object, report_delete_marker
-from keystead.services.storage.object_locks import ObjectLockHandler
-from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.objects import ObjectHandler, select_headers
-from keystead.services.storage.part_records import gather_in_batches
+from keystead.services.storage.handlers.bucket_changes import WHOLE_BUCKET_OPERATIONS
+from keystead.services.storage.handlers.buckets import BucketHandler
+from keystead.services.storage.handlers.changes import ObjectMetadataHandler
+from keystead.services.storage.handlers.copies import CopyHandler
+from keystead.services.storage.handlers.deletions import delete_objects, parse_deletions
+from keystead.services.storage.handlers.listings import ListingHandler
+from keystead.services.storage.handlers.missing_objects import hide_missing_object, report_delete_marker
+from keystead.services.storage.handlers.object_locks import ObjectLockHandler
+from keystead.services.storage.handlers.objects import ObjectHandler, select_headers
+from keystead.services.storage.handlers.uploads import MultipartUploadHandler
+from keystead.services.storage.records.amendments import AmendmentStore
+from keystead.services.storage.records.bucket_records import BucketRecordStore
+from keystead.services.storage.records.cors_rules import CorsHandler
+from keystead.services.storage.records.part_records import gather_in_batches
+from keystead.services.storage.records.ttl_cache import TtlCache
 from keystead.services.storage.requests import AuthorizedRequest, ReceivedRequest
 from keystead.services.storage.responses import (
     build_error_response,
@@ -47,11 +48,10 @@ from keystead.services.storage.responses import (
     convert_etags_for_object_store,
     to_client_error,
 )
-from keystead.services.storage.stored_objects import ObjectReader
-from keystead.services.storage.transfers import TransferLimiter
-from keystead.services.storage.ttl_cache import TtlCache
-from keystead.services.storage.uploads import MultipartUploadHandler
-from keystead.services.storage.write_locks import MAX_DECISION_AGE_SECONDS, READ_METHODS, WriteLockManager
+from keystead.services.storage.store.object_store import ObjectStore
+from keystead.services.storage.store.stored_objects import ObjectReader
+from keystead.services.storage.store.transfers import TransferLimiter
+from keystead.services.storage.store.write_locks import MAX_DECISION_AGE_SECONDS, READ_METHODS, WriteLockManager
 
 RequestHandler: TypeAlias = Callable[[AuthorizedRequest, BaseRequest], Awaitable[StreamResponse]]
 FailureReporter: TypeAlias = Callable[[str, str], None]

@@ -15,12 +15,12 @@ from keystead.core.objects.document_schemas import SCHEMA_BY_OPERATION, rebuild_
 from keystead.core.objects.requests import ObjectRequest
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.bodies import RequestBody
-from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.checksums import CHECKSUM_HEADER_PREFIX
-from keystead.services.storage.data_key_provider import DataKeyProvider
-from keystead.services.storage.deletions import parse_deletions
+from keystead.services.storage.encryption.data_key_provider import DataKeyProvider
+from keystead.services.storage.handlers.deletions import parse_deletions
+from keystead.services.storage.handlers.uploads import MultipartUploadHandler
+from keystead.services.storage.records.bucket_records import BucketRecordStore
 from keystead.services.storage.requests import AuthorizedRequest, ReceivedRequest
-from keystead.services.storage.uploads import MultipartUploadHandler
 
 _BUCKET_RECORD_OPERATIONS: Final = frozenset(
     ("CreateBucket", "PutBucketPolicy", "DeleteBucketPolicy", *SETTING_UPDATER_BY_OPERATION)

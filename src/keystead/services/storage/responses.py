@@ -16,7 +16,7 @@ from keystead.core.objects.headers import ENCRYPTION_HEADER, KMS_KEY_HEADER
 from keystead.core.protocols.sigv4.s3 import extract_expected_region
 from keystead.core.request_ids import format_request_id
 from keystead.errors import PeerUnavailable, ServiceError
-from keystead.services.storage.object_store import StoreError
+from keystead.services.storage.store.object_store import StoreError
 
 XML_CONTENT_TYPE: Final = "application/xml"
 _FORWARDED_HEADERS: Final = frozenset(

@@ -10,7 +10,7 @@ from keystead.core.domain.change_request import SSHSIG_NAMESPACE, AddDomainKey
 from keystead.core.domain.quorum import QuorumRules
 from keystead.errors import OperatorError
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from tests.simulators.modules import publish
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
 

@@ -15,7 +15,7 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import GENESIS_FILE, publish_genesis_document
+from keystead.persistence.domain.domain_directory import GENESIS_FILE, publish_genesis_document
 from tests.simulators.forgery import forge_genesis
 from tests.simulators.modules import ModuleDomain
 from tests.simulators.parties import Parties, approve_request, make_person

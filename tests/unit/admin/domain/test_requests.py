@@ -8,7 +8,7 @@ from keystead.admin.domain import installation
 from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import QuorumRules, RequestKind, RuleForRequestKind
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
 
 ADA, BEN = make_person("ada"), make_person("ben")

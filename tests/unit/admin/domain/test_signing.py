@@ -20,7 +20,7 @@ from keystead.core.domain.succession import verify_change_request
 from keystead.errors import SignatureError
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.parties import Parties, Person, make_quorum_rule
 

@@ -16,7 +16,7 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.errors import SignatureError
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import build_signed_data, encode_sshsig
 from tests.simulators.modules import publish
 from tests.simulators.parties import Parties, make_person, make_quorum_rule

@@ -20,7 +20,7 @@ from keystead.host.service_names import (
 )
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import GENESIS_FILE, DomainTokenFiles
+from keystead.persistence.domain.domain_directory import GENESIS_FILE, DomainTokenFiles
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import DomainTokenInstaller
 from keystead.services.coordinator.installation.ledger import DomainTokenChain

@@ -8,8 +8,8 @@ from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.identities.principals import Identity, add_access_key, remove_access_key
 from keystead.errors import ConflictError, PeerUnavailable
 from keystead.identifiers import AccountId
-from keystead.persistence.sealed_file import format_sealed_file_name, list_key_file_names
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME
+from keystead.persistence.stores.sealed_file import format_sealed_file_name, list_key_file_names
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.server import ClientConnection

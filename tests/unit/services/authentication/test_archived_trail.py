@@ -15,7 +15,7 @@ from keystead.core.audit.reading import TrailReader
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.errors import NotWrittenDown
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import publish_data_format_level
+from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.authentication.audit_trail import ArchivableAuditTrail, IdentityAuditTrail
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, SERVICE, read_host_audit_trail
 

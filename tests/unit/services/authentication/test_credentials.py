@@ -8,7 +8,7 @@ from keystead.core.identities.principals import Identity, put_identity
 from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import FormatError, NeedsHigherLevel, SealError, UnknownSealingKey
 from keystead.identifiers import AccountId
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import MAX_RELOADS_AFTER_FAILED_LOOKUPS, CredentialStore

@@ -10,7 +10,7 @@ from keystead.core.domain.state import Permission
 from keystead.core.protocols import authentication
 from keystead.core.protocols.authentication import IdentityStoreResponse
 from keystead.errors import KeysteadError, NotPermitted, PeerUnavailable, SealError, SignatureError
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.services.authentication.handover import IdentityStorePeerHandler

@@ -9,8 +9,8 @@ import pytest
 from keystead.core.identities.last_used import LAST_USED_RESOLUTION_MS, LastUse, LastUseTracker
 from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.host.system import HostDisk
-from keystead.persistence import engine
-from keystead.persistence.shared_last_uses import read_credential_usage_times, replace_credential_usage_times
+from keystead.persistence.engines import engine
+from keystead.persistence.stores.shared_last_uses import read_credential_usage_times, replace_credential_usage_times
 from keystead.services.authentication.last_use_store import FILE_NAME, LastUsedTimeSynchronizer
 from tests.simulators.identity_clients import ACCOUNT, REGION, IdentityClients
 from tests.simulators.simulated_host import DEFAULT_TIME_MS

@@ -8,7 +8,7 @@ from keystead.core.identities.session import StsSession
 from keystead.core.identities.store import SealingKey, SealingKeyPurpose
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, root_arn
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.services.authentication.authenticator import SignatureVerifier
 from keystead.services.authentication.credentials import CredentialStore

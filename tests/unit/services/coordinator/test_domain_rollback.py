@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 from keystead.core.domain.change_request import RemoveOperator
 from keystead.core.domain.installation import DomainVersionReference, TokenInstallationStage
-from keystead.persistence import engine
-from keystead.persistence.domain_directory import DomainDirectory
-from keystead.persistence.domain_tokens import UPSERT_SUBMITTED_TOKEN_SQL
+from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_tokens import UPSERT_SUBMITTED_TOKEN_SQL
+from keystead.persistence.engines import engine
 from keystead.services.coordinator import domain_rollback
 from tests.simulators.modules import ModuleDomain
 from tests.unit.persistence.test_domain_directory import make_disk_with_genesis

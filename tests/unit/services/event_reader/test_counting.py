@@ -18,7 +18,7 @@ from keystead.core.protocols.event_counts import AUDIT_EVENT_COUNTS_CODEC
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS, IdentityPolicyClaims
 from keystead.errors import ProofExpired, SignatureError
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
-from keystead.persistence import event_counters, event_index
+from keystead.persistence.events import event_counters, event_index
 from keystead.services.event_reader.server import POLL_INTERVAL_SECONDS
 from tests.simulators.audit_trails import make_session_claims, make_user_claims
 from tests.simulators.event_lookup import ACCOUNT, SECOND_ACCOUNT, EventLookupHost

@@ -22,11 +22,11 @@ from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, 
 from keystead.core.policy.document import PolicyKind
 from keystead.core.protocols.aws_json.extension import DESCRIBE_DOMAIN_OPERATION
 from keystead.key_requests.execution import ExecutedRequest
-from keystead.persistence.domain_progress import SqlDomainStatusReader
-from keystead.persistence.domain_tokens import SqlTokenRepository
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_writer import SqlWriteFenceForDomainKeys
-from keystead.persistence.rotations import SqlRotationRepository
+from keystead.persistence.domain.domain_progress import SqlDomainStatusReader
+from keystead.persistence.domain.domain_tokens import SqlTokenRepository
+from keystead.persistence.domain.rotations import SqlRotationRepository
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys.key_writer import SqlWriteFenceForDomainKeys
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
 from tests.simulators.loop import simulate

@@ -13,7 +13,7 @@ from keystead.core.domain.change_request import DomainChange
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import links
-from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.link.documents import DomainVersionSynchronizer
 from keystead.services.link.hosts import KnownHosts

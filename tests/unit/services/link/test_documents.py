@@ -12,7 +12,7 @@ from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.state import Operator, Permission
 from keystead.core.protocols import links
 from keystead.errors import FormatError
-from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
 from keystead.services.link.documents import (
     MAX_SYNC_CONNECTIONS_PER_HOST,
     DomainSyncConnection,

@@ -14,7 +14,7 @@ from keystead.core.protocols.links import (
     HostList,
 )
 from keystead.errors import FormatError
-from keystead.persistence.domain_directory import publish_data_format_level
+from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.link.hosts import KnownHosts
 from tests.unit.services.link.joined_hosts import Domain, Host, run_on_uvloop
 

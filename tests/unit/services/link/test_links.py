@@ -17,7 +17,7 @@ from keystead.core.domain.change_request import AddOperator, RemoveOperator
 from keystead.core.domain.state import Operator, Permission
 from keystead.core.protocols.links import ForwardConnectionRequest, Opening, StartDomainSyncRequest
 from keystead.errors import PeerUnavailable
-from keystead.persistence.domain_directory import DomainTokenFiles
+from keystead.persistence.domain.domain_directory import DomainTokenFiles
 from keystead.primitives import operator_certificates
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.link import server, trust

@@ -13,7 +13,7 @@ from keystead.core.objects.data_keys import render_tagging_document
 from keystead.core.objects.documents import encode_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
 from keystead.core.objects.requests import ObjectName
-from keystead.services.storage.orphans import find_orphaned_amendments
+from keystead.services.storage.records.orphans import find_orphaned_amendments
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.unit.services.storage.test_objects import CONTENT, Installation, run_with_installation

@@ -4,7 +4,7 @@ import pytest
 
 from keystead.core.objects.documents import encode_document, parse_document
 from keystead.errors import ServiceError
-from keystead.services.storage.deletions import format_deletions, parse_deletions
+from keystead.services.storage.handlers.deletions import format_deletions, parse_deletions
 from keystead.services.storage.responses import to_client_error
 
 

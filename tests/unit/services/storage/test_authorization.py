@@ -19,7 +19,7 @@ from keystead.core.protocols.authentication import RequestFailure
 from keystead.core.protocols.aws_json.extension import CREATE_KEY_OPERATION
 from keystead.errors import ServiceError
 from keystead.identifiers import alias_arn
-from keystead.services.storage.upload_records import hash_upload_path_and_id
+from keystead.services.storage.records.upload_records import hash_upload_path_and_id
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import Entry
 from tests.simulators.storage_service import ACCOUNT, REGION

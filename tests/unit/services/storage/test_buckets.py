@@ -10,9 +10,9 @@ from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.objects.requests import parse_s3_request
 from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ServiceError
-from keystead.services.storage.buckets import BucketHandler
-from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.handlers.buckets import BucketHandler
 from keystead.services.storage.requests import AuthorizedRequest
+from keystead.services.storage.store.object_store import ObjectStore
 
 CONFIGURATION_WITH_TAGS = encode_document(
     "CreateBucketConfiguration", {"Tags": {"Tag": {"Key": "team", "Value": "red"}}}

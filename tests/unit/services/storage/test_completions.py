@@ -6,8 +6,8 @@ from random import Random  # noqa: TID251 - the seed is the same in each run
 from keystead.core.objects.data_keys import ENVELOPE_HEADER
 from keystead.core.objects.requests import ObjectName
 from keystead.primitives.digest import sha256
-from keystead.services.storage.completions import CompletionGuard
-from keystead.services.storage.upload_records import build_upload_record_path
+from keystead.services.storage.records.upload_records import build_upload_record_path
+from keystead.services.storage.workarounds.completions import CompletionGuard
 from tests.simulators.object_store import SimObjectStore
 
 

@@ -6,8 +6,8 @@ from random import Random  # noqa: TID251 - the seed is the same in each run
 import pytest
 
 from keystead.core.objects.documents import encode_document
-from keystead.services.storage.lifecycle_monitor import LifecycleRuleMonitor
-from keystead.services.storage.store_products import ObjectStoreSoftware
+from keystead.services.storage.lifecycle.lifecycle_monitor import LifecycleRuleMonitor
+from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import Entry, SimObjectStore, StoreResponse
 

@@ -10,9 +10,9 @@ from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import parse_s3_request
 from keystead.errors import ServiceError
-from keystead.services.storage.listings import ListingHandler
+from keystead.services.storage.handlers.listings import ListingHandler
 from keystead.services.storage.requests import ReceivedRequest
-from keystead.services.storage.store_products import ObjectStoreSoftware
+from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware
 
 
 @pytest.mark.parametrize("most", ["-1", "x", "9" * 5_000, "%D9%A1%D9%A1"])

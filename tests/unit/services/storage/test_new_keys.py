@@ -4,7 +4,7 @@ import pytest
 
 from keystead.core.keys.record import AliasChange, KeyChange, KeyTransaction
 from keystead.errors import DuplicateError, PeerUnavailable, RepositoryUnavailable
-from keystead.services.storage.key_writer import KeyCreationWaiter
+from keystead.services.storage.encryption.key_writer import KeyCreationWaiter
 from tests.simulators.loop import simulate
 
 ALIAS = AliasChange("1" * 12, "us-east-1", "alias/aws/s3", "new", None)

@@ -9,7 +9,7 @@ from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ServiceError
 from keystead.host.system import HostClock
 from keystead.primitives.tls import create_client_context
-from keystead.services.storage.object_store import ObjectStore, StoreError
+from keystead.services.storage.store.object_store import ObjectStore, StoreError
 
 HEAD = b"HTTP/1.1 %b\r\nContent-Length: %d\r\n\r\n"
 
@@ -105,7 +105,7 @@ def test_certificate_authorities_are_loaded_once_and_only_for_https(monkeypatch,
         await store.start()
         await store.close()
 
-    monkeypatch.setattr("keystead.services.storage.object_store.create_client_context", create_context)
+    monkeypatch.setattr("keystead.services.storage.store.object_store.create_client_context", create_context)
     monkeypatch.setattr("aiohttp.TCPConnector", create_connector)
     asyncio.run(start_and_close())
     assert len(contexts) == context_count

@@ -16,8 +16,8 @@ from keystead.core.objects.data_keys import (
     render_tagging_document,
 )
 from keystead.core.objects.headers import KMS_KEY_HEADER
-from keystead.services.storage.objects import parse_byte_range
-from keystead.services.storage.write_locks import WriteLockManager
+from keystead.services.storage.handlers.objects import parse_byte_range
+from keystead.services.storage.store.write_locks import WriteLockManager
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore
 from tests.simulators.simulated_host import SeededRandomness, SimClock

@@ -10,7 +10,7 @@ import pytest
 from keystead.errors import SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage.checksums import PartChecksums
-from keystead.services.storage.part_records import PartChecksumStore
+from keystead.services.storage.records.part_records import PartChecksumStore
 from tests.simulators.simulated_host import SeededRandomness
 
 PARTS = (b"first part", b"second", b"")

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from keystead.errors import ServiceError
-from keystead.services.storage.bucket_records import BucketRecordStore, SystemBucketTaken
-from keystead.services.storage.ttl_cache import TtlCache
+from keystead.services.storage.records.bucket_records import BucketRecordStore, SystemBucketTaken
+from keystead.services.storage.records.ttl_cache import TtlCache
 from tests.simulators.simulated_host import SettableClock
 
 

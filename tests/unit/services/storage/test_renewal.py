@@ -9,9 +9,9 @@ from keystead.core.objects.buckets import Bucket, decrypt_bucket_record, encrypt
 from keystead.core.protocols.authentication import ResealBucketRecordsRequest
 from keystead.errors import PeerUnavailable, SealError, ServiceError
 from keystead.services.authentication.record_resealing import BucketRecordReencrypter
-from keystead.services.storage.bucket_records import BucketRecordStore
-from keystead.services.storage.record_renewal import BucketRecordReencryptor
-from keystead.services.storage.ttl_cache import TtlCache
+from keystead.services.storage.records.bucket_records import BucketRecordStore
+from keystead.services.storage.records.record_renewal import BucketRecordReencryptor
+from keystead.services.storage.records.ttl_cache import TtlCache
 from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, SettableClock
 from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS, Database, Domain, Host, Wire

@@ -9,9 +9,9 @@ from keystead.core.objects.data_keys import render_tagging_document
 from keystead.core.objects.documents import encode_document
 from keystead.core.objects.lifecycle import TagFilter, find_expiration_rule_ids, find_tag_filters
 from keystead.errors import ServiceError
-from keystead.services.storage.null_versions import ObjectVersions
-from keystead.services.storage.store_products import ObjectStoreSoftware, detect_object_store_product
-from keystead.services.storage.versions import StoredVersion
+from keystead.services.storage.store.versions import StoredVersion
+from keystead.services.storage.workarounds.null_versions import ObjectVersions
+from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware, detect_object_store_product
 from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.unit.services.storage.test_objects import run_with_installation
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from keystead.errors import ServiceError
-from keystead.services.storage.transfers import TransferLimiter
+from keystead.services.storage.store.transfers import TransferLimiter
 from tests.simulators.simulated_host import SettableClock
 
 MEBIBYTE = 1024 * 1024

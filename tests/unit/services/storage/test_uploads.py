@@ -12,17 +12,17 @@ from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.secret import Secret
-from keystead.services.storage.data_key_provider import DataKey
-from keystead.services.storage.part_records import PartChecksumStore
-from keystead.services.storage.requests import AuthorizedRequest, ReceivedRequest
-from keystead.services.storage.store_products import ObjectStoreSoftware
-from keystead.services.storage.uploads import (
+from keystead.services.storage.encryption.data_key_provider import DataKey
+from keystead.services.storage.handlers.uploads import (
     _CHECKSUMS_SUFFIX,
     ListedPart,
     MultipartUploadHandler,
     _build_part_record_path,
     parse_listed_parts,
 )
+from keystead.services.storage.records.part_records import PartChecksumStore
+from keystead.services.storage.requests import AuthorizedRequest, ReceivedRequest
+from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware
 from tests.simulators.simulated_host import SeededRandomness, SettableClock
 
 BLOB = CiphertextBlob(KeyId("0123abcd-0123-4567-89ab-0123456789ab"), 1, bytes(16), bytes(80)).encode()

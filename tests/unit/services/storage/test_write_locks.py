@@ -10,10 +10,10 @@ from keystead.core.objects.documents import encode_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
 from keystead.core.objects.operations import OPERATIONS
 from keystead.errors import RepositoryUnavailable
-from keystead.persistence.locks import FileLockTable
-from keystead.services.storage import write_locks
+from keystead.persistence.locking.locks import FileLockTable
 from keystead.services.storage.bodies import RequestBody
-from keystead.services.storage.write_locks import WriteLockManager
+from keystead.services.storage.store import write_locks
+from keystead.services.storage.store.write_locks import WriteLockManager
 from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.simulators.storage_service import REGION
 from tests.unit.services.storage.test_authorization import RECORD_PATH, build_request, get_error_code, run_guarded

@@ -24,7 +24,8 @@ from keystead.core.identities.entry_fields import index_entries
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence import sealed_file, shared_store, sqlite
+from keystead.persistence.engines import sqlite
+from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.store_codec import StoreCodec

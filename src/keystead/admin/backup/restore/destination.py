@@ -22,11 +22,11 @@ from keystead.host.data_directory import (
 from keystead.host.directory_stamp import write_stamp
 from keystead.host.safe_paths import sync_with_parent, write_new_file
 from keystead.host.system import HostClock
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_pending import has_journal
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.sqlite import merge_wal
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_pending import has_journal
 from keystead.persistence.schema import SqlDataFormatLevelRepository
-from keystead.persistence.sqlite import merge_wal
 
 _PUBLIC_FILE_MODE: Final = 0o644
 

@@ -51,11 +51,12 @@ from keystead.errors import (
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_time
-from keystead.persistence import engine, lost_changes, sqlite
 from keystead.persistence.database import Database, Transaction
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_replay import replay_change
-from keystead.persistence.sealed_file import parse_header
+from keystead.persistence.engines import engine, sqlite
+from keystead.persistence.history import lost_changes
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_replay import replay_change
+from keystead.persistence.stores.sealed_file import parse_header
 from keystead.primitives.digest import sha256
 
 MAX_S3_ATTEMPTS: Final = 7

@@ -18,8 +18,8 @@ from keystead.host import service_names
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId, ModuleId
-from keystead.persistence import sealed_file, shared_store
-from keystead.persistence.domain_directory import PENDING_DOMAIN_TOKEN_FILE, DomainDirectory
+from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE, DomainDirectory
+from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 

@@ -27,11 +27,13 @@ from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_command
-from keystead.persistence import key_copies, key_index, lost_changes, rolled_back_keys, sqlite
 from keystead.persistence.database import Database
-from keystead.persistence.engine import is_postgresql_url, open_database_context
-from keystead.persistence.journal import SqlJournal, contains_checkpoint
-from keystead.persistence.journal_copy import build_copy_path
+from keystead.persistence.engines import sqlite
+from keystead.persistence.engines.engine import is_postgresql_url, open_database_context
+from keystead.persistence.history import key_index, lost_changes, rolled_back_keys
+from keystead.persistence.history.journal import SqlJournal, contains_checkpoint
+from keystead.persistence.history.journal_copy import build_copy_path
+from keystead.persistence.keys import key_copies
 from keystead.primitives import age
 from keystead.primitives.process_hardening import disable_memory_dumps
 from keystead.primitives.randomness import SystemRandomness

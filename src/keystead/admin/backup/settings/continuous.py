@@ -46,8 +46,8 @@ from keystead.host.data_directory import (
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
-from keystead.persistence.domain_directory import read_data_format_level
-from keystead.persistence.engine import is_postgresql_url
+from keystead.persistence.domain.domain_directory import read_data_format_level
+from keystead.persistence.engines.engine import is_postgresql_url
 
 FIRST_SEGMENT_TIMEOUT_SECONDS: Final = 30.0
 _POLL_INTERVAL_SECONDS: Final = 0.2

@@ -6,12 +6,12 @@ These files, the *sealed stores*, are the identity store and the key store regis
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.provision import systemd_units
+from keystead.admin.provision.layouts import systemd_units
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host.config import production
-from keystead.persistence.sealed_file import format_sealed_file_name
+from keystead.persistence.stores.sealed_file import format_sealed_file_name
 
 ENCRYPTED_STORE_COPY_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
 """Where systemd puts copies of the encrypted identity store and key store registry for the coordinator."""

@@ -28,10 +28,10 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
-from keystead.persistence import lost_changes
-from keystead.persistence.domain_directory import read_data_format_level
-from keystead.persistence.engine import open_database_context
-from keystead.persistence.journal import SqlJournal
+from keystead.persistence.domain.domain_directory import read_data_format_level
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.history import lost_changes
+from keystead.persistence.history.journal import SqlJournal
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.sealing import NONCE_BYTES
 

@@ -17,8 +17,8 @@ from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, Repo
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, DataDirectory, locate_repository
 from keystead.host.terminal import print_message
-from keystead.persistence.backups import read_last_test
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.domain.backups import read_last_test
+from keystead.persistence.engines.engine import open_database_context
 from keystead.primitives import age
 
 _NEXT_STEP: Final = (

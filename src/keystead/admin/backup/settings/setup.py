@@ -43,7 +43,7 @@ from keystead.host.data_directory import (
 from keystead.host.service_user import act_as_owner
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
-from keystead.persistence.engine import open_database_context
+from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives import age
 from keystead.primitives.randomness import SystemRandomness

@@ -6,9 +6,9 @@ from keystead.admin.backup import advice
 from keystead.core.backup.catalog import Proof
 from keystead.core.domain.state import DomainState
 from keystead.output.formatting import format_elapsed
-from keystead.persistence.backups import read_last_backup_content
 from keystead.persistence.database import Database
-from keystead.persistence.rotations import read_last_backup
+from keystead.persistence.domain.backups import read_last_backup_content
+from keystead.persistence.domain.rotations import read_last_backup
 
 
 class BackupReport(msgspec.Struct, frozen=True):

@@ -20,7 +20,7 @@ from keystead.core.objects.layout import MIN_PART_BYTES
 from keystead.core.objects.locks import is_locked
 from keystead.errors import ServiceError
 from keystead.host.system import HostClock
-from keystead.services.storage.store_products import ObjectStoreSoftware
+from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware
 
 _CONCURRENT_WRITER_COUNT: Final = 8
 _CONCURRENT_WRITE_ROUND_COUNT: Final = 4

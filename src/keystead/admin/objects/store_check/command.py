@@ -15,7 +15,7 @@ from keystead.errors import ForbiddenError, ServiceError, UnreachableError, Usag
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.storage.object_store import ObjectStore, StoreError
+from keystead.services.storage.store.object_store import ObjectStore, StoreError
 
 BUCKET_PREFIX: Final = "keystead-check-"
 _FEATURES_THAT_NEED_VERSIONING: Final = (S3Feature.VERSIONING, S3Feature.SUSPENSION, S3Feature.LOCKS)

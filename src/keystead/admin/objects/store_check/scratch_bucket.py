@@ -12,7 +12,7 @@ import msgspec
 from keystead.core.objects.documents import XmlContent, encode_document, get_local_name, parse_document
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.errors import ServiceError
-from keystead.services.storage.object_store import ObjectStore, quote_name, require_success
+from keystead.services.storage.store.object_store import ObjectStore, quote_name, require_success
 
 VERSION_ID_HEADER: Final = "x-amz-version-id"
 

@@ -10,7 +10,7 @@ import pytest
 from keystead.admin.backup.settings.predecessors import record_predecessors
 from keystead.backup.target.targets import DirectoryTarget
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.journal import SqlJournal
+from keystead.persistence.history.journal import SqlJournal
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow

@@ -10,10 +10,11 @@ from keystead.core.domain.change_request import DropDomainKey
 from keystead.errors import ConflictError
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence import key_copies, sqlite
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_copy import build_copy_path
-from keystead.persistence.key_index import INDEX_SUFFIX, KeyIndex
+from keystead.persistence.engines import sqlite
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_copy import build_copy_path
+from keystead.persistence.history.key_index import INDEX_SUFFIX, KeyIndex
+from keystead.persistence.keys import key_copies
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow

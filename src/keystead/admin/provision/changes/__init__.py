@@ -1,0 +1,1 @@
+"""The ``keystead host`` commands that change a production host."""

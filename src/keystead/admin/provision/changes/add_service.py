@@ -1,0 +1,343 @@
+"""``keystead host add-service``: gives an existing production host a service that it was set up without.
+
+Everything is checked before the first file is written, and a command that was interrupted can be repeated. If the
+domain must authorize the service's key, the command finally writes a change request, which a quorum of operators has to
+approve.
+"""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final, cast
+from urllib.parse import parse_qsl, urlsplit
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.domain import files, requests
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.provision import existing_host, up
+from keystead.admin.provision.changes import service_files, service_restarts
+from keystead.admin.provision.database import database_users
+from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.layouts.deployment_targets import SystemdTarget
+from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.setup.host_options import HostOptions
+from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
+from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.core.domain.change_request import AddOperator
+from keystead.core.domain.fingerprints import compute_operator_fingerprint
+from keystead.core.domain.state import DomainState, Operator, derive_operator_id
+from keystead.core.text import decode_text
+from keystead.errors import ForbiddenError, NotFoundError
+from keystead.host import endpoint, service_names
+from keystead.host.config import added_service, production, schema
+from keystead.host.config.service_table import SERVICES, HostSettings
+from keystead.host.config.toml_io import load
+from keystead.host.data_directory import DataDirectory
+from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
+from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.primitives.openssh import OperatorPublicKey
+
+_FRONT_END_DIRECTORY: Final = production.STATE_DIRECTORY / service_names.FRONT_END_SERVICE
+
+
+class ServiceOptions(HostSettings, frozen=True, kw_only=True):
+    """The service to add, and the options of ``keystead init`` that concern it."""
+
+    service_name: str
+    root: Path
+    object_store: ObjectStoreAccess | None = None
+    identity_tls_cert: Path | None = None
+    identity_tls_key: Path | None = None
+
+    def select_changed_settings(self) -> dict[str, Any]:
+        """Return the settings that differ from their defaults, by name."""
+        return {
+            name: value for name, value in self.to_settings_dict().items() if value != getattr(HostSettings(), name)
+        }
+
+
+class ServiceReport(msgspec.Struct, frozen=True):
+    """The JSON output if no request to the domain is needed; otherwise it is that of ``keystead domain request``."""
+
+    service: str
+    changed: list[str]
+    """Services whose configuration was written."""
+
+
+class _ExistingHost(msgspec.Struct, frozen=True):
+    """The configuration and domain of a host before the change."""
+
+    root: Path
+    state: Path
+    name: str
+    """Empty if the host is not joined with other hosts."""
+    configurations: Mapping[str, msgspec.Struct]
+    domain: DomainState
+    endpoints: endpoint.Endpoint
+
+    @property
+    def front_end(self) -> schema.CryptographyConfiguration:
+        """The front end's configuration, which determines how the host serves clients."""
+        return cast("schema.CryptographyConfiguration", self.configurations[service_names.FRONT_END_SERVICE])
+
+
+def add_service(service: ServiceOptions, approval: requests.RequestOptions | None, *, as_json: bool) -> int:
+    """Set up and start a service; raises OperatorError.
+
+    If the service's signing key must be added to the domain, this also creates the change request for that.
+    """
+    service_name, host = service.service_name, _read_host_configuration(service.root)
+    options = _build_host_options(host, service)
+    dependents = service_restarts.list_dependent_services(service_name, list(host.configurations))
+    with production_host.lock_host(options):
+        production_host.check_certificates_readable(options)
+        settings, desired = _plan_configurations(host, service, options)
+        is_running = host.root == Path("/") and service_restarts.is_host_running()
+        left_to_operator = _list_modules_to_restart_manually(host, dependents) if is_running else []
+        dependents = [name for name in dependents if name not in left_to_operator]
+        if is_running:
+            service_restarts.require_ready(dependents)
+        public_key = _write_secrets(host, service_name, options)
+        SystemdTarget().finish_setup(options, settings)
+        for name, configuration in desired.items():
+            service_files.write_configuration(host.root, name, host.configurations.get(name), configuration)
+        endpoint.write_endpoint_file(host.state, endpoint.read_endpoint_file(host.state))  # for a rollback
+        if is_running:
+            service_restarts.start_service(service_name, dependents)
+        else:
+            print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
+    if service_name in host.configurations:
+        print_message(f"this host already had the {service_name} service, which keeps its configuration")
+    _report_unapplied_options(host, options)
+    if left_to_operator:
+        print_message(
+            f"next: restart {', '.join(map(systemd_units.format_unit_name, left_to_operator))} one after another, as "
+            "docs/how-to/keep-root-secrets-in-memory.md says"
+        )
+    if (
+        approval is not None
+        and public_key is not None
+        and host.domain.find_operator(derive_operator_id(public_key)) is None
+    ):
+        return _request_service_key_approval(host, service_name, public_key, approval)
+    if as_json:
+        print_json(ServiceReport(service_name, sorted(desired)))
+    return ExitStatus.DONE
+
+
+def _report_unapplied_options(host: _ExistingHost, options: HostOptions) -> None:
+    """Name the options that had no effect, because the host already had the service."""
+    values = {
+        "--audit-keep": options.audit_keep != HostSettings().audit_keep,
+        "--identity-tls-cert": options.identity_tls_cert,
+        "--identity-tls-key": options.identity_tls_key,
+        "--kmip-port": options.kmip and options.kmip.port != schema.KMIP_PORT,
+        "--kmip-tls-name": options.kmip and options.kmip.tls_names,
+        "--kmip-tls-cert": options.kmip and options.kmip.tls_cert,
+        "--kmip-tls-key": options.kmip and options.kmip.tls_key,
+    }
+    given = frozenset(filter(values.get, values))
+    if given and (installation := DataDirectory(host.state).read_installation()) is not None:
+        report_unapplied_options(replace(options, given=given), installation, is_new=False)
+
+
+def _list_modules_to_restart_manually(host: _ExistingHost, dependents: list[str]) -> list[str]:
+    """Return the modules in ``dependents`` that the operator must restart by hand.
+
+    That is all of them if any module has its root secret only in memory, and otherwise none. Such modules hold copies
+    of each other's root secrets. After a restart, module A reports ready before it has received its copy of B's secret
+    again. Restarting B at that moment could lose B's secret.
+    """
+    modules = [service_name for service_name in dependents if service_names.is_security_module_name(service_name)]
+    return modules if any(getattr(host.configurations[name], "root_slot", "") == "memory" for name in modules) else []
+
+
+def _read_host_configuration(root: Path) -> _ExistingHost:
+    state = existing_host.find_state_directory(root)
+    if existing_host.is_in_containers(root):
+        raise ForbiddenError(
+            "this host has no systemd units", "if Keystead runs in containers, follow docs/how-to/containers.md"
+        )
+    configurations = existing_host.read_configurations(root)
+    domain = read_domain(DomainDocumentLocation(data=state)).state
+    name = _find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR_SERVICE), "name", "")
+    return _ExistingHost(root, state, name, configurations, domain, endpoint.read_endpoint_file(state))
+
+
+def _find_host_name(state: Path, domain: DomainState) -> str:
+    """Return this host's name in the domain, or an empty string if the domain does not list the host.
+
+    The name is found through the public key of the ``link`` service, which connects this host to the others.
+    """
+    path = state / f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
+    if not path.exists():
+        return ""
+    link = domain.find_operator(
+        derive_operator_id(OperatorPublicKey.from_line(decode_text(files.read_file_owned_by_service(path))))
+    )
+    return "" if link is None else link.name
+
+
+def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOptions:
+    """Return the options with which ``keystead init`` would have set up the service, so that the same checks apply."""
+    front_end = host.front_end
+    certificate, key = (None if path is None else Path(path) for path in (front_end.tls_cert, front_end.tls_key))
+    is_generated = certificate == production.CERTIFICATE_FILE
+    return HostOptions(
+        layout=production.DeploymentLayout.SYSTEMD,
+        root=host.root,
+        region=None,
+        account_id=None,
+        modules=0,
+        database=None,
+        database_password=None,
+        host=front_end.host,
+        port=front_end.port,
+        tls_cert=None if is_generated else certificate,
+        tls_key=None if is_generated else key,
+        tls_names=tuple(up.read_certificate_names(prepend_root_directory(host.root, production.CERTIFICATE_FILE)))
+        if is_generated
+        else (),
+        object_store=service.object_store,
+        identity=service.service_name == service_names.IDENTITY_SERVICE,
+        identity_tls_cert=service.identity_tls_cert,
+        identity_tls_key=service.identity_tls_key,
+        **service.select_changed_settings(),
+    )
+
+
+def _plan_configurations(
+    host: _ExistingHost, service: ServiceOptions, options: HostOptions
+) -> tuple[production.ProductionSettings, dict[str, msgspec.Struct]]:
+    """Return the host's settings with the new service, and the configurations to write; raises OperatorError."""
+    service_name, front_end, region = service.service_name, host.front_end, host.front_end.regions[0]
+    storage = (
+        None
+        if service_name == service_names.STORAGE_SERVICE
+        else host.configurations.get(service_names.STORAGE_SERVICE)
+    )
+    previous_settings = production.ProductionSettings(
+        domain=region.domain,
+        region=region.region,
+        modules={name: False for name in host.configurations if service_names.is_security_module_name(name)},
+        name=host.name,
+        host=front_end.host,
+        tls_cert=None if front_end.tls_cert is None else Path(front_end.tls_cert),
+        tls_key=production.CERTIFICATE_KEY_FILE if _find_private_tls_key(host) else options.tls_key,
+        known_as=urlsplit(host.endpoints.url).hostname or "localhost",
+        object_store=getattr(storage, "object_store", None),
+    )
+    if service_name == service_names.KEY_STORE_SERVICE:
+        _check_key_store_backends(host.root)
+    settings = replace(
+        previous_settings,
+        object_store=previous_settings.object_store if service.object_store is None else service.object_store.url,
+        identity=production_host.choose_identity_service_certificate(options) if options.identity else None,
+        events=service_name == service_names.EVENT_READER_SERVICE,
+        key_stores=production.KEY_STORE_BACKENDS_FILE if service_name == service_names.KEY_STORE_SERVICE else None,
+        **service.select_changed_settings(),
+    )
+    desired = added_service.configure_host_for_new_service(
+        service_name, host.configurations, previous_settings, settings
+    )
+    if SERVICES[service_name].uses_database:
+        if service_name != service_names.STORAGE_SERVICE:  # only that service shares the front end's key stores
+            region = replace(region, key_stores="", remote_key_stores=[], events="", remote_events=[])
+        repository = _plan_database_access(host, service_name)[0]
+        desired[service_name] = replace(desired[service_name], regions=[replace(region, repository=repository)])
+    if service_name in host.configurations:
+        _require_unchanged_service_setting(service_name, host.configurations[service_name], desired.pop(service_name))
+    return settings, desired
+
+
+def _check_key_store_backends(root: Path) -> None:
+    path = prepend_root_directory(root, production.KEY_STORE_BACKENDS_FILE)
+    if not path.exists():
+        raise NotFoundError(
+            f"there is no file {path}",
+            "create this file and list your key stores in it; see docs/how-to/custom-key-stores.md",
+        )
+    load(path, schema.KeyStoreBackends)
+
+
+def _require_unchanged_service_setting(service_name: str, current: msgspec.Struct, desired: msgspec.Struct) -> None:
+    """Raise ForbiddenError if the command-line options contradict the service's existing configuration.
+
+    The command does not reconfigure an existing service, so it would silently ignore the options.
+    """
+    field = SERVICES[service_name].option_field
+    if field and getattr(current, field) != getattr(desired, field):
+        raise ForbiddenError(
+            f"this host already has the {service_name} service, with {field} = {getattr(current, field)!r}",
+            f"change {field} in {production.CONFIGURATION_DIRECTORY / service_name}.toml, "
+            f"and run systemctl restart {systemd_units.format_unit_name(service_name)}",
+        )
+
+
+def _find_private_tls_key(host: _ExistingHost) -> Path | None:
+    """Return the front end's TLS key if it is in the front end's directory, which other services cannot read."""
+    key = host.front_end.tls_key
+    return Path(key) if key is not None and Path(key).parent == _FRONT_END_DIRECTORY else None
+
+
+def _plan_database_access(host: _ExistingHost, service_name: str) -> tuple[str, set[Path]]:
+    """Return the database URL for a new service, and the credential files to copy to it from the front end."""
+    url = host.front_end.regions[0].repository
+    named = {Path(value) for _, value in parse_qsl(urlsplit(url).query)}
+    credentials = {path for path in named if path.parent == _FRONT_END_DIRECTORY}
+    return url.replace(f"={_FRONT_END_DIRECTORY}/", f"={production.STATE_DIRECTORY / service_name}/"), credentials
+
+
+def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions) -> OperatorPublicKey | None:
+    """Write a service's keys and credentials, and return its public key if it has one."""
+    if SERVICES[service_name].uses_database:
+        _grant_database_access(host, service_name)
+    if options.object_store is not None:
+        access_key = files.read_document(options.object_store.credentials)
+        service_files.write_private_file(host.root, service_name, production.OBJECT_STORE_CREDENTIALS_FILE, access_key)
+        if tls_key := _find_private_tls_key(host):
+            _copy_if_missing(host, tls_key, service_name, production.STORAGE_CERTIFICATE_KEY_FILE.name)
+    if names := options.plan_server_certificates().get(service_name):
+        service_files.ensure_tls_server_certificate(host.root, service_name, names)
+    if options.identity and options.tls_names and options.identity_tls_cert is None:
+        service_files.ensure_identity_certificate(host.root, options.tls_names)
+    if service_name not in OPERATOR_PERMISSION_BY_SERVICE and not SERVICES[service_name].publishes_key:
+        return None
+    public_key = service_files.ensure_operator_key(host.root, service_name)
+    if SERVICES[service_name].publishes_key:
+        path = production.CONFIGURATION_DIRECTORY / f"{service_name}.pub"
+        service_files.write_public_file(host.root, path, f"{public_key.to_line(service_name)}\n".encode())
+    return public_key
+
+
+def _grant_database_access(host: _ExistingHost, service_name: str) -> None:
+    for source in _plan_database_access(host, service_name)[1]:
+        _copy_if_missing(host, source, service_name, source.name)
+    if host.root == Path("/"):  # the built-in cluster runs only there
+        database_users.issue_missing_certificates([service_name])
+
+
+def _copy_if_missing(host: _ExistingHost, source: Path, service_name: str, name: str) -> None:
+    if not (host.state / service_name / name).exists():
+        content = files.read_file_owned_by_service(prepend_root_directory(host.root, source))
+        service_files.write_private_file(host.root, service_name, name, content)
+
+
+def _request_service_key_approval(
+    host: _ExistingHost, service_name: str, public_key: OperatorPublicKey, approval: requests.RequestOptions
+) -> int:
+    """Request the domain change that adds the service's public key as an operator.
+
+    The operator's name starts with the host's name, so that ``remove-host`` finds it.
+    """
+    operator = Operator.from_public_key(
+        f"{host.name}-{service_name}" if host.name else service_name,
+        public_key,
+        frozenset({OPERATOR_PERMISSION_BY_SERVICE[service_name]}),
+    )
+    fingerprint = compute_operator_fingerprint(operator)
+    print_message(f"the key of {operator.name} has the fingerprint {fingerprint}; it works once a quorum approves it")
+    approval = replace(approval, fingerprints=(fingerprint,))  # the key has not left this host, so nobody compares it
+    return requests.request_change(DomainDocumentLocation(data=host.state), lambda *_: AddOperator(operator), approval)

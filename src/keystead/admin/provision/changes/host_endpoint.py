@@ -1,0 +1,218 @@
+"""``keystead host endpoint``: changes the address, the port and the TLS certificate of a production host.
+
+Everything is checked before the first file is written, and a command that was interrupted can be repeated.
+"""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.domain import files
+from keystead.admin.provision import existing_host, up
+from keystead.admin.provision.changes import service_files, service_restarts
+from keystead.admin.provision.setup import certificate_checks
+from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.admin.status.health import query_health
+from keystead.errors import OperatorError, UsageError
+from keystead.host import endpoint, listener
+from keystead.host.advice import format_command
+from keystead.host.config import production
+from keystead.host.config.service_table import TLS_KEY_FILE
+from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
+from keystead.host.small_files import read_certificate_file
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.primitives.certificates import create_self_signed, read_expiry
+
+_RENEWAL_PERIOD_SECONDS: Final = 90 * 86_400
+"""A self-signed certificate that has the requested names is replaced only this close to its expiry."""
+
+
+class EndpointOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings to change. Each that is None or empty stays as it is."""
+
+    host: str | None = None
+    port: int | None = None
+    tls_names: tuple[str, ...] = ()
+    tls_cert: Path | None = None
+    tls_key: Path | None = None
+    identity_tls_cert: Path | None = None
+    identity_tls_key: Path | None = None
+
+
+def change_endpoint(root: Path, options: EndpointOptions, *, as_json: bool) -> int:
+    """Apply the options to the services that clients reach, restart these, and print their URLs."""
+    state = existing_host.find_state_directory(root)
+    if options != EndpointOptions():
+        lock = HostDisk(state)
+        lock.lock()
+        try:
+            former_url = endpoint.read_endpoint_file(state).url
+            _apply_options(root, options)
+            if (url := endpoint.read_endpoint_file(state).url) != former_url:
+                print_message(f"clients must now use {url}", f"replace {former_url} in their AWS profiles")
+            # An older version reads this file after a rollback.
+            endpoint.write_endpoint_file(state, endpoint.read_endpoint_file(state))
+        finally:
+            lock.unlock()
+    endpoints = endpoint.read_endpoint_file(state)
+    urls = {"endpoint": endpoints.url, "storage": endpoints.storage, "identity": endpoints.identity}
+    if as_json:
+        print_json(urls)
+    else:
+        print_lines(*(f"{name:11}{url}" for name, url in urls.items() if url))
+    return ExitStatus.DONE
+
+
+def _apply_options(root: Path, options: EndpointOptions) -> None:
+    current = existing_host.read_configurations(root)
+    _check_options(root, options, current)
+    names = options.tls_names
+    if options.tls_cert is not None:
+        names = up.read_certificate_names(prepend_root_directory(root, options.tls_cert))
+    desired = _plan_configurations(current, options, names)
+    _check_configurations(root, current, desired)
+
+    if options.tls_names:
+        holders = [name for name in desired if desired[name].tls_cert == str(production.CERTIFICATE_FILE)]
+        _ensure_self_signed_certificate(root, production.CERTIFICATE_FILE, holders, names)
+    identity = desired.get(IDENTITY_SERVICE)
+    if names and identity is not None and identity.tls_cert == str(production.IDENTITY_CERTIFICATE_FILE):
+        _ensure_self_signed_certificate(root, production.IDENTITY_CERTIFICATE_FILE, [IDENTITY_SERVICE], names)
+    for name, configuration in desired.items():
+        if configuration != current[name]:
+            service_files.write_configuration(root, name, current[name], configuration)
+        if configuration.host != current[name].host:
+            print_message(f"the {name} service now listens on {configuration.host} instead of {current[name].host}")
+    _restart_services(root, list(desired))
+
+
+def _check_options(root: Path, options: EndpointOptions, current: Mapping[str, Any]) -> None:
+    certificate_checks.check_tls_options(options.tls_cert, options.tls_key, options.tls_names, root)
+    certificate, key = options.identity_tls_cert, options.identity_tls_key
+    if (certificate is None) != (key is None):
+        raise UsageError(
+            "the identity service needs a certificate and its key",
+            "give both --identity-tls-cert and --identity-tls-key",
+        )
+    if certificate is not None and key is not None:
+        if IDENTITY_SERVICE not in current:
+            raise UsageError(
+                "this host has no identity service", f"add one with {format_command('host', 'add-service', 'identity')}"
+            )
+        certificate_checks.check_certificate_files(certificate, key, root)
+    if options.host is not None and not options.host.strip():
+        raise UsageError("--host is empty", "give an address of this host, or 0.0.0.0 for all of them")
+
+
+def _plan_configurations(current: Mapping[str, Any], options: EndpointOptions, names: Sequence[str]) -> dict[str, Any]:
+    """Return the new configurations. A service keeps an address or certificate that differs from the front end's."""
+    before = current[FRONT_END_SERVICE]
+    front_end = replace(before, host=options.host or before.host, port=options.port or before.port)
+    if options.tls_names:
+        front_end = _set_certificate(front_end, production.CERTIFICATE_FILE, production.CERTIFICATE_KEY_FILE)
+    elif options.tls_cert is not None:
+        front_end = _set_certificate(front_end, options.tls_cert, options.tls_key)
+    desired = {}
+    for name in (STORAGE_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE):
+        if name in current:
+            follows = current[name].host == before.host
+            desired[name] = replace(current[name], host=front_end.host) if follows else current[name]
+
+    storage = desired.get(STORAGE_SERVICE)
+    if storage is not None and (names or options.tls_cert) and storage.tls_cert == before.tls_cert:
+        key = production.STORAGE_CERTIFICATE_KEY_FILE if options.tls_names else options.tls_key
+        storage = _set_certificate(storage, front_end.tls_cert, key)
+        if storage.domain_name not in names:
+            storage = replace(storage, domain_name=listener.choose_public_host_name(storage.host, names))
+        desired[STORAGE_SERVICE] = storage
+    if IDENTITY_SERVICE in desired:
+        desired[IDENTITY_SERVICE] = _plan_identity_service(desired[IDENTITY_SERVICE], options, names)
+    # The front end comes last. Until its file is written, a repeated command sees which services followed it.
+    return desired | {FRONT_END_SERVICE: front_end}
+
+
+def _plan_identity_service(identity: Any, options: EndpointOptions, names: Sequence[str]) -> Any:  # noqa: ANN401 - as read
+    if options.identity_tls_cert is not None:
+        return _set_certificate(identity, options.identity_tls_cert, options.identity_tls_key)
+    if not names or identity.tls_cert not in {None, str(production.IDENTITY_CERTIFICATE_FILE)}:
+        return identity
+    identity = _set_certificate(
+        identity, production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
+    )
+    if not identity.names:  # it accepts every name
+        return identity
+    url = listener.format_url(listener.choose_public_host_name(identity.host, names), identity.port, None)
+    return replace(identity, names=list(dict.fromkeys((*identity.names, url.removeprefix("http://")))))
+
+
+def _set_certificate(configuration: Any, certificate: object, key: object) -> Any:  # noqa: ANN401 - of any server
+    return replace(configuration, tls_cert=str(certificate), tls_key=str(key))
+
+
+def _check_configurations(root: Path, current: Mapping[str, Any], desired: Mapping[str, Any]) -> None:
+    """Raise OperatorError if a service could not start with its new configuration."""
+    front_end = desired[FRONT_END_SERVICE]
+    for name, configuration in desired.items():
+        if configuration.tls_cert is None and not listener.is_loopback(configuration.host):
+            raise UsageError(
+                f"the {name} service needs TLS because {configuration.host} can be reached from other hosts",
+                "add --tls-name NAME, or --tls-cert and --tls-key",
+            )
+        if name != FRONT_END_SERVICE and configuration.port == front_end.port:
+            raise UsageError(f"the {name} service uses port {front_end.port}", "choose another port with --port")
+        if (
+            name in {IDENTITY_SERVICE, KMIP_SERVICE}
+            and front_end.tls_key
+            and configuration.tls_key == front_end.tls_key
+        ):
+            raise UsageError(
+                f"the {name} service needs its own TLS key, or else a compromised front end could impersonate it",
+                "specify a certificate with another key",
+            )
+        is_generated = configuration.tls_key == str(production.STATE_DIRECTORY / name / TLS_KEY_FILE)
+        if not is_generated:
+            certificate_checks.require_readable_by_service(name, (configuration.tls_cert, configuration.tls_key), root)
+    if root == Path("/") and not existing_host.is_in_containers(root):
+        is_own_port = front_end.port == current[FRONT_END_SERVICE].port
+        listener.bind_listener(front_end.host, 0 if is_own_port else front_end.port).close()
+
+
+def _ensure_self_signed_certificate(root: Path, path: Path, services: Sequence[str], names: Sequence[str]) -> None:
+    """Give the services a certificate for these names. One that fits is kept, because clients already trust it."""
+    if _is_certificate_usable(root, path, services, names):
+        return
+    certificate, key = create_self_signed(names, HostClock().now())
+    for service in services:
+        service_files.write_private_file(root, service, TLS_KEY_FILE, key)
+    service_files.write_public_file(root, path, certificate)
+    print_message(f"{path} is a new certificate: give it to every client, which must trust it")
+
+
+def _is_certificate_usable(root: Path, path: Path, services: Sequence[str], names: Sequence[str]) -> bool:
+    certificate = prepend_root_directory(root, path)
+    state = prepend_root_directory(root, production.STATE_DIRECTORY)
+    try:
+        for service in services:
+            key = state / service / TLS_KEY_FILE
+            files.read_file_owned_by_service(key)  # refuses a link, which OpenSSL would follow
+            listener.load_tls_context(str(certificate), str(key))
+        has_names = set(up.read_certificate_names(certificate)) == set(names)
+    except (OperatorError, OSError):
+        return False
+    return (
+        has_names
+        and read_expiry(read_certificate_file(certificate)) - HostClock().now() / 1000 > _RENEWAL_PERIOD_SECONDS
+    )
+
+
+def _restart_services(root: Path, services: Sequence[str]) -> None:
+    if existing_host.is_in_containers(root):
+        print_message(f"next: restart these containers: {', '.join(services)}")
+    elif root == Path("/") and service_restarts.is_host_running():
+        for name in services:
+            was_ready = query_health(production.CONFIGURATION_DIRECTORY / f"{name}.toml").ready
+            service_restarts.restart_and_wait(name, must_be_ready=was_ready)

@@ -1,0 +1,101 @@
+"""Writes the files of a service that is added to a production host. Each function may be repeated."""
+
+import os
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+
+from keystead.admin.domain import files
+from keystead.admin.provision.existing_host import is_in_containers
+from keystead.admin.provision.layouts.deployment_targets import CONFIG_FILE_HEADER_COMMENT, DEPLOYMENT_TARGETS
+from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.core.text import decode_text
+from keystead.errors import ForbiddenError, FormatError
+from keystead.host import open_directories, service_names
+from keystead.host.config import production, toml_io
+from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, TLS_KEY_FILE
+from keystead.host.config.toml_edits import edit_text
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import print_message
+from keystead.primitives.certificates import create_self_signed
+from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
+from keystead.primitives.randomness import SystemRandomness
+
+
+def write_private_file(root: Path, service: str, name: str, content: bytes) -> None:
+    """Write a file into a service's directory, without following symbolic links there.
+
+    The service may be running, and could plant a link to redirect the write.
+    """
+    directory, state = (
+        production.describe_state_directory(service),
+        prepend_root_directory(root, production.STATE_DIRECTORY),
+    )
+    layout = production.DeploymentLayout.CONTAINERS if is_in_containers(root) else production.DeploymentLayout.SYSTEMD
+    owner = DEPLOYMENT_TARGETS[layout].read_accounts(root).look_up_ids(directory.user, directory.group)
+    with (
+        TemporaryDirectory(dir=state, prefix=".") as staging,
+        open_directories.open_or_create_directory(state / service) as target,
+    ):
+        HostDisk(Path(staging)).write(name, content)
+        os.chown(Path(staging) / name, *owner)
+        open_directories.move_file_into_directory(target, Path(staging) / name, name)
+        os.fchown(target, *owner)
+        os.fsync(target)
+
+
+def write_public_file(root: Path, path: Path, content: bytes) -> None:
+    """Write a host file that every service may read."""
+    HostDisk(prepend_root_directory(root, path.parent), public=True).write(path.name, content)
+
+
+def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
+    """Return a service's public key, creating its key pair if necessary; raises OperatorError."""
+    path = prepend_root_directory(root, production.STATE_DIRECTORY / service_names.locate_operator_key(service))
+    if path.exists():
+        try:
+            key = OperatorKey.load(files.read_file_owned_by_service(path))
+        except FormatError as error:
+            raise ForbiddenError(
+                f"{path} is not an operator key: {error}",
+                "remove the file, and run the command again to generate a new key",
+            ) from None
+    else:
+        key = OperatorKey.generate(SystemRandomness(), service)
+        write_private_file(root, service, path.name, key.dump())
+    write_private_file(root, service, f"{path.name}.pub", f"{key.public_key.to_line(service)}\n".encode())
+    return key.public_key
+
+
+def ensure_identity_certificate(root: Path, names: tuple[str, ...]) -> None:
+    """Create a self-signed certificate for the identity service, unless it has one."""
+    if prepend_root_directory(root, production.IDENTITY_CERTIFICATE_FILE).exists():
+        return
+    certificate, key = create_self_signed(names, HostClock().now())
+    write_private_file(root, service_names.IDENTITY_SERVICE, production.IDENTITY_CERTIFICATE_KEY_FILE.name, key)
+    write_public_file(root, production.IDENTITY_CERTIFICATE_FILE, certificate)  # last: it marks the pair as complete
+    print_message(f"clients of the identity service must trust {production.IDENTITY_CERTIFICATE_FILE}")
+
+
+def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ...]) -> None:
+    """Create a service's self-signed TLS certificate if it has none, and copy it to a world-readable location."""
+    path = prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE)
+    if not path.exists():
+        certificate, key = create_self_signed(names, HostClock().now())
+        write_private_file(root, service, TLS_KEY_FILE, key)
+        write_private_file(root, service, path.name, certificate)  # last: it marks the pair as complete
+    write_public_file(root, production.locate_public_certificate(service), files.read_file_owned_by_service(path))
+
+
+def write_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> None:
+    """Write a service's configuration. In an existing file, only the lines of changed fields are replaced."""
+    path = production.CONFIGURATION_DIRECTORY / f"{service}.toml"
+    text = None
+    if current is not None:
+        previous = prepend_root_directory(root, path).read_bytes()
+        text = edit_text(decode_text(previous), current, desired)
+        if text is None:
+            write_public_file(root, files.append_suffix(path, ".former"), previous)
+            print_message(f"{path} is rewritten with the same settings; {path.name}.former keeps your comments")
+    write_public_file(root, path, (text or f"{CONFIG_FILE_HEADER_COMMENT}{toml_io.dump(desired)}").encode())

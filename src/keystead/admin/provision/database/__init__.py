@@ -1,0 +1,1 @@
+"""Sets up and maintains a host's database server and its logins."""

@@ -1,0 +1,197 @@
+"""Sets up this host's server of the built-in PostgreSQL cluster, for ``keystead init`` and ``keystead join``.
+
+Only keys and certificates are created here. The database agent does the rest, and no secret leaves the host.
+"""
+
+import asyncio
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.provision.database import database_users
+from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.setup.host_options import HostOptions
+from keystead.bootstrap.runtime import service_config
+from keystead.core.protocols.introductions import (
+    DATABASE_HOST_ANNOUNCEMENT_CODEC,
+    DATABASE_SERVER_COMMON_NAME,
+    POSTGRESQL_USER_NAME,
+    Address,
+    DatabaseHostAnnouncement,
+)
+from keystead.errors import (
+    ForbiddenError,
+    NotFoundError,
+    OperatorError,
+    RepositoryUnavailable,
+    UnreachableError,
+    UsageError,
+)
+from keystead.host import builtin_database, service_names
+from keystead.host.config import production, schema, toml_io
+from keystead.host.config.service_table import list_database_clients
+from keystead.host.system import HostDisk, fsync_directory
+from keystead.identifiers import DomainId
+from keystead.persistence.engines import postgresql
+from keystead.primitives import pinned_certificates
+from keystead.services.database import etcd, files, patroni
+from keystead.services.database.json_client import LOOPBACK
+
+INSTALL_PACKAGES_COMMAND: Final = (
+    "systemctl mask etcd postgresql && apt-get install --no-install-recommends etcd-server postgresql"
+)
+"""The units are masked because the packages would start their own servers, etcd without authentication."""
+INSTALL_PATRONI_COMMAND: Final = "deploy/systemd/install patroni"
+DATABASE_SERVER_UNIT: Final = "keystead-database-server.service"
+DATABASE_SYSTEMD_UNITS: Final = ("keystead-database.service", DATABASE_SERVER_UNIT)
+DATABASE_AGENT_CONFIG_FILE: Final = production.CONFIGURATION_DIRECTORY / f"{service_names.DATABASE_AGENT_SERVICE}.toml"
+"""Only hosts with a database server have this file."""
+STARTUP_TIMEOUT_SECONDS: Final = 120.0
+"""How long a new database may take to accept connections."""
+_POSTGRESQL_VERSIONS_DIRECTORY: Final = Path("/usr/lib/postgresql")
+_STAGING_DIRECTORY: Final = "own-database"
+"""Staging directory for the server's files, in the data directory. It stays, empty, after they are moved."""
+
+
+def select_database_url(url: str | None, *, is_own: bool) -> str | None:
+    """Return the database URL that the command's options select; raises UsageError."""
+    if is_own and url is not None:
+        raise UsageError(
+            "--database and --own-database cannot be used together", "give either --database or --own-database"
+        )
+    return builtin_database.DATABASE_URL if is_own else url
+
+
+def check_prerequisites(options: HostOptions) -> None:
+    """Raise OperatorError unless this host can run a database server."""
+    if options.layout != production.DeploymentLayout.SYSTEMD or options.root != Path("/"):
+        raise UsageError(
+            "--own-database works only with the systemd layout and the default --root",
+            "omit --layout and --root, or specify an external database with --database",
+        )
+    if options.database_password is not None:
+        raise UsageError("--own-database uses certificates, not passwords", "omit --database-password-file")
+    if not options.address:
+        raise UsageError(
+            "--own-database needs an address at which other hosts reach this one", "give --name and --address"
+        )
+    _parse_server_address(options)
+    _find_postgresql_programs()
+
+
+def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first: bool) -> None:
+    """Create the files of this host's PostgreSQL server, unless an earlier run did.
+
+    On the first host, also start the server and wait until it accepts connections.
+    """
+    prepared = incoming / _STAGING_DIRECTORY
+    if not (builtin_database.STATE_DIRECTORY / files.OWN_ADDRESS_AND_CERTIFICATES_FILE).exists():
+        _create_server_files(incoming, DomainId(bytes.fromhex(domain)), options, is_first=is_first)
+        database_users.discard_certificates()
+        # No change of owner is needed: systemd gives the directory to the unit's user.
+        (prepared / service_names.DATABASE_AGENT_SERVICE).rename(builtin_database.STATE_DIRECTORY)
+        fsync_directory(builtin_database.STATE_DIRECTORY.parent)
+    elif not prepared.exists():
+        raise ForbiddenError(
+            f"{builtin_database.STATE_DIRECTORY} has the database of an earlier installation",
+            f"stop the old database's systemd units, then move {builtin_database.STATE_DIRECTORY} and "
+            f"{builtin_database.PUBLIC_DIRECTORY} elsewhere",
+        )
+    for folder in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY, builtin_database.PUBLIC_DIRECTORY):
+        folder.mkdir(exist_ok=True)
+        folder.chmod(0o755)  # the agent starts before the other files are placed
+    shutil.chown(builtin_database.PUBLIC_DIRECTORY, DATABASE_SERVER_COMMON_NAME)
+    database_users.issue_missing_certificates(list_database_clients(options))
+    if not DATABASE_AGENT_CONFIG_FILE.exists():
+        systemd_units.write_public_file(DATABASE_AGENT_CONFIG_FILE, toml_io.dump(_build_agent_configuration()))
+    if is_first:
+        systemd_units.reload_systemd()
+        systemd_units.run_command("systemctl", "start", *DATABASE_SYSTEMD_UNITS)
+        asyncio.run(_wait_until_usable(builtin_database.build_client_url(incoming / service_names.COORDINATOR_SERVICE)))
+
+
+def _create_server_files(incoming: Path, domain: DomainId, options: HostOptions, *, is_first: bool) -> None:
+    coordinator = service_config.load_operator_identity(
+        str(incoming / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE))
+    )
+    address, organization = _parse_server_address(options), coordinator.operator.hex()
+    server, server_key = pinned_certificates.generate(organization, DATABASE_SERVER_COMMON_NAME, (address, LOOPBACK))
+    client, client_key = pinned_certificates.generate(organization, POSTGRESQL_USER_NAME)
+    for service in list_database_clients(options):
+        HostDisk(incoming / service).write(builtin_database.CLIENT_CERTIFICATE_FILE, client + client_key)
+    disk = HostDisk(incoming / _STAGING_DIRECTORY / service_names.DATABASE_AGENT_SERVICE)
+    disk.write(files.SERVER_CERTIFICATE_FILE, server)
+    disk.write(files.SERVER_PRIVATE_KEY_FILE, server_key)
+    if is_first:
+        disk.write(files.FORCE_NEW_CLUSTER_MARKER_FILE, b"")
+    introduction = DatabaseHostAnnouncement(domain, coordinator.operator, options.name, address, server, client)
+    disk.write(
+        files.OWN_ADDRESS_AND_CERTIFICATES_FILE,
+        DATABASE_HOST_ANNOUNCEMENT_CODEC.encode(introduction, coordinator.key.sign_ed25519),
+    )
+
+
+def _build_agent_configuration() -> schema.DatabaseConfiguration:
+    return schema.DatabaseConfiguration(
+        directory=str(builtin_database.STATE_DIRECTORY),
+        public_directory=str(builtin_database.PUBLIC_DIRECTORY),
+        programs=str(_find_postgresql_programs()),
+        sockets=str(builtin_database.SOCKET_DIRECTORY),
+        domain_directory=str(production.DOMAIN_DIRECTORY),
+        hosts=str(production.HOSTS_FILE),
+        listen=production.format_socket_address(service_names.DATABASE_AGENT_SERVICE),
+        group_may_connect=True,
+        monitoring=production.format_monitoring_address(service_names.DATABASE_AGENT_SERVICE),
+    )
+
+
+def _parse_server_address(options: HostOptions) -> str:
+    """Return the host in ``--address``, without the port, which is not the database's; raises OperatorError."""
+    host, _ = service_config.parse_tcp_address(options.address)
+    try:
+        return str(msgspec.convert(host, Address))
+    except msgspec.ValidationError:
+        raise UsageError(
+            f"{host!r} is not a valid address for a database server", "give a host name or an IPv4 address"
+        ) from None
+
+
+def require_patroni() -> None:
+    """Raise NotFoundError unless Keystead's own copy of Patroni is installed."""
+    if not Path(patroni.PATRONI_EXECUTABLE).exists():
+        raise NotFoundError(
+            f"Patroni is not installed at {patroni.PATRONI_EXECUTABLE}",
+            f"run this in a checkout of Keystead: {INSTALL_PATRONI_COMMAND}",
+        )
+
+
+def _find_postgresql_programs() -> Path:
+    """Return the ``bin`` directory of the newest PostgreSQL.
+
+    Raises NotFoundError if PostgreSQL, etcd or Patroni is not installed.
+    """
+    found = [
+        path.parent for path in _POSTGRESQL_VERSIONS_DIRECTORY.glob("*/bin/postgres") if path.parts[-3].isdecimal()
+    ]
+    if not (found and Path(etcd.ETCD_EXECUTABLE).exists()):
+        raise NotFoundError("etcd or PostgreSQL is not installed on this host", INSTALL_PACKAGES_COMMAND)
+    require_patroni()
+    return max(found, key=lambda path: int(path.parent.name))
+
+
+async def _wait_until_usable(url: str) -> None:
+    try:
+        async with asyncio.timeout(STARTUP_TIMEOUT_SECONDS):
+            while True:
+                with suppress(OperatorError, RepositoryUnavailable):  # the user may not exist yet
+                    await (await postgresql.connect(url)).close()
+                    return
+                await asyncio.sleep(0.2)
+    except TimeoutError:
+        raise UnreachableError(
+            f"the database has not started within {STARTUP_TIMEOUT_SECONDS:.0f} seconds",
+            "read journalctl -u 'keystead-database*', and run the command again",
+        ) from None

@@ -1,0 +1,1 @@
+"""What differs between systemd, containers and Kubernetes."""

@@ -1,0 +1,1 @@
+"""Sets up a production host: ``keystead init`` and ``keystead join``."""

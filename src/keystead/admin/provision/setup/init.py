@@ -1,0 +1,263 @@
+"""``keystead init``: sets up the first production host of a domain."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+
+from keystead.admin.domain import files
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.setup.existing_services import keep_existing_services
+from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
+from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.bootstrap.runtime.service_config import load_operator_identity
+from keystead.bootstrap.supervisor.first_start import run_first_start
+from keystead.bootstrap.supervisor.main import initialize_data_directory
+from keystead.errors import ForbiddenError, UsageError
+from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.advice import format_command
+from keystead.host.restore_marker import require_no_unfinished_restore
+from keystead.host.setup_record import read_setup_record, write_setup_record
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.primitives.openssh import OperatorKey
+from keystead.primitives.randomness import SystemRandomness
+
+
+class InitReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead init``."""
+
+    domain: str
+    region: str
+    account_id: str
+    endpoint: str
+    configuration: str
+    data: str
+    operator_key: str
+    operator_keys: list[str]
+    """The key files of all operators, if the domain is created with several people who approve its changes."""
+    access_key_id: str | None
+    """None if the key was written to ``credentials``, or if restored production data does not contain it."""
+    secret_access_key: str | None
+    credentials: str | None
+    next: list[str]
+    """Commands that the operator runs next to start Keystead."""
+
+
+def initialize_host(
+    options: HostOptions, operator_keys: Sequence[Path], credentials: Path | None, *, as_json: bool
+) -> int:
+    """Create the files of a host, and print the next steps. A host that is already set up is left unchanged.
+
+    ``operator_keys`` has one key file for each person who may approve changes to the domain.
+    """
+    # Absolute, since the first start changes the working directory.
+    keys = [key.absolute() for key in operator_keys]
+    credentials = None if credentials is None else credentials.absolute()
+    operators = _index_key_files_by_operator(keys, options)
+    for path in (*keys, *([] if credentials is None else [credentials])):
+        state = options.state_directory
+        if path.is_relative_to(state) or path.resolve().is_relative_to(state.resolve()):
+            raise UsageError(
+                f"{path} would be inside the services' state directory", "choose a file outside of that directory"
+            )
+
+    with production_host.lock_host(options) as incoming:
+        if (complete := production_host.find_complete_installation(incoming, options)) is not None:
+            unapplied = report_unapplied_options(options, complete, keys, credentials, is_new=False)
+            _report_that_host_is_already_set_up(complete, options.state_directory, unapplied, as_json=as_json)
+            production_host.warn_about_unencrypted_disks(options)
+            production_host.start_services(options, wait=True)
+            return ExitStatus.DONE
+        production_host.check_certificates_readable(options)
+        if (installation := incoming.read_installation()) is None:
+            require_no_unfinished_restore(incoming.path)
+            require_no_unfinished_restore(options.state_directory)
+            production_host.check_database(options)
+            production_host.prepare_staging_directory(incoming, options)
+            _create_domain(incoming, options, operators)
+        else:
+            if len(keys) > 1:
+                _check_operators_are_in_domain(operators, installation.domain, incoming.path, options.state_directory)
+            options = keep_existing_services(incoming.path, options)
+        host = production_host.install_host(incoming, options)
+        _move_operator_key(incoming.path, keys[0])
+        _record_operator_keys(options.state_directory, keys)
+        root_user = endpoint.read_credentials(incoming.path)
+        if root_user is not None and credentials is not None:
+            _write_credentials(credentials, root_user)
+        _print_report(_build_report(host, keys, root_user, credentials), as_json=as_json)
+        production_host.remove_staging_directory(incoming)
+        report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
+        production_host.warn_about_unencrypted_disks(options)
+    production_host.start_services(options, wait=True)
+    return ExitStatus.DONE
+
+
+def _index_key_files_by_operator(keys: Sequence[Path], options: HostOptions) -> dict[str, Path]:
+    """Map operator names to their key files. If there are several files, the file names become the operator names."""
+    if options.quorum is not None and options.quorum > len(keys):
+        raise UsageError(
+            f"a quorum of {options.quorum} needs at least that many operators", "repeat --operator-key for each person"
+        )
+    if len(keys) == 1:
+        return {service_names.FIRST_HUMAN_OPERATOR_NAME: keys[0]}
+    keys_by_name = {key.name: key for key in keys}
+    for name in keys_by_name:
+        if name == options.name or not production_host.is_valid_host_or_operator_name(name):
+            raise UsageError(f"{name!r} is not a valid operator name", "name the key file after its owner, such as ada")
+    if len(keys_by_name) < len(keys):
+        raise UsageError("two operators have the same name", "name each key file after its owner")
+    return keys_by_name
+
+
+def _check_operators_are_in_domain(names: Iterable[str], domain: str, incoming: Path, state: Path) -> None:
+    """Raise UsageError if one of the ``names`` is not an operator of the existing domain.
+
+    ``keystead init`` cannot add operators to a domain that already exists.
+    """
+    # An interrupted run may already have moved some or all of the documents, so look in both directories.
+    documents = [
+        entry for parent in (state, incoming) for entry in (parent / data_directory.DOMAIN_DIRECTORY).glob("*")
+    ]
+    with TemporaryDirectory() as directory:
+        for document in filter(Path.is_file, documents):
+            (Path(directory) / document.name).write_bytes(safe_paths.read_regular_file(document))
+        source = DomainDocumentLocation(data=state, directory=Path(directory), domain=domain)
+        listed = {entry.name for entry in read_domain(source).state.operators}
+    if unknown := [name for name in names if name not in listed]:
+        raise UsageError(
+            f"the existing domain has no operator {', '.join(unknown)}",
+            "specify the keys of existing operators with --operator-key; see docs/how-to/operators-and-quorums.md",
+        )
+
+
+def _create_domain(incoming: data_directory.DataDirectory, options: HostOptions, operators: Mapping[str, Path]) -> None:
+    """Create a new domain in the staging directory ``incoming``. Its files are installed on the host later."""
+    plan = production_host.build_first_start_plan(incoming, options, operators)
+    incoming.check_new_regions(plan.regions)
+    for name, key in operators.items():
+        _ensure_operator_key(key, name)
+    initialize_data_directory(plan, run_first_start)
+
+
+def _build_report(
+    host: ProvisionedHost,
+    operator_keys: Sequence[Path],
+    root_user: endpoint.RootCredentials | None,
+    credentials: Path | None,
+) -> InitReport:
+    shown = root_user if credentials is None else None
+    return InitReport(
+        domain=host.installation.domain,
+        region=host.installation.region,
+        account_id=host.installation.account_id,
+        endpoint=host.endpoint,
+        configuration=str(host.configuration),
+        data=str(host.state),
+        operator_key=str(operator_keys[0]),
+        operator_keys=list(map(str, operator_keys)),
+        access_key_id=None if shown is None else shown.access_key_id,
+        secret_access_key=None if shown is None else shown.secret_access_key,
+        credentials=None if root_user is None or credentials is None else str(credentials),
+        next=host.next_commands,
+    )
+
+
+def _ensure_operator_key(path: Path, name: str) -> None:
+    """Create an operator's key if it is missing; raises OperatorError if an existing one is unusable."""
+    if path.exists():
+        load_operator_identity(str(path))
+        safe_paths.sync_with_parent(path)  # the new domain will depend on it
+    else:
+        key = OperatorKey.generate(SystemRandomness(), f"keystead {name}")
+        files.write_secret(path, key.dump())
+        files.write_new_file(files.append_suffix(path, ".pub"), f"{key.openssh_public_key}\n".encode())
+
+
+def _move_operator_key(incoming: Path, target: Path) -> None:
+    """Move the operator's key out of a data directory that ``keystead up`` created."""
+    source = incoming / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME)
+    key = source.read_bytes() if source.exists() else b""
+    if not any(key):  # an interrupted run has already copied and overwritten it
+        return
+    if target.exists() and target.read_bytes() != key:
+        raise ForbiddenError(
+            f"{target} already exists and contains a different operator key",
+            "specify another path with --operator-key",
+        )
+    _ensure_secret(target, key)
+    system.HostDisk(source.parent).remove(source.name)
+
+
+def _ensure_secret(path: Path, content: bytes) -> None:
+    """Make sure that a secret is on the disk; raises OperatorError if the file has another content."""
+    if path.exists() and path.read_bytes() == content:
+        safe_paths.sync_with_parent(path)  # neither cp nor an interrupted run has done that
+    else:
+        files.write_secret(path, content)
+
+
+def _record_operator_keys(state: Path, keys: Sequence[Path]) -> None:
+    """Remember the key files, so that ``keystead status`` can tell whether they are still on the host."""
+    write_setup_record(state, msgspec.structs.replace(read_setup_record(state), operator_keys=tuple(map(str, keys))))
+
+
+def _write_credentials(path: Path, credentials: endpoint.RootCredentials) -> None:
+    """Write the root user's access key to ``path`` as an AWS credentials file.
+
+    Raises OperatorError if ``path`` already exists with different content.
+    """
+    text = (
+        f"[default]\naws_access_key_id = {credentials.access_key_id}\n"
+        f"aws_secret_access_key = {credentials.secret_access_key}\n"
+    )
+    _ensure_secret(path, text.encode())
+
+
+def _print_report(report: InitReport, *, as_json: bool) -> None:
+    if as_json:
+        print_json(report)
+        return
+    keys = [key for key in report.operator_keys if Path(key).exists()]
+    print_lines(
+        "this host is ready to start",
+        f"  endpoint        {report.endpoint}",
+        f"  region          {report.region}",
+        f"  account         {report.account_id}",
+        f"  domain          {report.domain}",
+        f"  configuration   {report.configuration}",
+        f"  data            {report.data}",
+        f"  operator's key  {', '.join(keys) or 'where you keep it'}",
+        *_format_access_key_lines(report),
+    )
+    if len(keys) == 1:
+        print_message("the operator's key governs the domain: move it to a safe place on another host")
+    elif keys:
+        print_message("these keys govern the domain: give each to its owner, and keep none of them on this host")
+    if keys:
+        print_message(
+            f"{format_command('status')} shows how to test a copy and delete the key here, and what else the host lacks"
+        )
+    if report.secret_access_key is not None:
+        print_message("the secret key is not shown again")
+    for line in report.next:
+        print_message(f"next: {line}")
+
+
+def _format_access_key_lines(report: InitReport) -> tuple[str, ...]:
+    if report.credentials is not None:
+        return (f"  access key      in {report.credentials}",)
+    if report.secret_access_key is None:
+        return ("  access key      as before: this data does not have it in clear",)
+    return f"  access key      {report.access_key_id}", f"  secret key      {report.secret_access_key}"
+
+
+def _report_that_host_is_already_set_up(
+    installation: data_directory.Installation, state: Path, unapplied: list[str], *, as_json: bool
+) -> None:
+    if as_json:
+        print_json({"domain": installation.domain, "data": str(state), "unapplied_options": unapplied})
+    print_message(f"{state} is complete already; no key and no setting was changed")
+    print_message(f"for another access key of the root user: {format_command('principal', 'key', 'root', data=state)}")

@@ -1,0 +1,416 @@
+"""``keystead host invite``, ``keystead join`` and ``keystead host accept``: add a host to a domain.
+
+An *invitation* describes the domain to a new host. The new host's *application* describes it to the domain: a quorum
+approves the application, and the other hosts record the new address. Both files are public.
+"""
+
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from keystead.admin.domain import files
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
+from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
+from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.admin.provision.up import read_certificate_names
+from keystead.bootstrap.runtime import service_config
+from keystead.bootstrap.supervisor import first_start, main
+from keystead.core.domain.change_request import AddHost
+from keystead.core.domain.fingerprints import compute_document_fingerprint, compute_host_fingerprint
+from keystead.core.domain.state import Member, Name, Operator, compute_module_fingerprint, derive_operator_id
+from keystead.core.text import decode_text
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
+from keystead.host import service_names, system
+from keystead.host.config import other_hosts, production, schema
+from keystead.host.config.other_hosts import PeerHost, PeerHostAddresses
+from keystead.host.config.service_table import SERVICES
+from keystead.host.config.toml_io import dump, load
+from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation
+from keystead.host.safe_paths import read_regular_file
+from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import format_command
+from keystead.primitives.openssh import OperatorPublicKey
+from keystead.primitives.randomness import SystemRandomness
+from keystead.primitives.signatures import IdentityPublicKey
+
+T = TypeVar("T")
+JOIN_REQUEST_FILE: Final = "application.json"
+"""File in the data directory of a new host that contains its request to join the domain."""
+_LINK_SERVICE_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
+"""Relative to the host's data directory."""
+_MODULE_PREFIX: Final = "module-"
+_WILDCARD_AND_LOOPBACK_ADDRESSES: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1"})  # noqa: S104 - nothing listens here
+
+
+class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The information about a domain that a new host needs. It contains no secrets."""
+
+    domain: str
+    """The domain ID in hexadecimal."""
+    region: str
+    account_id: str
+    repository: str
+    """URL of the PostgreSQL database, without a password."""
+    hosts: list[PeerHost]
+    documents: dict[str, bytes]
+    """The domain's public documents by file name."""
+
+
+class HostJoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The information about a new host that the domain needs. It contains no secrets."""
+
+    domain: str
+    host: PeerHost
+    member: Member
+    operators: dict[Name, str]
+    """OpenSSH public keys of the host's services, by service name."""
+    further: list[Member] = []
+    """The host's security modules other than ``member``."""
+
+    @property
+    def members(self) -> list[Member]:
+        """All of the host's security modules."""
+        return [self.member, *self.further]
+
+    def build_change(self) -> AddHost:
+        """Return the change that adds this host to the cryptographic domain, once a quorum approves it.
+
+        The change covers the whole join request except the host's address. An attacker who alters the address can only
+        prevent connections, because hosts authenticate each other by their public keys. Raises FormatError.
+        """
+        if [f"{self.host.name}-{entry}" for entry in self.host.modules] != [entry.name for entry in self.members]:
+            raise FormatError("the module names in the join request's fields 'host' and 'members' do not match")
+        unsorted_operators = [
+            Operator.from_public_key(
+                format_operator_name(self.host.name, service),
+                OperatorPublicKey.from_line(line),
+                frozenset({OPERATOR_PERMISSION_BY_SERVICE[service]}),
+            )
+            for service, line in self.operators.items()
+            if service in OPERATOR_PERMISSION_BY_SERVICE
+        ]
+        try:
+            operators = tuple(sorted(unsorted_operators, key=lambda entry: entry.id))
+            return AddHost(self.member, operators, tuple(sorted(self.further, key=lambda entry: entry.id)))
+        except ValueError as error:
+            raise FormatError(str(error)) from None
+
+
+class JoinReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead join``."""
+
+    domain: str
+    region: str
+    endpoint: str
+    configuration: str
+    data: str
+    application: str
+    """Path of the application file, which a quorum must approve."""
+    fingerprint: str
+    """Fingerprint of the first security module."""
+    host_fingerprint: str
+    """Fingerprint of everything that the quorum approves."""
+    next: list[str]
+    """Commands that the operator runs next to start Keystead."""
+
+
+def format_operator_name(host: str, service: str) -> str:
+    """Return the name under which the domain lists a service's signing key: ``HOST-SERVICE``.
+
+    For the ``link`` service, the name is just ``HOST``.
+    """
+    return host if service == service_names.HOST_LINK_SERVICE else f"{host}-{service}"
+
+
+def read_invitation(path: Path, expected_fingerprint: str | None) -> Invitation:
+    """Read an invitation and print its fingerprint; raises OperatorError if that is not the expected one."""
+    content = files.read_document(path)
+    fingerprint = compute_document_fingerprint(content)
+    _check_fingerprint(path, fingerprint, expected_fingerprint)
+    print_message(f"the fingerprint of {path.name} is {fingerprint}, which must be what keystead host invite printed")
+    return _decode_json_file(path, content, Invitation)
+
+
+def read_join_request(path: Path) -> tuple[HostJoinRequest, AddHost]:
+    """Return a new host's join request, and the domain change that adds the host; raises OperatorError."""
+    application = _decode_json_file(path, files.read_document(path), HostJoinRequest)
+    try:
+        return application, application.build_change()
+    except FormatError as error:
+        raise ForbiddenError(f"{path} is damaged: {error}", "copy it again from the new host") from None
+
+
+def _decode_json_file(path: Path, content: bytes, kind: type[T]) -> T:
+    try:
+        return msgspec.json.decode(content, type=kind)
+    except msgspec.DecodeError as error:
+        raise ForbiddenError(
+            f"{path} is not in the format that this command expects: {error}", "check that you specified the right file"
+        ) from None
+
+
+def _check_fingerprint(path: Path, fingerprint: str, expected_fingerprint: str | None) -> None:
+    if expected_fingerprint is not None and "".join(expected_fingerprint.split()) != fingerprint:
+        raise ForbiddenError(
+            f"{path} has the fingerprint {fingerprint}, not the one that you expected",
+            "find out who changed it in transit, and copy it again",
+        )
+
+
+def write_invitation(root: Path, address: str | None, output: Path, *, as_json: bool) -> int:
+    """Write an invitation for a new host. ``address`` is this host's address; None takes it from the configuration."""
+    data = prepend_root_directory(root, production.STATE_DIRECTORY)
+    installation, configuration = _read_link_configuration(root)
+    address = address or configuration.address
+    if not address:
+        raise UsageError("this host does not know its own address", "give it with --address HOST:PORT")
+    service_config.parse_tcp_address(address)
+    if installation.repository is None:
+        raise ForbiddenError(
+            "the keys are in a SQLite file, which hosts cannot share",
+            "move them: see docs/how-to/systemd.md, section PostgreSQL",
+        )
+    key = OperatorPublicKey.from_line(
+        decode_text(files.read_file_owned_by_service(data / _LINK_SERVICE_PUBLIC_KEY_FILE))
+    )
+    link = read_domain(DomainDocumentLocation(data=data)).state.find_operator(derive_operator_id(key))
+    if link is None:
+        request = ("add-operator", "NAME", data / _LINK_SERVICE_PUBLIC_KEY_FILE, "--permission", "link")
+        raise ForbiddenError(
+            "the domain does not list the key with which this host connects to other hosts",
+            f"request a quorum's approval for the key by running: {format_command('domain', 'request', *request)}",
+        )
+    this_host = PeerHost(link.name, address, [name for name in configuration.offers if name.startswith(_MODULE_PREFIX)])
+    invitation = Invitation(
+        domain=installation.domain,
+        region=installation.region,
+        account_id=installation.account_id,
+        repository=production.strip_credentials_from_url(installation.repository),
+        hosts=[this_host, *_read_other_hosts(root)],
+        # A compromised coordinator could put symbolic links into the domain directory to get secret files copied into
+        # the invitation, so those are not followed.
+        documents={
+            path.name: read_regular_file(path)
+            for path in sorted((data / DOMAIN_DIRECTORY).iterdir())
+            if path.is_file() and path.name != other_hosts.DISCOVERED_HOSTS_FILE
+        },
+    )
+    content = msgspec.json.format(msgspec.json.encode(invitation))
+    files.write_new_file(output, content)
+    if not prepend_root_directory(root, production.HOSTS_FILE).exists():  # from now on, services look for other hosts
+        _write_file_listing_other_hosts(root, [])
+    fingerprint = compute_document_fingerprint(content)
+    if as_json:
+        print_json({"invitation": str(output), "domain": installation.domain, "fingerprint": fingerprint})
+    print_message(f"the fingerprint of {output.name} is {fingerprint}")
+    joining = format_command("join", output.name, "--fingerprint", fingerprint, *_suggest_join_options(root))
+    print_message(f"written: {output}; next, on the new host: {joining}")
+    return ExitStatus.DONE
+
+
+def _suggest_join_options(root: Path) -> Iterator[str]:
+    """Yield the ``keystead join`` options that give a new host the same client-facing settings as this host.
+
+    Placeholders are uppercase.
+    """
+    yield from ("--start", "--name", "NAME", "--address", f"HOST:{production.LINK_PORT}")
+    file = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.FRONT_END_SERVICE}.toml"
+    front_end = load(file, schema.CryptographyConfiguration) if file.exists() else None
+    if front_end is not None and front_end.tls_cert and front_end.tls_key:
+        yield from ("--host", front_end.host if front_end.host in _WILDCARD_AND_LOOPBACK_ADDRESSES else "HOST")
+        if Path(front_end.tls_cert) == production.CERTIFICATE_FILE:
+            for name in read_certificate_names(prepend_root_directory(root, production.CERTIFICATE_FILE)):
+                yield from ("--tls-name", name)
+        else:
+            yield from ("--tls-cert", front_end.tls_cert, "--tls-key", front_end.tls_key)
+    if (
+        prepend_root_directory(root, production.STATE_DIRECTORY)
+        / service_names.COORDINATOR_SERVICE
+        / production.PASSWORD_FILE
+    ).exists():
+        yield from ("--database-password-file", "FILE")
+
+
+def accept_join_request(root: Path, application: Path, expected_fingerprint: str | None, *, as_json: bool) -> int:
+    """Record the address of a new host, so that this host's services can use its services."""
+    applicant, change = read_join_request(application)
+    fingerprint = compute_host_fingerprint(change)
+    _check_fingerprint(application, fingerprint, expected_fingerprint)
+    installation, _ = _read_link_configuration(root)
+    if installation.domain != applicant.domain:
+        raise ForbiddenError(
+            f"the join request in {application} is for another domain", "check that you specified the right file"
+        )
+    service_config.parse_tcp_address(applicant.host.address)
+    known = _read_other_hosts(root)
+    hosts = [*(entry for entry in known if entry.name != applicant.host.name), applicant.host]
+    _write_file_listing_other_hosts(root, hosts)
+    for entry in known:
+        if entry.name == applicant.host.name and entry.address != applicant.host.address:
+            print_message(f"warning: this replaces the host {entry.name} at {entry.address}, which has the same name")
+    if as_json:
+        print_json(
+            {"hosts": [entry.name for entry in hosts], "fingerprint": fingerprint, "address": applicant.host.address}
+        )
+    print_message(f"the fingerprint of {applicant.host.name} is {fingerprint}")
+    print_message(
+        f"this host uses the services of {applicant.host.name} at {applicant.host.address} as soon as a quorum has "
+        "approved it"
+    )
+    return ExitStatus.DONE
+
+
+def _read_link_configuration(root: Path) -> tuple[Installation, schema.LinkConfiguration]:
+    """Return the host's installation record and its link service's configuration; raises NotFoundError."""
+    installation = DataDirectory(prepend_root_directory(root, production.STATE_DIRECTORY)).read_installation()
+    if installation is None:
+        raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
+    file = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.HOST_LINK_SERVICE}.toml"
+    if not file.exists():
+        raise NotFoundError(f"this host has no link service: there is no {file}", "see docs/how-to/join-hosts.md")
+    return installation, load(file, schema.LinkConfiguration)
+
+
+def _read_other_hosts(root: Path) -> list[PeerHost]:
+    found = other_hosts.read_other_hosts(
+        prepend_root_directory(root, production.HOSTS_FILE), prepend_root_directory(root, production.DOMAIN_DIRECTORY)
+    )
+    return [] if found is None else found.hosts
+
+
+def _write_file_listing_other_hosts(root: Path, hosts: list[PeerHost]) -> None:
+    """Write the file that lists the other hosts for this host's services."""
+    _, link = _read_link_configuration(root)
+    file = prepend_root_directory(root, production.HOSTS_FILE)
+    system.HostDisk(file.parent, public=True).write(file.name, dump(PeerHostAddresses(link.sockets, hosts)).encode())
+
+
+def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) -> int:
+    """Create the files of a new host, and print the next steps. A host that is already set up is left unchanged."""
+    if DEPLOYMENT_TARGETS[options.layout].has_pods:
+        raise UsageError(
+            "'keystead join' does not support Kubernetes, where the Helm chart creates every pod",
+            "to set up a host outside Kubernetes, choose another --layout",
+        )
+
+    with production_host.lock_host(options) as incoming:
+        if (complete := production_host.find_complete_installation(incoming, options)) is not None:
+            report_unapplied_options(options, complete, is_new=False)
+            _print_already_set_up(complete, options.state_directory, as_json=as_json)
+            production_host.start_services(options)
+            return ExitStatus.DONE
+        production_host.check_certificates_readable(options)
+        if incoming.read_installation() is None:
+            if options.root == Path("/"):  # while an image is built, the database may be unreachable
+                production_host.check_database(options, invitation.domain)
+            production_host.prepare_staging_directory(incoming, options)
+            _create_join_request(incoming, options, invitation)
+        host = production_host.install_host(incoming, options)
+        content = files.read_document(incoming.path / JOIN_REQUEST_FILE)
+        system.HostDisk(host.state, public=True).write(JOIN_REQUEST_FILE, content)
+        _write_file_listing_other_hosts(options.root, invitation.hosts)
+        _print_report(_build_report(host, msgspec.json.decode(content, type=HostJoinRequest)), as_json=as_json)
+        production_host.remove_staging_directory(incoming)
+        report_unapplied_options(options, host.installation, is_new=True)
+        production_host.warn_about_unencrypted_disks(options)
+    production_host.start_services(options)
+    return ExitStatus.DONE
+
+
+def _build_report(host: ProvisionedHost, application: HostJoinRequest) -> JoinReport:
+    member = application.member
+    return JoinReport(
+        domain=host.installation.domain,
+        region=host.installation.region,
+        endpoint=host.endpoint,
+        configuration=str(host.configuration),
+        data=str(host.state),
+        application=str(host.state / JOIN_REQUEST_FILE),
+        fingerprint=compute_module_fingerprint(member.identity, member.sealing, member.slot),
+        host_fingerprint=compute_host_fingerprint(application.build_change()),
+        next=host.next_commands,
+    )
+
+
+def _create_join_request(directory: DataDirectory, options: HostOptions, invitation: Invitation) -> None:
+    """Create the data directory of a joining host, with its keys and its join request."""
+    modules = main.initialize_data_directory(
+        production_host.build_first_start_plan(directory, options),
+        partial(first_start.start_modules_of_joining_host, domain=invitation.domain),
+    )
+    disk = system.HostDisk(directory.path / DOMAIN_DIRECTORY, public=True)
+    for file, content in invitation.documents.items():
+        if Path(file).name != file:
+            raise ForbiddenError(f"the invitation has an invalid document name {file!r}", "create a new invitation")
+        disk.write(file, content)
+    read_domain(
+        DomainDocumentLocation(
+            data=directory.path, directory=directory.path / DOMAIN_DIRECTORY, domain=invitation.domain
+        )
+    )
+    randomness = SystemRandomness()
+    operators = {
+        service: first_start.load_or_create_operator_key(
+            directory.path / service_names.locate_operator_key(service), service, randomness
+        ).public_key.to_line(service)
+        for service in OPERATOR_PERMISSION_BY_SERVICE
+        if service == service_names.HOST_LINK_SERVICE or SERVICES[service].is_enabled(options)
+    }
+    member, *further = [
+        Member.from_public_keys(
+            f"{options.name}-{name}",
+            IdentityPublicKey(ed25519=entry.ed25519, mldsa65=entry.mldsa65),
+            entry.sealing,
+            entry.slot,
+        )
+        for name, entry in modules.items()
+    ]
+    host = PeerHost(options.name, options.address, list(modules))
+    application = HostJoinRequest(invitation.domain, host, member, operators, further)
+    system.HostDisk(directory.path, public=True).write(
+        JOIN_REQUEST_FILE, msgspec.json.format(msgspec.json.encode(application))
+    )
+    service_names.write_module_list(directory.path, tuple(modules))
+    directory.complete_initialization(
+        Installation(invitation.account_id, invitation.region, invitation.domain, options.database)
+    )
+
+
+def _print_already_set_up(installation: Installation, state: Path, *, as_json: bool) -> None:
+    """Report that the host is already set up, and print the fingerprint of its join request if that still exists."""
+    file = state / JOIN_REQUEST_FILE
+    fingerprint = compute_host_fingerprint(read_join_request(file)[1]) if file.exists() else ""
+    if as_json:
+        print_json({"domain": installation.domain, "data": str(state), "host_fingerprint": fingerprint})
+    print_message(f"{state} is complete already; nothing was changed")
+    if fingerprint:
+        print_message(f"the fingerprint of this host is {fingerprint}")
+
+
+def _print_report(report: JoinReport, *, as_json: bool) -> None:
+    if as_json:
+        print_json(report)
+        return
+    print_lines(
+        "this host is ready to join the domain",
+        f"  endpoint        {report.endpoint}",
+        f"  region          {report.region}",
+        f"  domain          {report.domain}",
+        f"  configuration   {report.configuration}",
+        f"  data            {report.data}",
+        f"  application     {report.application}",
+        f"  fingerprint     {report.host_fingerprint}",
+    )
+    print_message(f"next: copy {report.application} to another host, and have a quorum approve it there:")
+    print_message(
+        f"  {format_command('domain', 'request', 'add-host', JOIN_REQUEST_FILE, data=production.STATE_DIRECTORY)}"
+    )
+    for line in report.next:
+        print_message(f"next: {line}")

@@ -1,0 +1,202 @@
+"""``keystead upgrade``: shows the format level of an installation, and raises it (``spec/format-level.md``)."""
+
+import asyncio
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead import errors
+from keystead.admin.domain.documents import enter_data_directory
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
+from keystead.core.protocols.coordination import FormatLevelStatus
+from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, DataDirectory, locate_repository
+from keystead.host.endpoint import is_development_data_directory
+from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines
+from keystead.output.formatting import create_console, create_table, format_command
+from keystead.persistence.domain.domain_directory import read_data_format_level
+from keystead.persistence.engines import engine
+from keystead.transport.clients.coordinator_client import fetch_format_levels
+from keystead.transport.unix import UnixNetwork
+
+_MAX_WAIT_FOR_COORDINATOR_SECONDS: Final = 5.0
+"""How long to wait for the coordinator to write the level to the domain directory, which it does once a second."""
+_POLL_INTERVAL_SECONDS: Final = 0.05
+
+
+class ProcessReport(msgspec.Struct, frozen=True):
+    """A module or service in the JSON output."""
+
+    name: str
+    level: int
+    """The newest format level that the process can read; 0 if it does not respond."""
+
+
+class UpgradeReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead upgrade status``."""
+
+    level: int
+    newest: int
+    finished: bool
+    oldest_version: str
+    """The oldest version that can be started on this data."""
+    processes: list[ProcessReport]
+    """The modules, and the services that have a session with one. That excludes key store services, which have none."""
+
+
+def show_upgrade(data: Path, *, as_json: bool) -> int:
+    """Print the progress of the upgrade; return WAITING until it is finished."""
+    enter_data_directory(data.resolve())
+    report = _build_report(_query_format_levels())
+    _print_report(report, data, as_json=as_json)
+    return ExitStatus.DONE if report.finished else ExitStatus.WAITING
+
+
+def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
+    """Enable the new data formats, after the operator confirms that a rollback will then need a backup.
+
+    Raises OperatorError.
+    """
+    enter_data_directory(data.resolve())
+    report = _build_report(_query_format_levels())
+    if not report.finished:
+        if not yes:
+            _require_confirmation(report, data)
+        report = _build_report(_query_format_levels(MAX_SUPPORTED_FORMAT_LEVEL))
+    _prevent_rollback(report.level)
+    _wait_until_format_level_is_written(report.level)
+    _print_report(report, data, as_json=as_json)
+    return ExitStatus.DONE
+
+
+def _wait_until_format_level_is_written(level: int) -> None:
+    """Wait until the coordinator has written the new format level to the file that other commands read.
+
+    The level is in force even if the wait times out.
+    """
+    deadline = time.monotonic() + _MAX_WAIT_FOR_COORDINATOR_SECONDS
+    while read_data_format_level(HostDisk(DOMAIN_DIRECTORY)) < level and time.monotonic() < deadline:
+        time.sleep(_POLL_INTERVAL_SECONDS)
+
+
+def _prevent_rollback(level: int) -> None:
+    """Record the new format level, so that older versions of Keystead refuse to start on this data.
+
+    Applies only to ``keystead up``. The data directory must be the current working directory.
+    """
+    directory = DataDirectory(Path())
+    installation = directory.read_installation()
+    if installation is not None and installation.format_level < level and is_development_data_directory(directory.path):
+        directory.replace_installation_record(replace(installation, format_level=level))
+
+
+def undo_upgrade(data: Path, *, as_json: bool) -> int:
+    """Revert the database to the older version's schema; raises OperatorError.
+
+    The new version's coordinator uses the tables and columns that this removes, so it must be stopped first. No other
+    service needs them.
+    """
+    enter_data_directory(data.resolve())
+    if _is_new_coordinator_running():
+        raise errors.ForbiddenError(
+            "cannot undo the upgrade while the coordinator of this version is running",
+            "stop it first; keys stay usable without it",
+        )
+    try:
+        done = asyncio.run(engine.undo_upgrade(locate_repository(Path())))
+    except errors.RepositoryUnavailable as error:
+        raise errors.OperatorError(f"the database was not changed: {error}", "repeat the command") from None
+    if not done:
+        raise errors.ForbiddenError(
+            "the database has no schema changes that can be undone",
+            "to roll back a finished upgrade, restore a backup; see docs/how-to/upgrade.md",
+        )
+    if as_json:
+        print_json({"undone": True})
+    else:
+        print_lines("the database has the older version's schema again; next: start that version")
+    return ExitStatus.DONE
+
+
+def _is_new_coordinator_running() -> bool:
+    """Return whether the running coordinator supports this version's data formats; False if none responds.
+
+    A coordinator of version 0.1.0 does not know this query and disconnects, which also gives False.
+    """
+    try:
+        return (
+            asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))).newest
+            >= MAX_SUPPORTED_FORMAT_LEVEL
+        )
+    except errors.PeerUnavailable:
+        return False
+
+
+def _query_format_levels(raise_to: int | None = None) -> FormatLevelStatus:
+    try:
+        return asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE), raise_to))
+    except errors.PeerUnavailable as error:
+        raise errors.UnreachableError(
+            f"the coordinator is not responding: {error}",
+            "upgrade the coordinator to this version of Keystead first, and make sure that it is running",
+        ) from None
+    except errors.Refusal as refusal:
+        raise errors.ForbiddenError(
+            f"the upgrade cannot be finished yet: {refusal}",
+            "make sure that every service is running this version of Keystead",
+        ) from None
+
+
+def _build_report(levels: FormatLevelStatus) -> UpgradeReport:
+    newest = max(levels.newest, MAX_SUPPORTED_FORMAT_LEVEL)  # the leading coordinator may be older than this command
+    return UpgradeReport(
+        level=levels.level,
+        newest=newest,
+        finished=levels.level >= newest,
+        oldest_version=VERSION_BY_LEVEL.get(levels.level, ""),
+        processes=[ProcessReport(entry.name, entry.newest) for entry in (*levels.modules, *levels.services)],
+    )
+
+
+def _require_confirmation(report: UpgradeReport, data: Path) -> None:
+    """Ask the operator to confirm; raises OperatorError without a confirmation."""
+    warning = (
+        f"Version {report.oldest_version} will no longer start on this data. The only way to roll back is to restore a "
+        "backup, which loses all later changes."
+    )
+    if confirm(f"{warning} Finish the upgrade?"):
+        return
+    raise errors.OperatorError(
+        f"the upgrade was not finished, because it needs your confirmation. {warning}",
+        f"to confirm, run {format_command('upgrade', 'finish', '--yes', data=data)}",
+    )
+
+
+def _print_report(report: UpgradeReport, data: Path, *, as_json: bool) -> None:
+    if as_json:
+        print_json(report)
+        return
+    console = create_console()
+    if report.finished:
+        console.print(f"the upgrade is finished (format level {report.level})")
+    else:
+        console.print(
+            f"the upgrade is not finished (format level {report.level} of {report.newest}): "
+            f"version {report.oldest_version} can still be started on this data"
+        )
+        table = create_table("process", "reads level")
+        for process in report.processes:
+            table.add_row(process.name, str(process.level or "no answer"))
+        console.print(table)
+        behind = [entry.name for entry in report.processes if entry.level < report.newest]
+        console.print(
+            f"next: start in this version: {', '.join(behind)}"
+            if behind
+            else f"next, once you no longer need to roll back: {format_command('upgrade', 'finish', data=data)}",
+        )
+    for region in DataDirectory(Path()).list_additional_regions():
+        console.print(f"and {region}: {format_command('upgrade', 'status', data=data / REGIONS_DIRECTORY / region)}")

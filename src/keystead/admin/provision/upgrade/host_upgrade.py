@@ -1,0 +1,289 @@
+"""``keystead upgrade host``: switches the systemd units to this version, or back, one service at a time.
+
+Keys stay usable, because front ends use the security modules that are still running. The previous units are saved for a
+rollback. The previous program stays installed too, because each version has its own directory.
+"""
+
+import asyncio
+import re
+import shutil
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+import keystead
+from keystead.admin.provision.database import database_users
+from keystead.admin.provision.database.database_setup import DATABASE_SERVER_UNIT
+from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.upgrade import database_upgrade
+from keystead.admin.status.health import query_health
+from keystead.core.format_level import VERSION_BY_LEVEL
+from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
+from keystead.host import service_names
+from keystead.host.config import production
+from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.host.endpoint import fetch_component_health, read_endpoint_file
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.output.formatting import format_command
+from keystead.persistence.domain.domain_directory import read_data_format_level
+
+PREVIOUS_UNITS_DIRECTORY: Final = production.STATE_DIRECTORY / "former-units"
+"""Holds copies of the units from before the upgrade."""
+PROGRESS_FILE: Final = production.STATE_DIRECTORY / "upgrade.json"
+"""Records the problems that each service had before its restart. Removed when the command completes."""
+COMMAND_SYMLINK: Final = Path("/usr/local/bin/keystead")
+"""The symbolic link through which operators run ``keystead``."""
+RESTART_TIMEOUT_SECONDS: Final = 120.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+_KEYS_UNUSABLE_MESSAGE: Final = "leaves keys unusable"
+_SERVICES_UPGRADED_FIRST: Final = (
+    service_names.COORDINATOR_SERVICE,
+    service_names.AUTHENTICATION_SERVICE,
+    service_names.KEY_STORE_SERVICE,
+)
+_SERVICES_UPGRADED_LAST: Final = (
+    service_names.FRONT_END_SERVICE,
+    service_names.STORAGE_SERVICE,
+    service_names.HSM_SERVICE_PREFIX,
+    "module",
+)
+"""Modules come last, so that front ends already understand their new responses. Unlisted services precede these."""
+_UNIT_NAME_PATTERN: Final = re.compile(r"keystead-[a-z]+(@[0-9]+)?\.service")
+_EXEC_START_PATTERN: Final = re.compile(r"^ExecStart=(\S+)", re.MULTILINE)
+
+
+class HostUpgradeReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead upgrade host``."""
+
+    program: str
+    """Path of the program that the units now run."""
+    restarted: list[str]
+
+
+def sort_units_for_upgrade(names: Iterable[str]) -> list[str]:
+    """Return the units of Keystead's services in the order in which they are upgraded."""
+
+    def compute_rank(unit: str) -> tuple[int, int, int]:
+        service, number = _parse_unit_name(unit)
+        if service in _SERVICES_UPGRADED_FIRST:
+            return 0, _SERVICES_UPGRADED_FIRST.index(service), 0
+        if service not in _SERVICES_UPGRADED_LAST:
+            return 1, 0, 0
+        # Each module is restarted right after its device service.
+        return (
+            2,
+            min(
+                _SERVICES_UPGRADED_LAST.index(service), _SERVICES_UPGRADED_LAST.index(service_names.HSM_SERVICE_PREFIX)
+            ),
+            number * 2 + (service == "module"),
+        )
+
+    return sorted(
+        (unit for unit in names if _UNIT_NAME_PATTERN.fullmatch(unit)), key=lambda unit: (compute_rank(unit), unit)
+    )
+
+
+def _parse_unit_name(unit: str) -> tuple[str, int]:
+    """Return the service that a unit runs, and its instance number (0 if it has none)."""
+    service, _, number = unit.removeprefix("keystead-").removesuffix(".service").partition("@")
+    return service, int(number or 0)
+
+
+def upgrade_host(*, back: bool, as_json: bool) -> int:
+    """Replace the systemd units, and restart the services one at a time; raises OperatorError.
+
+    Each service must be ready before the next is restarted.
+    """
+    _require_systemd_host()
+    _reject_rolling_skip(back=back)
+    if not back:
+        database_upgrade.require_upgradable_server()
+    installed = _restore_previous_units() if back else _install_new_units()
+    if not back:
+        database_users.issue_missing_certificates()
+    progress = _read_progress()  # these units may have stopped since
+    ordered = sort_units_for_upgrade(_list_running_units() | progress.keys())
+    new = systemd_units.render_units().keys() - installed.keys()
+    for unit in reversed(ordered) if back else ordered:
+        if re.sub("@[0-9]+", "@", unit) in new:
+            systemd_units.run_command("systemctl", "stop", unit)
+        else:
+            _restart_unit(unit, progress)
+    if not back and database_upgrade.upgrade_server():  # after its agent, which writes its configuration
+        ordered.append(DATABASE_SERVER_UNIT)
+    program = _update_command_symlink(installed)  # last, because an older program could not repeat this command
+    PROGRESS_FILE.unlink(missing_ok=True)
+    if as_json:
+        print_json(HostUpgradeReport(program, ordered))
+    print_message(f"this host runs {program}")
+    print_message("next: the same on the other hosts, one after the other")
+    if not back:
+        print_message(f"then, once you are sure that you will not roll back: {format_command('upgrade', 'finish')}")
+    return ExitStatus.DONE
+
+
+def _require_systemd_host() -> None:
+    """Raise NotFoundError unless systemd runs the services of this host."""
+    if not (production.STATE_DIRECTORY / INSTALLATION_FILE).exists() or not systemd_units.are_units_installed():
+        raise NotFoundError(
+            "this host has no systemd units",
+            "if you use 'keystead up' or containers, follow docs/how-to/upgrade.md instead",
+        )
+
+
+def _list_running_units() -> set[str]:
+    listing = systemd_units.run_command(
+        "systemctl", "list-units", "--plain", "--no-legend", "--state=active", "keystead-*"
+    )
+    return {line.split()[0] for line in listing.splitlines()}
+
+
+def _reject_rolling_skip(*, back: bool) -> None:
+    """Raise ForbiddenError if services would run beside those of a version that is not the next or the previous one."""
+    program = _find_program(_read_previous_units() if back else _read_installed_units())
+    if not Path(program).is_file() or not sort_units_for_upgrade(_list_running_units()):
+        return
+    version = _query_version(program)
+    oldest, newest = sorted(_parse_version(each)[:2] for each in (version, keystead.__version__))
+    skipped = [release for release in VERSION_BY_LEVEL.values() if oldest < _parse_version(release)[:2] < newest]
+    if not skipped:
+        return
+    command = "keystead upgrade host --back" if back else "keystead upgrade host"
+    raise ForbiddenError(
+        f"nothing was changed: this would skip version {' and '.join(skipped)}, "
+        f"and the services of {version} and {keystead.__version__} cannot run together",
+        f"go one version at a time, or run systemctl stop 'keystead-*' on every host, then {command} on every host, "
+        "then systemctl start keystead.target. Stopping destroys root secrets that are only in memory, "
+        'so first read "Skip versions" in docs/how-to/upgrade.md',
+    )
+
+
+def _query_version(program: str) -> str:
+    return systemd_units.run_command(program, "--version").split()[-1]
+
+
+def _read_previous_units() -> dict[str, str]:
+    return {path.name: path.read_text() for path in sorted(PREVIOUS_UNITS_DIRECTORY.glob("*"))}
+
+
+def _read_progress() -> dict[str, set[str]]:
+    """Return, for each unit that an interrupted upgrade restarted, the problems that it had beforehand."""
+    return msgspec.json.decode(PROGRESS_FILE.read_bytes(), type=dict[str, set[str]]) if PROGRESS_FILE.exists() else {}
+
+
+def _install_new_units() -> dict[str, str]:
+    """Install the units of this version, and save the previous ones until the next upgrade."""
+    previous, new = _read_installed_units(), systemd_units.render_units()
+    if _find_program(previous) != _find_program(new):
+        # Write under another name first, because a partial copy would not allow a rollback.
+        unfinished = PREVIOUS_UNITS_DIRECTORY.with_name(f"{PREVIOUS_UNITS_DIRECTORY.name}.new")
+        for directory in (unfinished, PREVIOUS_UNITS_DIRECTORY):
+            shutil.rmtree(directory, ignore_errors=True)
+        for name, text in previous.items():
+            systemd_units.write_public_file(unfinished / name, text)
+        if previous:
+            unfinished.rename(PREVIOUS_UNITS_DIRECTORY)
+    systemd_units.install_units()
+    systemd_units.reload_systemd()
+    return new
+
+
+def _restore_previous_units() -> dict[str, str]:
+    """Reinstall the previous version's systemd units, but keep the database server's current unit.
+
+    The previous version's Patroni may be too old for a safe failover.
+    """
+    previous = _read_previous_units()
+    if not previous:
+        raise ForbiddenError(
+            "this host has no systemd units from a previous version to roll back to",
+            "install the older version, and use it to run 'keystead upgrade host'",
+        )
+    if not Path(_find_program(previous)).exists():
+        raise NotFoundError(
+            f"{_find_program(previous)} no longer exists", "install that version again, in the same directory"
+        )
+    _check_rollback_possible(_find_program(previous))
+    for name in systemd_units.render_units().keys() - previous.keys():
+        (systemd_units.UNIT_DIRECTORY / name).unlink(missing_ok=True)
+    for name in previous.keys() - {DATABASE_SERVER_UNIT}:
+        systemd_units.write_public_file(systemd_units.UNIT_DIRECTORY / name, previous[name])
+    systemd_units.reload_systemd()
+    return previous
+
+
+def _check_rollback_possible(program: str) -> None:
+    """Raise ForbiddenError if the older ``program`` cannot read the data formats that a finished upgrade enabled."""
+    needed = VERSION_BY_LEVEL.get(read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY)), keystead.__version__)
+    version = _query_version(program)
+    if _parse_version(version) < _parse_version(needed):
+        raise ForbiddenError(
+            f"the upgrade was finished, so some data may be in formats that version {version} cannot read",
+            "to roll back, restore a backup: see docs/how-to/upgrade.md",
+        )
+
+
+def _parse_version(version: str) -> list[int]:
+    return [int(number) for number in re.findall("[0-9]+", version)[:3]]
+
+
+def _read_installed_units() -> dict[str, str]:
+    return {
+        path.name: path.read_text() for path in sorted(systemd_units.UNIT_DIRECTORY.glob("keystead*")) if path.is_file()
+    }
+
+
+def _find_program(installed: dict[str, str]) -> str:
+    """Return the path of the program that these units run."""
+    return next((found[1] for text in installed.values() if (found := _EXEC_START_PATTERN.search(text))), "")
+
+
+def _update_command_symlink(installed: dict[str, str]) -> str:
+    """Point the ``keystead`` symlink at the executable that the systemd units run, and return the executable's path."""
+    program = _find_program(installed)
+    if COMMAND_SYMLINK.is_symlink():
+        new = COMMAND_SYMLINK.with_name(f".{COMMAND_SYMLINK.name}.new")
+        new.unlink(missing_ok=True)
+        new.symlink_to(program)
+        new.rename(COMMAND_SYMLINK)
+    return program
+
+
+def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
+    """Restart a systemd unit, and wait until it reports no new problems.
+
+    "New" is relative to the problems before the first upgrade attempt, which ``progress`` records. Otherwise a repeated
+    command would accept a service that the first attempt broke, and go on to break the remaining ones.
+    """
+    service, number = _parse_unit_name(unit)
+    configuration = production.CONFIGURATION_DIRECTORY / f"{service}{f'-{number}' if number else ''}.toml"
+    now = _find_problems(configuration)
+    before = progress.setdefault(unit, now) | (now & {_KEYS_UNUSABLE_MESSAGE})
+    HostDisk(PROGRESS_FILE.parent, public=True).write(PROGRESS_FILE.name, msgspec.json.encode(progress))
+    systemd_units.run_command("systemctl", "restart", unit)
+    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
+    while new := _find_problems(configuration) - before:
+        if time.monotonic() > deadline:
+            raise UnreachableError(
+                f"{unit} did not recover after its restart: it {' and '.join(sorted(new))}",
+                f"read journalctl -u {unit} and try again, or roll back: {format_command('upgrade', 'host', '--back')}",
+            )
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    print_message(f"{unit} is ready")
+
+
+def _find_problems(configuration: Path) -> set[str]:
+    """Return the current health problems of one service. Unusable KMS keys on this host count as a problem too."""
+    health, endpoints = query_health(configuration), read_endpoint_file(production.STATE_DIRECTORY)
+    url = urlsplit(endpoints.url)
+    parts = asyncio.run(
+        fetch_component_health(endpoints.host or url.hostname or "", url.port or 0, tls=url.scheme == "https")
+    )
+    problems = set() if health.live else {"does not answer"}
+    problems |= set() if health.ready else {"is not ready"}
+    return problems | (set() if parts and all(parts.values()) else {_KEYS_UNUSABLE_MESSAGE})

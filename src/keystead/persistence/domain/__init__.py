@@ -1,0 +1,1 @@
+"""The versions of the domain, and the progress of its rotations and backups."""

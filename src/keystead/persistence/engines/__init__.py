@@ -1,0 +1,1 @@
+"""SQLite and PostgreSQL: connections, users, standbys, and copies between the two."""

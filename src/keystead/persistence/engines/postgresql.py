@@ -1,0 +1,668 @@
+"""The PostgreSQL engine, for services on several hosts.
+
+Each write has its own transaction, except that writes to a contended row share one. The isolation level is READ
+COMMITTED: changes use compare-and-swap, and ``fetch_and_lock_rows`` locks rows that must not change. Transient
+failures, such as a deadlock or a failover, are retried for a few seconds.
+"""
+
+import asyncio
+import os
+import re
+import ssl
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from itertools import chain, count
+from pathlib import Path
+from typing import Any, Final, TypeAlias, TypeVar
+from urllib.parse import parse_qs, urlencode, urlsplit
+
+import asyncpg
+
+from keystead.core.backoff import Backoff
+from keystead.errors import OperatorError, RepositoryUnavailable
+from keystead.persistence import database, schema
+from keystead.persistence.engines import service_users
+from keystead.persistence.keys.grouped_writes import WriteGrouper
+from keystead.primitives.randomness import SystemRandomness
+from keystead.primitives.tls import create_client_context
+
+T = TypeVar("T")
+Connection: TypeAlias = Any
+"""An asyncpg connection. asyncpg has no type annotations."""
+
+MAX_READ_CONNECTIONS: Final = 8
+"""Per process."""
+MAX_WRITE_CONNECTIONS: Final = 8
+"""Per process."""
+RETRY_TIMEOUT_SECONDS: Final = 5.0
+"""How long transient failures are retried, for example while a standby takes over."""
+STATEMENT_TIMEOUT_SECONDS: Final = 3.0
+"""Also the timeout for connecting. A host that has vanished sends no error."""
+SECONDS_BEFORE_TRYING_NEXT_SERVER: Final = 0.5
+"""Time to wait for a connection to one server before also trying the next."""
+SCAN_TIMEOUT_SECONDS: Final = 60.0
+"""Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
+INITIAL_RETRY_DELAY_SECONDS: Final = 0.01
+MAX_RETRY_DELAY_SECONDS: Final = 0.5
+_ENGINE_NAME: Final = "postgresql"
+_UPGRADE_LOCK_ID: Final = 0x6B657973
+"""Number of the advisory lock that serializes upgrades."""
+
+TRANSIENT_ERRORS: Final = (
+    OSError,  # TimeoutError too
+    asyncpg.InterfaceError,  # the connection was lost
+    asyncpg.InternalClientError,
+    asyncpg.PostgresConnectionError,
+    asyncpg.OperatorInterventionError,  # the server stops or starts
+    asyncpg.InsufficientResourcesError,
+    asyncpg.ReadOnlySQLTransactionError,  # another server has taken over
+    asyncpg.TransactionRollbackError,  # deadlocks and serialization failures
+)
+
+
+class PostgresqlDatabase(database.Database):
+    """A database that processes of several hosts share. Belongs to one event loop."""
+
+    def __init__(self, url: str) -> None:
+        """Connections are opened when they are needed."""
+        self._url = url
+        self._opening = asyncio.Lock()
+        self._pool: Any = None
+        self._servers: PrimaryConnector | None = None
+        self._grouped = WriteGrouper(self._write)
+        self._writers: asyncio.LifoQueue[_ExactlyOnceTransactionRunner] = asyncio.LifoQueue()
+        randomness = SystemRandomness()
+        for _ in range(MAX_WRITE_CONNECTIONS):
+            self._writers.put_nowait(_ExactlyOnceTransactionRunner(randomness.generate_bytes(16)))
+
+    async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+        """Return the rows of a query, which reads one snapshot."""
+        return await self._fetch(statement, values, STATEMENT_TIMEOUT_SECONDS)
+
+    async def fetch_durable_rows(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+        """Return the rows of a query once the synchronous standby, if there is one, has them too."""
+
+        async def fetch_and_commit(connection: Connection) -> database.Rows:
+            await connection.execute(_BEGIN_REPLICATED_TRANSACTION_SQL)
+            rows: database.Rows = await connection.fetch(translate_statement(statement), *values)
+            await connection.execute("COMMIT")
+            return rows
+
+        # The commit can block, so take a write connection: the other reads then still find a free one.
+        writer = await self._writers.get()
+        try:
+            return await self._run_with_retries(fetch_and_commit)
+        finally:
+            self._writers.put_nowait(writer)
+
+    async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+        """Run a potentially slow query, with a longer timeout than ``fetch``, and return its rows."""
+        return await self._fetch(statement, values, SCAN_TIMEOUT_SECONDS)
+
+    async def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> T:
+        """Run work in a transaction, and return its result once it is durable."""
+        return await (self._write(work) if contended is None else self._grouped.write(work, contended))
+
+    async def _write(self, work: database.TransactionWork[T]) -> T:
+        writer = await self._writers.get()
+        writer.reset()
+        try:
+            return await self._run_with_retries(partial(writer.run, work))
+        finally:
+            self._writers.put_nowait(writer)
+
+    async def list_lagging_replicas(self) -> list[str]:
+        """Return the standbys that do not catch up within a second, and the replication slots of disconnected ones."""
+        ((position,),) = await self.fetch(_SELECT_WAL_POSITION)
+        polls = 1
+        while behind := [name for (name,) in await self.fetch(_SELECT_LAGGING_REPLICAS, (position,))]:
+            if polls == _MAX_REPLICA_POLLS:
+                return behind
+            polls += 1
+            await asyncio.sleep(1 / _MAX_REPLICA_POLLS)
+        return []
+
+    async def close(self) -> None:
+        """Finish the submitted work, and close all connections."""
+        await self._grouped.wait_for_pending_writes()
+        writers = [await self._writers.get() for _ in range(MAX_WRITE_CONNECTIONS)]
+        for writer in writers:
+            self._writers.put_nowait(writer)
+        pool, self._pool = self._pool, None
+        if pool is not None:
+            await pool.close()
+
+    async def reconnect(self, server: str) -> None:
+        """Discard all current connections, because ``server`` (a URL from ``list_server_urls``) is the new primary."""
+        if self._pool is not None and self._servers is not None:
+            self._servers.preferred = server
+            await self._pool.expire_connections()
+
+    def terminate(self) -> None:
+        """Close all connections immediately, including those to a host that has vanished."""
+        if self._pool is not None:
+            self._pool.terminate()
+
+    async def _fetch(self, statement: str, values: Sequence[database.Value], timeout_seconds: float) -> database.Rows:
+        rows: database.Rows = await self._run_with_retries(
+            lambda connection: connection.fetch(translate_statement(statement), *values, timeout=timeout_seconds)
+        )
+        return rows
+
+    async def _run_with_retries(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
+        """Run ``attempt`` on a pooled connection, retrying transient failures for ``RETRY_TIMEOUT_SECONDS``."""
+        loop = asyncio.get_running_loop()
+        deadline, backoff = (
+            loop.time() + RETRY_TIMEOUT_SECONDS,
+            Backoff(INITIAL_RETRY_DELAY_SECONDS, MAX_RETRY_DELAY_SECONDS),
+        )
+        while True:
+            try:
+                return await self._run_once(attempt)
+            except TRANSIENT_ERRORS as error:
+                delay = backoff.next_delay()
+                if loop.time() + delay > deadline:
+                    raise to_unavailable_error(error) from None
+            except asyncpg.PostgresError as error:
+                raise to_unavailable_error(error) from None
+            await asyncio.sleep(delay)
+
+    async def _run_once(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
+        pool = await self._get_pool()
+        connection = await pool.acquire(timeout=STATEMENT_TIMEOUT_SECONDS)
+        try:
+            return await attempt(connection)
+        except asyncpg.ReadOnlySQLTransactionError:
+            await pool.expire_connections()  # they lead to a server that is a standby now
+            raise
+        except (OSError, asyncio.CancelledError) as error:
+            connection.terminate()  # a graceful close would time out too
+            if isinstance(error, TimeoutError):
+                await pool.expire_connections()  # if the host vanished, each of them would time out too
+            raise
+        finally:
+            await pool.release(connection)
+
+    async def _get_pool(self) -> Any:  # noqa: ANN401 - asyncpg has no types
+        async with self._opening:
+            if self._pool is None:
+                servers = self._servers = PrimaryConnector(self._url)
+                self._pool = await asyncpg.create_pool(
+                    min_size=0,
+                    max_size=MAX_READ_CONNECTIONS + MAX_WRITE_CONNECTIONS,
+                    connect=lambda _, **settings: servers.connect(**settings),
+                    connection_class=_PooledConnection,
+                    reset=_skip_connection_reset,
+                    command_timeout=STATEMENT_TIMEOUT_SECONDS,
+                )
+            return self._pool
+
+
+class _PooledConnection(asyncpg.Connection):  # type: ignore[misc]  # asyncpg has no types
+    """A connection that can be closed without an error, even if its server has vanished."""
+
+    async def close(self, *, timeout: float | None = None) -> None:  # noqa: ASYNC109 - asyncpg's signature
+        """Close the connection gracefully, and abort it if that fails."""
+        # The pool closes an expired connection when it is released. An error at that point would cause a retry of a
+        # write that has already committed.
+        with suppress(*TRANSIENT_ERRORS):
+            await super().close(timeout=timeout)
+
+
+async def _skip_connection_reset(_: Connection) -> None:
+    """Do nothing when a connection returns to the pool, instead of asyncpg's default reset.
+
+    That reset costs a round trip. It is unnecessary, because Keystead never changes a connection's settings after
+    opening it.
+    """
+
+
+_MAX_REPLICA_POLLS: Final = 10
+_SELECT_WAL_POSITION: Final = "SELECT CAST(pg_current_wal_flush_lsn() AS TEXT)"
+_SELECT_LAGGING_REPLICAS: Final = """
+SELECT application_name FROM pg_stat_replication
+WHERE flush_lsn IS NULL OR flush_lsn < CAST(CAST(? AS TEXT) AS pg_lsn)
+UNION ALL SELECT CAST(slot_name AS TEXT) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active
+"""
+"""Database users without the role ``pg_monitor`` see no WAL positions, so every standby appears to lag for them."""
+_BEGIN_REPLICATED_TRANSACTION_SQL: Final = "BEGIN; SELECT pg_logical_emit_message(true, 'keystead', '')"
+"""Begins a transaction whose commit waits until the synchronous standby has all earlier changes.
+
+Only a transaction that writes to the write-ahead log waits. An empty message does that without changing a table, so a
+user with read-only privileges can send it too. A standby rejects it.
+"""
+_BEGIN_AND_STORE_SEQUENCE_NUMBER_SQL: Final = """
+BEGIN; INSERT INTO writers (name, number) VALUES ('\\x{0}', {1})
+ON CONFLICT (name) DO UPDATE SET number = excluded.number
+"""
+_LAST_COMMITTED_TRANSACTION_NUMBER_SQL: Final = """
+INSERT INTO writers (name, number) VALUES ($1, 0) ON CONFLICT (name) DO UPDATE SET number = writers.number
+RETURNING number
+"""
+"""Returns a writer's last committed number, after waiting for any transaction of its broken connection to end.
+
+It is an upsert because SELECT FOR UPDATE would not wait for the writer's first transaction, whose row it cannot see
+yet.
+"""
+
+
+class _ExactlyOnceTransactionRunner:
+    """Runs transactions one at a time, and stores a sequence number in the database with each.
+
+    If a connection breaks between COMMIT and its response, the stored number shows whether the transaction is durable.
+    PostgreSQL's own transaction IDs cannot show this, because the IDs of lost transactions are reused after a failover.
+    """
+
+    def __init__(self, name: bytes) -> None:
+        self._name = name
+        self._number = 0
+        self._in_doubt: tuple[Any] | None = None
+        """The result of the last transaction, while it is unknown whether that transaction was committed."""
+
+    def reset(self) -> None:
+        """Prepare for a new write, by forgetting any earlier transaction whose outcome is unknown.
+
+        Otherwise ``run`` would treat the new write as a retry of that transaction.
+        """
+        self._in_doubt = None
+
+    async def run(self, work: database.TransactionWork[T], connection: Connection) -> T:
+        """Run ``work`` in a transaction, and return its result.
+
+        If the previous attempt lost its connection during COMMIT but did commit, its result is returned instead.
+        """
+        if self._in_doubt is not None:
+            is_durable = await connection.fetchval(_LAST_COMMITTED_TRANSACTION_NUMBER_SQL, self._name) == self._number
+            (result,), self._in_doubt = self._in_doubt, None
+            if is_durable:
+                settled: T = result
+                return settled
+        self._number += 1
+        await connection.execute(_BEGIN_AND_STORE_SEQUENCE_NUMBER_SQL.format(self._name.hex(), self._number))
+        try:
+            result = await work(_Transaction(connection))
+        except Exception as error:
+            if not isinstance(error, OSError):  # an OSError, such as a timeout, leaves the connection unusable
+                await connection.execute("ROLLBACK")
+            raise
+        await self._commit(result, connection)
+        return result
+
+    async def _commit(self, result: object, connection: Connection) -> None:
+        self._in_doubt = (result,)
+        try:
+            status = await connection.execute("COMMIT")
+        except asyncpg.TransactionRollbackError:
+            self._in_doubt = None
+            raise
+        self._in_doubt = None
+        if status != "COMMIT":
+            raise RepositoryUnavailable("the database rolled the transaction back")
+
+
+class _Transaction(database.Transaction):
+    """An open transaction."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+
+    async def execute(self, statement: str, values: Sequence[database.Value] = ()) -> int:
+        """Run a statement and return how many rows it changed."""
+        try:
+            status: str = await self._connection.execute(translate_statement(statement), *values)
+        except asyncpg.IntegrityConstraintViolationError as error:
+            raise database.ConstraintViolation(str(to_unavailable_error(error))) from None
+        return int(status.rpartition(" ")[2])
+
+    async def execute_all(self, statements: Sequence[database.Statement]) -> list[int]:
+        """Run all statements as one, and return how many rows each changed."""
+        together = combine_statements(tuple([statement for statement, _ in statements]))
+        try:
+            row = await self._connection.fetchrow(together, *chain.from_iterable(values for _, values in statements))
+        except asyncpg.IntegrityConstraintViolationError as error:
+            raise database.ConstraintViolation(str(to_unavailable_error(error))) from None
+        return list(row)
+
+    async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+        """Return the rows of a query."""
+        rows: database.Rows = await self._connection.fetch(translate_statement(statement), *values)
+        return rows
+
+    async def fetch_and_lock_rows(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+        """Return the rows of a query on one table, and lock them against changes."""
+        return await self.fetch(f"{statement} FOR SHARE", values)
+
+    def has_waiting_writers(self) -> bool:
+        """Return False, because PostgreSQL blocks other writers only on the rows that this transaction changes."""
+        return False
+
+
+_ORDERED_JOIN_PATTERN: Final = re.compile(r"^CROSS JOIN (\w+) ON (.+)$", re.MULTILINE)
+"""SQLite's way to look up each row of the left table in the right one, whatever the statistics say."""
+_LATERAL_JOIN_TEMPLATE: Final = r"CROSS JOIN LATERAL (SELECT * FROM \1 WHERE \2 OFFSET 0) AS \1"
+"""OFFSET keeps the planner from turning the subquery back into a plain join."""
+
+
+@cache
+def translate_statement(statement: str) -> str:
+    """Translate a statement to PostgreSQL's dialect."""
+    numbers = count(1)
+    statement = statement.replace("AS BLOB)", "AS BYTEA)").replace("group_concat(", "string_agg(")
+    statement = _ORDERED_JOIN_PATTERN.sub(_LATERAL_JOIN_TEMPLATE, statement)
+    return re.sub(r"\?", lambda _: f"${next(numbers)}", statement)
+
+
+@cache
+def combine_statements(statements: tuple[str, ...]) -> str:
+    """Combine SQL statements into one query that runs them all and returns their row counts."""
+    parts = ", ".join(f"change{number} AS ({statement} RETURNING 1)" for number, statement in enumerate(statements))
+    counts = ", ".join(f"(SELECT count(*) FROM change{number})" for number in range(len(statements)))  # noqa: S608
+    return translate_statement(f"WITH {parts} SELECT {counts}")
+
+
+def to_unavailable_error(error: Exception) -> RepositoryUnavailable:
+    """Convert a database failure to RepositoryUnavailable, with the error's type but never its message."""
+    return RepositoryUnavailable(f"the database failed ({type(error).__name__})")
+
+
+_LOCAL_HOSTS: Final = frozenset({"", "localhost", "127.0.0.1", "::1"})
+
+
+_SESSION_SETTINGS: Final = """
+SET application_name = 'keystead';
+-- Compiling a statement takes longer than any of ours, and the estimates for a page suggest it.
+SET jit = off;
+-- If this host vanishes, its locks are released before the statements of others fail, and its sessions soon end.
+SET idle_in_transaction_session_timeout = '2s';
+SET tcp_keepalives_idle = 5;
+SET tcp_keepalives_interval = 5;
+SET tcp_keepalives_count = 2;
+-- Keepalives wait for an answer on its way, which is sent again for a quarter of an hour.
+SET tcp_user_timeout = '15s';
+"""
+"""Not sent as startup parameters, because PgBouncer rejects those that it does not know."""
+
+
+def build_connect_options(url: str) -> dict[str, Any]:
+    """Return asyncpg's connection arguments for a URL; raises OperatorError.
+
+    Settings in the URL or in the environment override the defaults. By default, a remote server's certificate is
+    verified against this host's root certificates; ``sslmode`` changes that. If the URL lists several servers, the one
+    that accepts writes is used. If the connection goes through PgBouncer, the URL may specify its ``pool_mode``.
+    """
+    try:
+        parts = urlsplit(url)
+        parameters = parse_qs(parts.query)
+        hosts = [address.rpartition("@")[2] for address in parts.netloc.split(",")]
+        names = [re.sub(r":\d*\Z", "", address).strip("[]") for address in [*hosts, *parameters.get("host", ())]]
+        remote = any(not name.startswith("/") and name not in _LOCAL_HOSTS for name in names)  # a path is a Unix socket
+    except ValueError:
+        raise _build_invalid_url_error() from None
+    pool_mode = parameters.pop("pool_mode", None)
+    if pool_mode is not None:  # asyncpg and the server do not know this parameter
+        url = parts._replace(query=urlencode(parameters, doseq=True)).geturl()
+    arguments: dict[str, Any] = {"dsn": url, "timeout": STATEMENT_TIMEOUT_SECONDS}
+    if pool_mode == ["transaction"]:  # then the next statement may reach another session, which has not prepared it
+        arguments["statement_cache_size"] = 0
+    elif pool_mode not in (None, ["session"]):
+        raise _build_invalid_url_error()
+    if "target_session_attrs" not in parameters:
+        arguments["target_session_attrs"] = "read-write"
+    if remote and "sslmode" not in parameters and "PGSSLMODE" not in os.environ:
+        arguments["ssl"] = create_client_context()
+    return arguments
+
+
+def find_server_list_file(url: str) -> Path | None:
+    """Return the file with one ``HOST:PORT`` per line that the URL's parameter ``servers`` names, if it has one."""
+    files = parse_qs(urlsplit(url).query).get("servers")
+    return None if files is None else Path(files[-1])
+
+
+def allow_standbys(url: str) -> str:
+    """Return a URL that also connects to servers that accept no writes."""
+    return f"{url}{'&' if '?' in url else '?'}target_session_attrs=any"
+
+
+def list_server_urls(url: str) -> list[str]:
+    """Split a database URL into one URL per server; raises OperatorError.
+
+    The servers come from the file that the parameter ``servers`` names, or else from the URL's host list, or else from
+    its parameter ``host``.
+    """
+    parts = urlsplit(url)
+    user, at, hosts = parts.netloc.rpartition("@")
+    parameters = parse_qs(parts.query)
+    if file := parameters.pop("servers", None):
+        if active := service_users.find_service_database_user(
+            Path(file[-1]), Path(parameters.get("sslcert", [""])[-1])
+        ):
+            user, credentials = active
+            parameters |= {"sslcert": [str(credentials)], "sslkey": [str(credentials)]}
+        parts = parts._replace(query=urlencode(parameters, doseq=True))
+        return [parts._replace(netloc=f"{user}{at}{address}").geturl() for address in _read_server_list(Path(file[-1]))]
+    if hosts:
+        return [parts._replace(netloc=f"{user}{at}{address}").geturl() for address in hosts.split(",")]
+    names, ports = (parameters.get(name, [""])[-1].split(",") for name in ("host", "port"))
+    if len(ports) not in {1, len(names)}:
+        raise _build_invalid_url_error()
+    addresses = zip(names, ports * len(names) if len(ports) == 1 else ports, strict=True)
+    return [
+        parts._replace(query=urlencode(parameters | {"host": name, "port": port}, doseq=True)).geturl()
+        for name, port in addresses
+    ]
+
+
+def _read_server_list(file: Path) -> list[str]:
+    """Return the addresses in the server list file, which another user writes; empty if it cannot be read."""
+    try:
+        return re.findall(r"^[0-9A-Za-z.-]+:[0-9]+$", file.read_text(errors="replace"), re.MULTILINE)
+    except OSError:
+        return []
+
+
+async def wait_for_database_address(url: str) -> None:
+    """Wait until the address of at least one database server is known.
+
+    On a host that is joining a domain, the server list file is empty until operators approve the host.
+    """
+    while not list_server_urls(url):  # noqa: ASYNC110 - a file of another process
+        await asyncio.sleep(MAX_RETRY_DELAY_SECONDS)
+
+
+class PrimaryConnector:
+    """Connects to whichever server of a database accepts writes."""
+
+    def __init__(self, url: str) -> None:
+        """Raises OperatorError if the URL cannot be read."""
+        self._url = url
+        self._options = {server: build_connect_options(server) for server in list_server_urls(url)}
+        self._abandoned_attempts: set[asyncio.Task[Connection]] = set()
+        self.preferred = ""
+        """The URL of the server that is tried first."""
+
+    def _list_candidates(self) -> list[tuple[str, dict[str, Any]]]:
+        """Return each current server's URL and options, the preferred first; raises OSError if there is none."""
+        self._options = {
+            server: self._options.get(server) or build_connect_options(server) for server in list_server_urls(self._url)
+        }
+        if not self._options:
+            raise ConnectionRefusedError
+        return sorted(self._options.items(), key=lambda server: server[0] != self.preferred)
+
+    async def connect(self, **settings: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
+        """Connect to the primary server, trying the last known primary first.
+
+        Left to itself, asyncpg would spend the whole timeout on a single unreachable host.
+        """
+        untried = self._list_candidates()
+        connecting: dict[asyncio.Task[Connection], str] = {}
+        refusal: Exception | None = None
+        try:
+            while True:
+                if untried:
+                    tried, arguments = untried.pop(0)
+                    connecting[asyncio.create_task(_open_session(**arguments, **settings))] = tried
+                wait = SECONDS_BEFORE_TRYING_NEXT_SERVER if untried else None
+                done, _ = await asyncio.wait(connecting, timeout=wait, return_when=asyncio.FIRST_COMPLETED)
+                if not done:
+                    continue
+                task = done.pop()
+                tried = connecting.pop(task)
+                try:
+                    connection = task.result()
+                except (*TRANSIENT_ERRORS, asyncpg.InvalidAuthorizationSpecificationError) as error:
+                    # A lagging standby may not know this database user yet, so an authentication error is raised only
+                    # if no server accepts the connection.
+                    refusal = refusal if isinstance(error, TRANSIENT_ERRORS) else error
+                    if not (untried or connecting):
+                        raise refusal or error from None
+                else:
+                    self.preferred = tried
+                    return connection
+        finally:
+            # Cancelling asyncpg just as its TCP connection opens would make asyncio print a traceback, so the other
+            # attempts run until they succeed or time out.
+            for task in connecting:
+                self._abandoned_attempts.add(task)
+                task.add_done_callback(self._close_abandoned_attempt)
+
+    def _close_abandoned_attempt(self, attempt: asyncio.Task[Connection]) -> None:
+        self._abandoned_attempts.discard(attempt)
+        if not attempt.cancelled() and attempt.exception() is None:
+            attempt.result().terminate()
+
+
+async def _open_session(**arguments: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
+    connection = await asyncpg.connect(**arguments)
+    try:
+        await connection.execute(_SESSION_SETTINGS, timeout=STATEMENT_TIMEOUT_SECONDS)
+    except BaseException:
+        connection.terminate()
+        raise
+    return connection
+
+
+def _build_invalid_url_error() -> OperatorError:
+    # The message omits the URL, which may contain a password.
+    return OperatorError("the URL of the database cannot be read", "write postgresql://USER@HOST:PORT/DATABASE")
+
+
+async def connect(url: str) -> Connection:
+    """Connect; raises RepositoryUnavailable, and OperatorError if the URL or the credentials are wrong."""
+    try:
+        return await PrimaryConnector(url).connect(command_timeout=None)
+    except asyncpg.ClientConfigurationError:
+        raise _build_invalid_url_error() from None
+    except (asyncpg.InvalidAuthorizationSpecificationError, asyncpg.InvalidCatalogNameError) as error:
+        raise OperatorError(
+            f"the database does not accept the connection: {error}", "check its URL, and the password"
+        ) from None
+    except ssl.SSLError as error:
+        raise OperatorError(
+            f"the database server's certificate cannot be verified: {error.reason}",
+            "check sslmode and sslrootcert in the database URL: see docs/how-to/postgresql.md",
+        ) from None
+    except (*TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
+        if "rejected SSL upgrade" in str(error):  # asyncpg has no type for it
+            raise OperatorError(
+                "the database server offers no TLS", "enable TLS on the server: see docs/how-to/postgresql.md"
+            ) from None
+        raise to_unavailable_error(error) from None
+
+
+async def _read_installed_revisions(connection: Connection) -> list[str]:
+    if await connection.fetchval("SELECT to_regclass('alembic_version')") is None:
+        return []
+    return [revision for (revision,) in await connection.fetch(schema.SELECT_INSTALLED_REVISIONS)]
+
+
+async def upgrade(url: str) -> None:
+    """Create the schema if there is none, and upgrade it to the newest revision, atomically.
+
+    Raises RepositoryUnavailable, and OperatorError for a database of a newer version of Keystead.
+    """
+    await _change_schema(
+        url, lambda installed: schema.list_upgrade_scripts(installed, schema.load_revisions(_ENGINE_NAME))
+    )
+
+
+async def undo_upgrade(url: str) -> bool:
+    """Downgrade the schema to the oldest supported revision, and return whether anything changed.
+
+    Raises RepositoryUnavailable if the database fails.
+    """
+    downgrades = schema.load_revisions(f"{_ENGINE_NAME}_downgrades")
+    return await _change_schema(url, lambda installed: schema.list_downgrade_scripts(installed, downgrades))
+
+
+async def _change_schema(url: str, scripts_after: Callable[[list[str]], list[str]]) -> bool:
+    """Migrate the schema in one transaction, and return whether anything changed.
+
+    ``scripts_after`` receives the database's current schema revisions, and returns the SQL scripts to run.
+    """
+    connection = await connect(url)
+    try:
+        async with connection.transaction():
+            await connection.execute("SELECT pg_advisory_xact_lock($1)", _UPGRADE_LOCK_ID)
+            scripts = scripts_after(await _read_installed_revisions(connection))
+            for script in scripts:
+                await connection.execute(script)
+            return bool(scripts)
+    except asyncpg.InsufficientPrivilegeError:
+        raise OperatorError(
+            "the database user may not create tables", "make this user the owner of the database"
+        ) from None
+    except (*TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
+        raise to_unavailable_error(error) from None
+    finally:
+        await connection.close()
+
+
+async def require_known_revision(url: str) -> None:
+    """Raise OperatorError if a newer version of Keystead has upgraded the database.
+
+    Raises RepositoryUnavailable if it has no schema yet.
+    """
+    connection = await connect(url)
+    try:
+        installed = await _read_installed_revisions(connection)
+    except (*TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
+        raise to_unavailable_error(error) from None
+    finally:
+        await connection.close()
+    if not installed:
+        raise RepositoryUnavailable("the database has no schema yet")
+    schema.require_supported_revision(installed, schema.load_revisions(_ENGINE_NAME))
+
+
+_SELECT_DURABILITY_SETTINGS: Final = """
+SELECT name, setting FROM pg_settings
+WHERE name IN ('fsync', 'full_page_writes', 'synchronous_commit', 'synchronous_standby_names')
+"""
+_SYNCHRONOUS_COMMIT_MODES: Final = frozenset({"on", "remote_apply"})
+
+
+async def list_durability_risks(url: str) -> list[str]:
+    """Return a warning for each server setting that can lose acknowledged changes, such as no synchronous standby."""
+    connection = await connect(url)
+    try:
+        settings = dict(await connection.fetch(_SELECT_DURABILITY_SETTINGS))
+    except (*TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
+        raise to_unavailable_error(error) from None
+    finally:
+        await connection.close()
+    concerns = [
+        f"{name} is off: a crash of the database's host can lose or damage keys"
+        for name in ("fsync", "full_page_writes")
+        if settings.get(name) == "off"
+    ]
+    if settings.get("synchronous_commit") not in _SYNCHRONOUS_COMMIT_MODES or not settings.get(
+        "synchronous_standby_names"
+    ):
+        concerns.append(
+            "no standby is synchronous: if the database's host is lost, so are the newest keys, and what was "
+            "encrypted with them"
+        )
+    return concerns

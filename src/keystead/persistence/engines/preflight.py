@@ -1,0 +1,36 @@
+"""Checks a PostgreSQL database before a new host relies on it."""
+
+import asyncpg
+
+from keystead.errors import ForbiddenError
+from keystead.identifiers import DomainId
+from keystead.persistence.domain.domain_tokens import DATABASE_HAS_DOMAIN_SQL
+from keystead.persistence.engines import postgresql
+
+_SELECT_HAS_DOMAIN = "SELECT EXISTS (SELECT 1 FROM domain_tokens WHERE predecessor = $1)"
+
+
+async def require_usable_database(url: str, domain: DomainId | None) -> None:
+    """Raise ForbiddenError unless the database holds this domain or, if ``domain`` is None, is empty.
+
+    Changes nothing. Raises RepositoryUnavailable, and OperatorError if the URL or the credentials are wrong.
+    """
+    connection = await postgresql.connect(url)
+    try:
+        has_tables = await connection.fetchval("SELECT to_regclass('domain_tokens')") is not None
+        is_right = has_tables and await connection.fetchval(
+            *((DATABASE_HAS_DOMAIN_SQL,) if domain is None else (_SELECT_HAS_DOMAIN, domain))
+        )
+    except asyncpg.PostgresError as error:
+        raise postgresql.to_unavailable_error(error) from None
+    finally:
+        await connection.close()
+    if domain is None and is_right:
+        raise ForbiddenError(
+            "the database contains the keys of another Keystead installation", "specify an empty database"
+        )
+    if domain is not None and not is_right:
+        raise ForbiddenError(
+            "the database does not belong to the Keystead installation that this host was invited to join",
+            "specify the database that the other hosts use",
+        )

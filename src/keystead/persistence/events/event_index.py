@@ -1,0 +1,415 @@
+"""An index by account of the audit events of one host's modules. The event reader service answers lookups from it.
+
+The index is a SQLite file that one process owns. It only holds copies of audit records, so it can be deleted and
+rebuilt from the audit trails. It is therefore not synced, and is recreated if it is damaged or has an unknown format.
+An index of version 1 is upgraded instead, because it may have events whose audit files exist only in an archive.
+"""
+
+import sqlite3
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from os import statvfs
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.audit.access_keys import is_access_key_missing
+from keystead.core.audit.blocks import (
+    ACCOUNT_RECORDS_CODEC,
+    AuditRecordsForAccount,
+    HashChainHead,
+    compute_account_digest,
+)
+from keystead.core.audit.event_counts import CounterKey, count_records
+from keystead.core.audit.lookup import list_lookup_attributes
+from keystead.core.audit.reading import iter_entries
+from keystead.core.ports import LogDiskUsage
+from keystead.core.protocols.event_counts import CountQuery
+from keystead.core.protocols.proof import decode_caller_claims
+from keystead.core.request_ids import derive_event_id
+from keystead.identifiers import ModuleId
+from keystead.persistence.events.event_counters import COUNTER_SCHEMA, EventTotals, read_totals, update_counters
+from keystead.primitives.digest import sha256
+
+_SCHEMA_VERSION: Final = 2
+_SCHEMA_V1: Final = """
+    PRAGMA user_version = 1;
+    CREATE TABLE trails (
+        id INTEGER PRIMARY KEY, module BLOB UNIQUE, part INTEGER, end INTEGER, digest BLOB, since INTEGER, until INTEGER
+    );
+    CREATE TABLE accounts (id INTEGER PRIMARY KEY, trail INTEGER, account TEXT, UNIQUE (trail, account));
+    CREATE TABLE uses (
+        id INTEGER PRIMARY KEY, account INTEGER, before INTEGER, last INTEGER, time INTEGER, content BLOB
+    );
+    CREATE UNIQUE INDEX uses_by_number ON uses (account, before, last, time);
+    CREATE TABLE attributes (
+        account INTEGER, attribute INTEGER, before INTEGER, PRIMARY KEY (account, attribute, before)
+    ) WITHOUT ROWID;
+"""
+# An account's records up to the sequence number `uncounted` were indexed by version 1, and are not in the counters yet.
+_UPGRADE_TO_VERSION_2: Final = f"""
+    BEGIN;
+    {COUNTER_SCHEMA}
+    ALTER TABLE accounts ADD COLUMN uncounted INTEGER NOT NULL DEFAULT 0;
+    UPDATE accounts SET uncounted = coalesce(
+        (SELECT last FROM uses WHERE uses.account = accounts.id ORDER BY before DESC LIMIT 1), 0
+    );
+    PRAGMA user_version = 2;
+    COMMIT;
+"""  # noqa: S608 - only constants
+# An account's records from the time `since` up to the sequence number `last` are all indexed by access key. Version 0.5
+# ignores this table, whereas a new schema version would make it delete the index after a downgrade.
+_ACCESS_KEY_COVERAGE_SCHEMA: Final = """
+    CREATE TABLE IF NOT EXISTS access_key_coverage (account INTEGER PRIMARY KEY, since INTEGER, last INTEGER)
+"""
+_CORRUPTION_ERRORS: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
+_BATCH_ROWS: Final = 1_000
+_MAX_INTEGER: Final = 2**53 - 1
+
+
+class TrailPosition(msgspec.Struct, frozen=True):
+    """The position up to which a module's audit trail has been read."""
+
+    part: int
+    end: int
+    """Offset of the end of the last complete block in this audit file."""
+    digest: bytes
+    """The digest of that block; at the start of a file, the last digest of the previous file."""
+
+
+class EventIndex:
+    """The audit records of each account, newest first. Used by one thread; raises sqlite3.Error if the disk fails.
+
+    Records that the audit trail stores as a group stay together, because only whole groups can be verified.
+    """
+
+    def __init__(self, file: Path) -> None:
+        """Open the index file, or create a new one."""
+        self._file = file
+        try:
+            self._database = self._open_file()
+        except sqlite3.DatabaseError as error:
+            if getattr(error, "sqlite_errorname", "") == "SQLITE_FULL":  # an upgrade can succeed later
+                raise
+            self._database = self._recreate_file()
+
+    def _open_file(self) -> sqlite3.Connection:
+        database = sqlite3.connect(self._file, isolation_level=None)
+        database.execute("PRAGMA journal_mode = WAL")
+        database.execute("PRAGMA synchronous = NORMAL")
+        if database.execute("PRAGMA user_version").fetchone() == (1,):
+            database.executescript(_UPGRADE_TO_VERSION_2)
+        if database.execute("PRAGMA user_version").fetchone() != (_SCHEMA_VERSION,):
+            database.close()
+            raise sqlite3.DatabaseError("the event index has an unsupported schema version")
+        database.execute(_ACCESS_KEY_COVERAGE_SCHEMA)
+        return database
+
+    def _recreate_file(self) -> sqlite3.Connection:
+        for path in self._file.parent.glob(f"{self._file.name}*"):
+            path.unlink()
+        with sqlite3.connect(self._file) as database:
+            database.executescript(_SCHEMA_V1)
+        database.close()
+        return self._open_file()
+
+    def recreate_if_damaged(self, error: sqlite3.Error) -> None:
+        """Recreate the file if this error indicates corruption. Indexing must then start from the beginning."""
+        if error.sqlite_errorname.startswith(_CORRUPTION_ERRORS):
+            self._database.close()
+            self._database = self._recreate_file()
+
+    def close(self) -> None:
+        """Close the file."""
+        self._database.close()
+
+    def list_modules(self, account: str) -> set[ModuleId]:
+        """Return the security modules that have indexed audit events of this account."""
+        found = self._database.execute(
+            "SELECT module FROM trails JOIN accounts ON trails.id = trail WHERE account = ?", (account,)
+        )
+        return {ModuleId(module) for (module,) in found}
+
+    def get_position(self, module: ModuleId) -> TrailPosition | None:
+        """Return how far a module's audit trail has been read; None if it has never been read."""
+        row = self._database.execute("SELECT part, end, digest FROM trails WHERE module = ?", (module,)).fetchone()
+        return None if row is None else TrailPosition(*row)
+
+    def get_time_range(self, module: ModuleId, account: str) -> tuple[int, int]:
+        """Return the start and end of the period that the index covers for one module and account.
+
+        The start is 0 if the index has all of the account's events. The end is the time of the module's last indexed
+        event.
+        """
+        _, since, until = self._get_trail(module)
+        first = self._database.execute(
+            "SELECT before FROM uses WHERE account = ? ORDER BY before LIMIT 1",
+            (self._find_account_id(module, account),),
+        ).fetchone()
+        return 0 if first == (0,) else since, until
+
+    def get_start_of_access_keys(self, module: ModuleId, account: str) -> int:
+        """Return the time from which the account's events can be found by access key; 0 if all of them can."""
+        return self._read_start_of_access_keys(self._find_account_id(module, account))
+
+    def _read_start_of_access_keys(self, account: int | None) -> int:
+        # If the coverage does not reach the newest record, Keystead 0.5 has indexed that record.
+        found = self._database.execute(
+            "SELECT coalesce(since, time + 1) FROM uses LEFT JOIN access_key_coverage USING (account, last) "
+            "WHERE uses.account = ? ORDER BY before DESC LIMIT 1",
+            (account,),
+        ).fetchone()
+        return 0 if found is None else int(found[0])
+
+    def _extend_access_key_coverage(self, account: int, uses: AuditRecordsForAccount, time: int) -> None:
+        """Cover the records that are about to be indexed, or start after them if one lacks its access key."""
+        if any(map(is_access_key_missing, map(decode_caller_claims, uses.standings))):
+            since = time + 1
+        else:
+            since = self._read_start_of_access_keys(account)
+        self._database.execute(
+            "REPLACE INTO access_key_coverage VALUES (?, ?, ?)", (account, since, uses.last_sequence_number)
+        )
+
+    def restart_indexing_for_module(self, module: ModuleId, position: TrailPosition) -> None:
+        """Delete a module's indexed events, and restart indexing at this position."""
+        with self._database:
+            self._database.execute("BEGIN")
+            for table in ("access_key_coverage", "attributes", "counted_keys", "counters", "uses"):
+                self._database.execute(
+                    f"DELETE FROM {table} WHERE account IN "  # noqa: S608 - one of the names above
+                    "(SELECT accounts.id FROM accounts JOIN trails ON trails.id = trail WHERE module = ?)",
+                    (module,),
+                )
+            self._database.execute(
+                "DELETE FROM accounts WHERE trail = (SELECT id FROM trails WHERE module = ?)", (module,)
+            )
+            self._database.execute(
+                "INSERT INTO trails (module, part, end, digest, since, until) VALUES (?, ?, ?, ?, 0, 0) "
+                "ON CONFLICT (module) DO UPDATE SET "
+                "part = excluded.part, end = excluded.end, digest = excluded.digest, since = 0, until = 0",
+                (module, position.part, position.end, position.digest),
+            )
+
+    def add(
+        self,
+        module: ModuleId,
+        added: Iterable[bytes],
+        position: TrailPosition,
+        *,
+        has_earlier: bool = False,
+    ) -> None:
+        """Index the next records of a module's audit trail, and save the read position; raises FormatError.
+
+        ``added`` contains encoded AuditRecordsForAccount. ``has_earlier`` means that the trail has earlier audit files
+        than the one being indexed.
+        """
+        with self._database:
+            self._database.execute("BEGIN")
+            trail, since, until = self._get_trail(module)
+            if has_earlier and not until:
+                since = _MAX_INTEGER  # until the first record is indexed
+            counted = defaultdict[int, Counter[CounterKey]](Counter)
+            for encoded in added:
+                uses = ACCOUNT_RECORDS_CODEC.decode(encoded)
+                until = max(until, uses.time)  # a clock may be set back, and times are searched
+                since = min(since, until)
+                account, before = self._get_or_create_account_id(trail, uses.account), uses.before.uses
+                self._extend_access_key_coverage(account, uses, until)
+                self._database.execute(
+                    "INSERT INTO uses (account, before, last, time, content) VALUES (?, ?, ?, ?, ?)",
+                    (account, before, uses.last_sequence_number, until, encoded),
+                )
+                self._database.executemany(
+                    "INSERT INTO attributes VALUES (?, ?, ?)",
+                    [(account, number, before) for number in _hash_attributes(module, uses)],
+                )
+                counted[account].update(count_records(uses))
+            for account, changes in counted.items():
+                update_counters(self._database, account, changes)
+            self._database.execute(
+                "UPDATE trails SET part = ?, end = ?, digest = ?, since = ?, until = ? WHERE id = ?",
+                (position.part, position.end, position.digest, since, until, trail),
+            )
+
+    def _get_trail(self, module: ModuleId) -> tuple[int, int, int]:
+        """Return the row ID of an audit trail, and the start and end times of its indexed events."""
+        found = self._database.execute("SELECT id, since, until FROM trails WHERE module = ?", (module,)).fetchone()
+        if found is None:
+            raise sqlite3.IntegrityError(
+                "the module's audit trail is missing from the event index, which was recreated"
+            )
+        return found[0], found[1], found[2]
+
+    def _get_or_create_account_id(self, trail: int, account: str) -> int:
+        found = self._database.execute(
+            "SELECT id FROM accounts WHERE trail = ? AND account = ?", (trail, account)
+        ).fetchone()
+        if found is None:
+            added = self._database.execute("INSERT INTO accounts (trail, account) VALUES (?, ?)", (trail, account))
+            return int(added.lastrowid or 0)
+        return int(found[0])
+
+    def _find_account_id(self, module: ModuleId, account: str) -> int | None:
+        found = self._database.execute(
+            "SELECT accounts.id FROM accounts JOIN trails ON trails.id = trail WHERE module = ? AND account = ?",
+            (module, account),
+        ).fetchone()
+        return None if found is None else int(found[0])
+
+    def get_last_record_of_each_account(self, module: ModuleId) -> dict[str, HashChainHead]:
+        """Return, for each account, the sequence number and digest of its last indexed audit record from a module."""
+        found = self._database.execute(
+            "SELECT accounts.account, max(before), last, content FROM uses JOIN accounts ON accounts.id = uses.account "
+            "JOIN trails ON trails.id = trail WHERE module = ? GROUP BY accounts.id",
+            (module,),
+        )
+        return {account: HashChainHead(last, compute_account_digest(content)) for account, _, last, content in found}
+
+    def get_last_record_number(self, module: ModuleId, account: str) -> int:
+        """Return the sequence number of the account's last indexed record; 0 if there is none."""
+        found = self._database.execute(
+            "SELECT last FROM uses WHERE account = ? ORDER BY before DESC LIMIT 1",
+            (self._find_account_id(module, account),),
+        ).fetchone()
+        return 0 if found is None else int(found[0])
+
+    def find_record_number_by_time(self, module: ModuleId, account: str, time: int) -> int:
+        """Return the sequence number of the account's last audit record at or before ``time``.
+
+        If the account has no later record, the result is only an upper bound, and may exceed all existing numbers.
+        """
+        known = self._find_account_id(module, account)
+        low, high = 0, _MAX_INTEGER
+        while low < high:
+            middle = (low + high) // 2
+            found = self._database.execute(
+                "SELECT before, time FROM uses WHERE account = ? AND before <= ? ORDER BY before DESC LIMIT 1",
+                (known, middle),
+            ).fetchone()
+            if found is not None and found[1] > time:
+                high = found[0]
+            else:
+                low = middle + 1
+        return low
+
+    def iter_records(
+        self, module: ModuleId, account: str, last: int, attribute: str = "", value: str = ""
+    ) -> Iterator[tuple[int, bytes]]:
+        """Yield a (time, encoded group) pair for each group of the account's audit records, newest first.
+
+        Groups that start after sequence number ``last`` are skipped. So are groups that cannot match ``attribute`` and
+        ``value``, if those are given.
+        """
+        known = self._find_account_id(module, account)
+        columns = "SELECT time, content FROM uses"
+        if attribute:
+            yield from self._database.execute(
+                f"{columns} JOIN attributes USING (account, before) "
+                "WHERE account = ? AND attribute = ? AND before < ? ORDER BY before DESC",
+                (known, _hash_attribute(attribute, value), last),
+            )
+        else:
+            yield from self._database.execute(
+                f"{columns} WHERE account = ? AND before < ? ORDER BY before DESC", (known, last)
+            )
+
+    def count_events(self, module: ModuleId, query: CountQuery, modules: int) -> EventTotals:
+        """Count one module's indexed events that match a query, whose limit ``modules`` modules share."""
+        account = self._find_account_id(module, query.account)
+        totals = read_totals(self._database, account, query, modules)
+        newest_uncounted = self._database.execute(
+            "SELECT time FROM uses WHERE account = ?1 AND before < (SELECT uncounted FROM accounts WHERE id = ?1) "
+            "ORDER BY before DESC LIMIT 1",
+            (account,),
+        ).fetchone()
+        return totals if newest_uncounted is None else replace(totals, since=max(totals.since, newest_uncounted[0] + 1))
+
+    def backfill_event_counters(self) -> bool:
+        """Update the event counters with one batch of audit records that have not been counted yet.
+
+        Such records were indexed under schema version 1, which had no counters. Returns False if none were left.
+        """
+        found = self._database.execute(
+            "SELECT accounts.id, module, uncounted FROM accounts JOIN trails ON trails.id = trail "
+            "WHERE uncounted > 0 LIMIT 1"
+        ).fetchone()
+        if found is None:
+            return False
+        account, module, uncounted = found
+        rows = self._database.execute(
+            "SELECT before, content FROM uses WHERE account = ? AND before < ? ORDER BY before DESC LIMIT ?",
+            (account, uncounted, _BATCH_ROWS),
+        ).fetchall()
+        with self._database:
+            self._database.execute("BEGIN")
+            changes = Counter[CounterKey]()
+            for before, content in rows:
+                uses = ACCOUNT_RECORDS_CODEC.decode(content)
+                changes.update(count_records(uses))
+                if any(use.code for use in uses.uses):  # version 1 did not index the attribute HasError
+                    self._database.executemany(
+                        "INSERT OR IGNORE INTO attributes VALUES (?, ?, ?)",
+                        [(account, number, before) for number in _hash_attributes(module, uses)],
+                    )
+            update_counters(self._database, account, changes)
+            self._database.execute(
+                "UPDATE accounts SET uncounted = ? WHERE id = ?", (rows[-1][0] if rows else 0, account)
+            )
+        return True
+
+    def get_disk_usage(self) -> LogDiskUsage:
+        """Return the index's used and free disk space, and the row ID and time of its oldest records."""
+        pages, unused, size = [
+            int(self._database.execute(f"PRAGMA {name}").fetchone()[0])
+            for name in ("page_count", "freelist_count", "page_size")
+        ]
+        oldest = self._database.execute("SELECT id, time FROM uses ORDER BY id LIMIT 1").fetchone()
+        number, changed = oldest or (0, 0)
+        disk = statvfs(self._file.parent)
+        free = disk.f_bavail * disk.f_frsize + unused * size
+        return LogDiskUsage(number, changed, (pages - unused) * size, free, disk.f_blocks * disk.f_frsize)
+
+    def remove_oldest(self) -> None:
+        """Delete one batch of the oldest records."""
+        rows = self._database.execute(
+            "SELECT uses.id, accounts.id, trails.id, module, before, uncounted, time, content FROM uses "
+            "JOIN accounts ON accounts.id = uses.account JOIN trails ON trails.id = trail "
+            "ORDER BY uses.id LIMIT ?",
+            (_BATCH_ROWS,),
+        ).fetchall()
+        with self._database:
+            self._database.execute("BEGIN")
+            counted = defaultdict[int, Counter[CounterKey]](Counter)
+            for number, account, trail, module, before, uncounted, time, content in rows:
+                uses = ACCOUNT_RECORDS_CODEC.decode(content)
+                self._database.executemany(
+                    "DELETE FROM attributes WHERE account = ? AND attribute = ? AND before = ?",
+                    [(account, attribute_hash, before) for attribute_hash in _hash_attributes(module, uses)],
+                )
+                self._database.execute("DELETE FROM uses WHERE id = ?", (number,))
+                self._database.execute("UPDATE trails SET since = max(since, ?) WHERE id = ?", (time + 1, trail))
+                if before >= uncounted:
+                    counted[account].subtract(count_records(uses))
+            for account, changes in counted.items():
+                update_counters(self._database, account, changes)
+
+
+def _hash_attributes(module: ModuleId, uses: AuditRecordsForAccount) -> set[int]:
+    # Many requests in a batch differ only in their IDs, so the other attributes are computed once for all of them.
+    different = tuple({(use.claims_index, use.keys, use.code): use for use in uses.uses}.values())
+    found = {
+        pair for entry in iter_entries(module, replace(uses, uses=different)) for pair in list_lookup_attributes(entry)
+    }
+    return {_hash_attribute(*pair) for pair in found} | {
+        _hash_attribute("EventId", derive_event_id(use.id)) for use in uses.uses
+    }
+
+
+@lru_cache(4096)
+def _hash_attribute(attribute: str, value: str) -> int:
+    """Return the hash under which an attribute is indexed. Hashes can collide, so readers must compare the values."""
+    return int.from_bytes(sha256(f"{attribute}={value}".encode())[:7], "big")

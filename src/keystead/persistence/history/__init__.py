@@ -1,0 +1,1 @@
+"""The change journal, and the detection and recovery of changes that the database has lost."""

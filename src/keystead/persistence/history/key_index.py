@@ -1,0 +1,148 @@
+"""A coordinator's index of each key's current records, in a SQLite file (``spec/journal.md``, section 6)."""
+
+import asyncio
+import sqlite3
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from keystead.core import current_records
+from keystead.core.current_records import FINGERPRINT_BYTES, Fingerprint
+from keystead.core.journal import Checkpoint, JournalEntry
+from keystead.errors import RepositoryUnavailable
+from keystead.identifiers import KeyId
+from keystead.persistence.database import Transaction
+from keystead.persistence.engines import sqlite
+
+INDEX_SUFFIX: Final = ".index"
+_CREATE_TABLES_SQL: Final = """
+CREATE TABLE IF NOT EXISTS records (
+    key_id TEXT PRIMARY KEY, fingerprints BLOB NOT NULL, is_reported INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS progress (id INTEGER PRIMARY KEY, epoch INTEGER, position INTEGER, hash BLOB);
+"""
+_SELECT_PROGRESS: Final = "SELECT epoch, position, hash FROM progress"
+_SAVE_PROGRESS: Final = "REPLACE INTO progress VALUES (1, ?, ?, ?)"
+_SELECT_FINGERPRINTS: Final = "SELECT fingerprints FROM records WHERE key_id = ?"
+_SELECT_RANGE: Final = "SELECT * FROM records WHERE key_id BETWEEN ? AND ? ORDER BY key_id LIMIT ?"
+_ADD_KEY: Final = "INSERT INTO records (key_id, fingerprints) VALUES (?, ?) ON CONFLICT DO NOTHING"
+_SAVE_KEY: Final = """
+INSERT INTO records (key_id, fingerprints) VALUES (?, ?)
+ON CONFLICT DO UPDATE SET fingerprints = excluded.fingerprints
+"""
+_SET_REPORTED: Final = "UPDATE records SET is_reported = ? WHERE key_id = ?"
+
+
+class IndexedKey(NamedTuple):
+    """A key's entry in the index."""
+
+    current: tuple[Fingerprint, ...]
+    is_reported: bool
+    """Whether this coordinator has found the key rolled back."""
+
+
+class KeyIndex:
+    """Opens its file when it is first needed. Every method may raise RepositoryUnavailable."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._database: sqlite.SqliteDatabase | None = None
+
+    async def read_progress(self) -> Checkpoint | None:
+        """Return the last journal entry that was added; None if there is none."""
+        rows = await (await self._open()).fetch(_SELECT_PROGRESS)
+        return Checkpoint(*rows[0]) if rows else None
+
+    async def read_range(self, first: str, last: str, limit: int) -> dict[KeyId, IndexedKey]:
+        """Return the first ``limit`` keys with IDs in a range, in order."""
+        rows = await (await self._open()).fetch(_SELECT_RANGE, (first, last, limit))
+        return {key_id: IndexedKey(_split(joined), bool(is_reported)) for key_id, joined, is_reported in rows}
+
+    async def add_entries(self, entries: Sequence[JournalEntry]) -> None:
+        """Follow durable journal entries. Adding an entry again changes nothing, and a new epoch empties the index."""
+        await (await self._open()).write(partial(_add_entries, entries))
+
+    async def add_unknown_keys(self, stored: Mapping[KeyId, Fingerprint]) -> None:
+        """Take the stored records as current for the keys that the index does not have."""
+        statements = [(_ADD_KEY, row) for row in stored.items()]
+        await (await self._open()).write(lambda transaction: transaction.execute_all(statements))
+
+    async def set_reported(self, key_ids: Iterable[KeyId], *, is_reported: bool) -> None:
+        """Remember whether these keys are reported as rolled back."""
+        statements = [(_SET_REPORTED, (int(is_reported), key_id)) for key_id in key_ids]
+        await (await self._open()).write(lambda transaction: transaction.execute_all(statements))
+
+    async def clear(self) -> None:
+        """Forget all keys and journal entries."""
+        await (await self._open()).write(_clear)
+
+    async def close(self) -> None:
+        """Close the file."""
+        database, self._database = self._database, None
+        if database is not None:
+            await database.close()
+
+    async def _open(self) -> sqlite.SqliteDatabase:
+        if self._database is None:
+            await asyncio.to_thread(self._create)
+            self._database = sqlite.SqliteDatabase(self.path)
+        return self._database
+
+    def _create(self) -> None:
+        try:
+            self.path.parent.mkdir(mode=0o700, exist_ok=True)
+            self.path.touch(mode=0o600)  # SQLite would make it readable for others
+            with closing(sqlite.connect_to_write(self.path)) as connection:
+                connection.executescript(_CREATE_TABLES_SQL)
+        except OSError as error:
+            raise RepositoryUnavailable(f"cannot create {self.path}: {error.strerror}") from None
+        except sqlite3.Error as error:
+            raise sqlite.to_unavailable_error(error) from None
+
+
+def read_current_records(
+    path: Path, key_ids: Iterable[KeyId]
+) -> tuple[Checkpoint | None, dict[KeyId, tuple[Fingerprint, ...]]]:
+    """Return the last entry of another process's index, and these keys' records as of that entry.
+
+    Raises RepositoryUnavailable.
+    """
+    if not path.exists():
+        return None, {}
+    with sqlite.open_read_only(path) as connection:
+        connection.execute("BEGIN")
+        progress = connection.execute(_SELECT_PROGRESS).fetchone()
+        rows = {key_id: connection.execute(_SELECT_FINGERPRINTS, (key_id,)).fetchone() for key_id in key_ids}
+    current = {key_id: _split(row[0]) if row else () for key_id, row in rows.items()}
+    return Checkpoint(*progress) if progress else None, current
+
+
+async def _add_entries(entries: Sequence[JournalEntry], transaction: Transaction) -> None:
+    progress = await transaction.fetch(_SELECT_PROGRESS)
+    epoch = progress[0][0] if progress else 0
+    for entry in entries:
+        if entry.epoch > epoch:
+            await _clear(transaction)
+            epoch = entry.epoch
+        if entry.epoch == epoch:
+            for content in entry.changes:
+                await _add_change(content, transaction)
+    await transaction.execute(_SAVE_PROGRESS, (epoch, entries[-1].position, entries[-1].hash))
+
+
+async def _add_change(content: bytes, transaction: Transaction) -> None:
+    for replacement in current_records.list_replacements(content):
+        rows = await transaction.fetch(_SELECT_FINGERPRINTS, (replacement.key_id,))
+        current = current_records.apply_replacement(_split(rows[0][0]) if rows else (), replacement)
+        await transaction.execute(_SAVE_KEY, (replacement.key_id, b"".join(current)))
+
+
+async def _clear(transaction: Transaction) -> None:
+    await transaction.execute("DELETE FROM records")
+    await transaction.execute("DELETE FROM progress")
+
+
+def _split(joined: bytes) -> tuple[Fingerprint, ...]:
+    return tuple(joined[start : start + FINGERPRINT_BYTES] for start in range(0, len(joined), FINGERPRINT_BYTES))

@@ -1,0 +1,1 @@
+"""Locks and leases that several processes share."""

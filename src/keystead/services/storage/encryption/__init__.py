@@ -1,0 +1,1 @@
+"""Obtains data keys, and encrypts and decrypts the content of objects."""

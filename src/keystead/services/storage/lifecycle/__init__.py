@@ -1,0 +1,1 @@
+"""Keeps lifecycle rules from deleting more than their owner intends."""

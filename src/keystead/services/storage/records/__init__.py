@@ -1,0 +1,1 @@
+"""The service's own records in the object store, about buckets, objects and uploads."""

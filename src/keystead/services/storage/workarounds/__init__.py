@@ -1,0 +1,1 @@
+"""Guards against the known faults of SeaweedFS and Ceph."""
