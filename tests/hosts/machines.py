@@ -173,16 +173,25 @@ def _make_bare_system(root: Path) -> None:
 class ControlGroup:
     """A machine's own cgroup. In a shared one, each systemd would see the units of all machines."""
 
-    def __init__(self) -> None:
-        """Create the cgroup below this process's, in each hierarchy that systemd uses to track processes."""
+    def __init__(self, *, has_controllers: bool = False) -> None:
+        """Create the cgroup below this process's: in the hierarchies in which systemd tracks processes, or in all."""
         own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
         name, self._folders = f"{CGROUP_PREFIX}-{uuid4().hex}", []
         for mount in psutil.disk_partitions(all=True):
             if mount.fstype == "cgroup2" or (mount.fstype == "cgroup" and "name=systemd" in mount.opts):
                 parent = own["" if mount.fstype == "cgroup2" else "name=systemd"]
                 self._folders.append(Path(mount.mountpoint + parent) / name)
+            elif mount.fstype == "cgroup" and has_controllers:
+                self._folders.append(Path(mount.mountpoint + own[Path(mount.mountpoint).name]) / name)
         for folder in self._folders:
             folder.mkdir()
+            for setting in ("cpuset.cpus", "cpuset.mems"):  # in cgroup v1, they start empty, which admits no process
+                if (folder.parent / setting).exists() and (folder / setting).exists():
+                    (folder / setting).write_text((folder.parent / setting).read_text())
+
+    def is_empty(self) -> bool:
+        """Whether all its processes have exited."""
+        return not any(file.read_text() for folder in self._folders for file in folder.rglob("cgroup.procs"))
 
     def wrap_command(self, command: list[str]) -> list[str]:
         """Return a command that runs another one in this group."""
@@ -204,6 +213,8 @@ class Machine:
         self.name, self.address, self.network, self._disk = name, address, network, disk
         self._running: tuple[subprocess.Popen[bytes], ControlGroup] | None = None
         self._systemd = 0
+        self.mounts: dict[str, Path] = {}
+        """The directories of the test machine that it gets when it boots, by mount point."""
 
     @property
     def is_on(self) -> bool:
@@ -219,6 +230,7 @@ class Machine:
             f"--network-namespace-path={self.network.path}",
             "--system-call-filter=memfd_secret @memlock",
             "--capability=CAP_IPC_LOCK",
+            *(f"--bind={source}:{target}" for target, source in self.mounts.items()),
             "systemd.unit=multi-user.target",
         )
         with console.open("ab") as output:

@@ -52,6 +52,7 @@ class Site:
         self._disk_bytes = disk_bytes
         self._folder, self._image, self._stack = folder, image, stack
         self._numbers = count(11)
+        self._shared: dict[str, Path] = {}
         self.network = Network()
         self.machines: dict[str, Machine] = {}
         self.hosts: dict[str, Machine] = {}
@@ -70,6 +71,12 @@ class Site:
         address = name if name[0].isdigit() else self.machines[name.removesuffix(f".{DNS_SUFFIX}")].address
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (address, port))]
 
+    def share_directories(self, *mount_points: str) -> None:
+        """Mount the same empty directories on all further machines, like a file server."""
+        for mount_point in mount_points:
+            self._shared[mount_point] = self._folder / f"shared-{len(self._shared)}"
+            self._shared[mount_point].mkdir()
+
     def create_machine(self, name: str, image: Disk | None = None) -> Machine:
         """Boot and return a new machine. An existing machine with that name is destroyed."""
         if name in self.machines:
@@ -80,6 +87,7 @@ class Site:
         disk = Disk(folder, base) if self._disk_bytes is None else Ext4Disk(folder, base, self._disk_bytes)
         machine = self.machines[name] = Machine(name, address, disk, self.network.add_host(name, address))
         self._stack.callback(self._power_off, machine)
+        machine.mounts = self._shared
         machine.boot()
         machine.write("password", f"{PASSWORD}\n", 0o600)
         machine.write(DATABASE_CA_PATH, self.certificate.read_bytes())

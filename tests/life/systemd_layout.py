@@ -1,0 +1,106 @@
+"""The operator's side of the story on hosts under systemd. The operator's computer reaches them through SSH."""
+
+import io
+import tarfile
+from pathlib import Path
+
+from keystead.host.config.schema import KMIP_PORT
+from tests.acceptance.kmip_setup import KmipClientFiles
+from tests.hosts import images, own_database, pages
+from tests.hosts.machines import Disk, Machine, can_lock_memory
+from tests.hosts.site import Site
+from tests.life.story import PROFILE
+
+PAGE = "production.md"
+_START_SSHD = """
+mkdir -p /etc/ssh /run/sshd
+touch /etc/ssh/sshd_config
+ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
+systemd-run --quiet --service-type=forking /usr/sbin/sshd
+"""
+
+
+class SystemdLayout:
+    def __init__(self, site: Site, folder: Path, old_release: Disk | None) -> None:
+        """With ``old_release``, that version is installed and issues the clients' files, and is then upgraded."""
+        self._site, self._folder, self._old_release = site, folder, old_release
+        self._hosts: list[Machine] = []
+        site.share_directories("/mnt/backup", "/mnt/archive")
+        self._laptop = site.create_machine("laptop")
+        self._laptop.write(".ssh/config", "StrictHostKeyChecking accept-new\n")
+        self._laptop.run("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519")
+
+    def install(self) -> tuple[Path, KmipClientFiles]:
+        host = self._create_host("keys", self._old_release)
+        init, setup = pages.read_commands(PAGE, "3. Set up the host")
+        self._site.type_command(host, f"{init} --kmip\n{setup}")
+        for secret in ("operator_key", "recovery.key"):
+            host.copy(secret, self._laptop)
+        host.run("rm operator_key recovery.key")
+        host.run(f"keystead access grant {PROFILE} --job admin && keystead access import {PROFILE}.profile")
+        host.run("keystead kmip add-client nas --output nas")
+        with tarfile.open(fileobj=io.BytesIO(host.read_archive(".aws", "nas"))) as archive:
+            archive.extractall(self._folder, filter="data")
+        config = self._folder / ".aws" / "config"
+        config.write_text(config.read_text().replace("/root/", f"{self._folder}/"))
+        if self._old_release is not None:
+            host.run("\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]))
+        paths = (self._folder / "nas" / name for name in ("client.pem", "client.key", "ca.pem"))
+        return config.parent, KmipClientFiles("keys.example", KMIP_PORT, *paths, "", "")
+
+    def burn_and_restore(self) -> None:
+        while self._hosts:
+            self.lose_first_host()
+        host = self._create_host("host-e" if "host-a" in self._site.machines else "host-a")
+        self._laptop.copy("recovery.key", host)
+        restore, init = pages.read_commands(PAGE, "After a real disaster")
+        self._site.type_command(host, f"{restore}\n{init} --take-over")
+        host.run("rm recovery.key")
+
+    def grow(self) -> None:
+        self._hosts[0].run("keystead host grow --name host-a --address host-a.example:7601")
+        self._add_hosts("host-b", "host-c")
+
+    def lose_first_host(self) -> None:
+        host = self._hosts.pop(0)
+        self._site.network.unplug(host.name)
+        host.lose_power()
+
+    def replace_lost_host(self) -> None:
+        self._approve("remove", "--lost", "host-a")
+        self._add_hosts("host-d")
+
+    def list_addresses(self, service: str) -> list[str]:
+        return [host.address for host in self._hosts]
+
+    def read_archive(self) -> str:
+        self._laptop.run("tar --extract", self._hosts[0].read_archive("-C", "/var/lib/keystead", "domain"))
+        domain = self._hosts[0].run("cat /var/lib/keystead/module-1/pin")
+        return self._laptop.run(
+            f"keystead audit show --json --archive /mnt/archive --domain-directory domain --domain {domain}"
+        )
+
+    def run_drill(self) -> str:
+        self._laptop.run("keystead backup drill --from /mnt/backup --recovery-key recovery.key --json > report")
+        return self._laptop.run("cat report")
+
+    def require_no_problem(self) -> None:
+        for host in self._hosts:
+            host.run("keystead host declare-encryption 'by the provider' && keystead status --check")
+
+    def _create_host(self, name: str, image: Disk | None = None) -> Machine:
+        host = own_database.create_machine(self._site, name, image)
+        for number in range(len(self._site.machines)):  # each host's services get other user IDs
+            host.run(f"useradd --system other-{number}")
+        host.write(".ssh/authorized_keys", self._laptop.read(".ssh/id_ed25519.pub"))
+        host.run(_START_SSHD)
+        self._hosts.append(host)
+        return host
+
+    def _add_hosts(self, *names: str) -> None:
+        options = [] if can_lock_memory() else ["--join-options=--no-strict"]
+        self._approve("add", *options, *(f"root@{self._create_host(name).name}.example" for name in names))
+
+    def _approve(self, command: str, *arguments: str) -> None:
+        via = f"root@{self._hosts[0].name}.example"
+        self._laptop.run(f"keystead host {command} --via {via} --key operator_key --yes {' '.join(arguments)}")
