@@ -14,39 +14,35 @@ from cryptography import x509
 from tests.acceptance.network import Network
 from tests.acceptance.service import REPOSITORY
 from tests.certificates import create_localhost_certificate
-from tests.cluster.containers import Image
-from tests.cluster.control_plane import ISSUER_HOST, TIMEOUT_SECONDS, find_program, run_control_plane
-from tests.cluster.kubelet import Kubelet
-from tests.cluster.networking import HostsFile
+from tests.cluster.control_plane import TIMEOUT_SECONDS, find_program, run_control_plane
+from tests.cluster.images import Image
+from tests.cluster.networking import IPV4, IPV6, run_dns
+from tests.cluster.nodes import Nodes, run_nodes
 from tests.postgresql import USER, running_server
 
-_IPV4_PREFIX = "10.77.0."
-_IPV6_PREFIX = "fd00:77::"
-MACHINE_ADDRESS = f"{_IPV4_PREFIX}1"
+MACHINE_ADDRESS = IPV4.machine
 """The address of the operator's machine in an IPv4 cluster."""
 DATABASE_SERVICE = "postgresql.db.svc"
 """A second name in the database's certificate, for tests that reach the database through a pod."""
 _PASSWORD = "secret"
-_KUBECTL_WRAPPER = """\
-#!/bin/sh
-[ "$3" = exec ] && exec {python} -I {exec} {pods} "$@"
-exec {kubectl} "$@"
-"""
 
 
 class Cluster:
     """A cluster, and the shell of its operator."""
 
-    def __init__(self, kubelet: Kubelet, desk: Path, hosts: Path, environment: dict[str, str], address: str) -> None:
-        self.kubelet, self.desk, self.environment = kubelet, desk, environment
+    def __init__(
+        self, nodes: Nodes, desk: Path, resolver: Path, environment: dict[str, str], address: str, database
+    ) -> None:
+        self.nodes, self.desk, self.environment = nodes, desk, environment
         self.address = address
         """The address of the operator's machine."""
-        self._hosts = hosts
+        self.database = database
+        self._resolver = resolver
 
     def build_shell_command(self, *commands: str) -> list[str]:
         """Return a command line that runs these commands with the cluster's host names resolvable."""
         entering = (
-            shlex.join(("mount", "--bind", str(self._hosts), "/etc/hosts")),
+            shlex.join(("mount", "--bind", str(self._resolver), "/etc/resolv.conf")),
             f"cd {shlex.quote(str(self.desk))}",
         )
         script = "\n".join((*entering, *commands))
@@ -67,7 +63,7 @@ class Cluster:
     def type(self, *commands: str) -> str:
         """Run shell commands and return their output; fail if one of them fails."""
         ended = self.attempt(*commands)
-        assert ended.returncode == 0, "\n".join((self.kubelet.read_logs(), *commands, ended.stdout, ended.stderr))
+        assert ended.returncode == 0, "\n".join((self.nodes.read_logs(), *commands, ended.stdout, ended.stderr))
         return ended.stdout.strip()
 
 
@@ -83,44 +79,26 @@ def run_cluster(folder: Path, images: Mapping[str, Image], *, is_ipv6: bool = Fa
     desk.mkdir(parents=True)
     (desk / "deploy").symlink_to(REPOSITORY / "deploy")
     environment = {
-        "PATH": f"{_install_programs(folder)}:{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "PATH": f"{find_program('kubectl').parent}:{Path(sys.executable).parent}:{os.environ['PATH']}",
         "HOME": str(desk),
         "LC_ALL": "C.UTF-8",
         "KUBECONFIG": str(folder / "control" / "kubeconfig"),
         "AWS_EC2_METADATA_DISABLED": "true",
     }
-    network, prefix = Network(), _IPV6_PREFIX if is_ipv6 else _IPV4_PREFIX
-    machine = f"{prefix}1"
-    names = HostsFile(folder / "hosts", dict.fromkeys(("db.example", "bucket.example", ISSUER_HOST), machine))
+    network, addresses = Network(), IPV6 if is_ipv6 else IPV4
+    machine = network.add_host("machine", addresses.machine)
     with (
-        network.add_host("machine", machine).enter(),
-        _run_database(desk, machine),
-        run_control_plane(folder / "control", machine) as api,
-        Kubelet(api, folder, network, names, images).run_pods(prefix) as kubelet,
+        machine.enter(),
+        _run_database(desk, addresses.machine) as database,
+        run_control_plane(folder / "control", addresses.machine) as api,
+        run_dns(folder / "control", addresses.machine) as resolver,
+        run_nodes(api, folder, network, machine, addresses, images) as nodes,
     ):
-        yield Cluster(kubelet, desk, names.file, environment, machine)
-
-
-def _install_programs(folder: Path) -> Path:
-    """Return a new directory with helm and kubectl."""
-    programs = folder / "bin"
-    programs.mkdir()
-    (programs / "helm").symlink_to(find_program("helm"))
-    paths = {
-        "python": sys.executable,
-        "exec": Path(__file__).with_name("kubectl.py"),
-        "pods": folder / "pods",
-        "kubectl": find_program("kubectl"),
-    }
-    (programs / "kubectl").write_text(
-        _KUBECTL_WRAPPER.format(**{name: shlex.quote(str(path)) for name, path in paths.items()})
-    )
-    (programs / "kubectl").chmod(0o700)
-    return programs
+        yield Cluster(nodes, desk, resolver, environment, addresses.machine, database)
 
 
 @contextmanager
-def _run_database(desk: Path, address: str) -> Iterator[None]:
+def _run_database(desk: Path, address: str):
     """Run a PostgreSQL server that requires TLS and a password."""
     with running_server() as server:
         server.query("CREATE DATABASE keystead")
@@ -130,9 +108,9 @@ def _run_database(desk: Path, address: str) -> Iterator[None]:
         certificate, key = create_localhost_certificate(server.directory, *names)
         shutil.chown(key, USER)
         key.chmod(0o600)
-        (server.data / "pg_hba.conf").write_text("hostssl all all all scram-sha-256\n")
+        (server.data / "pg_hba.conf").write_text("local all all trust\nhostssl all all all scram-sha-256\n")
         tls = ("ssl=on", f"ssl_cert_file={certificate}", f"ssl_key_file={key}")
         server.start("fsync=off", f"listen_addresses={address}", *tls)
         shutil.copy(certificate, desk / "database.crt")
         (desk / "password").write_text(_PASSWORD)
-        yield
+        yield server

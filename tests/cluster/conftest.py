@@ -2,28 +2,29 @@
 
 import shutil
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.acceptance.service import REPOSITORY
 from tests.cluster.cluster import Cluster, run_cluster
-from tests.cluster.containers import LAST_RELEASE, PROGRAM_0_2, Image, build_keystead_image
+from tests.cluster.images import LAST_RELEASE, PROGRAM_0_2, Image, build_keystead_image, build_program_image
 
 
 @pytest.fixture(scope="session")
 def images(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Image]:
-    """Return the images by their names in the how-to guide. Images of this checkout may not call setrlimit."""
+    """Return the images by their names in the how-to guide."""
     folder = tmp_path_factory.mktemp("images")
     shutil.unpack_archive(PROGRAM_0_2, folder)
     shutil.unpack_archive(LAST_RELEASE / "program.tar.xz", folder / "last")
-    last = build_keystead_image(folder / "last" / "keystead", folder / "last-image", may_set_limits=False)
-    present = build_keystead_image(REPOSITORY / "src" / "keystead", folder / "present", may_set_limits=False)
+    last = build_keystead_image(folder / "last" / "keystead")
+    present = build_keystead_image(REPOSITORY / "src" / "keystead")
     return {
-        "REGISTRY/keystead:0.2": build_keystead_image(folder / "keystead", folder / "released", may_set_limits=True),
+        "REGISTRY/keystead:0.2": build_keystead_image(folder / "keystead"),
         "REGISTRY/keystead:LAST": last,
         "REGISTRY/keystead:TAG": present,
         "REGISTRY/keystead:NEW": present,
-        "REGISTRY/rclone:TAG": Image(("rclone",), {"PATH": "/usr/bin"}),
+        "REGISTRY/rclone:TAG": build_program_image(Path(shutil.which("rclone"))),
     }
 
 

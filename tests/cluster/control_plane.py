@@ -1,4 +1,4 @@
-"""The real control plane of Kubernetes. It listens on the loopback address of the network in which it is started."""
+"""The real control plane of Kubernetes. Start it only in a network namespace of the test."""
 
 import json
 import os
@@ -27,6 +27,7 @@ PROGRAM_DIRECTORY = REPOSITORY / ".venv-kubernetes" / "bin"
 TIMEOUT_SECONDS = 600.0
 API_PORT = 6443
 ISSUER_HOST = "kubernetes.default.svc.cluster.local"
+_MACHINE_NETWORK = Path("/proc/self/ns/net").readlink()
 _CONTROLLERS = (
     "cronjob,deployment,disruption,endpointslice,garbagecollector,job,namespace,persistentvolume-binder,pv-protection,"
     "pvc-protection,replicaset,root-ca-cert-publisher,serviceaccount,statefulset"
@@ -98,13 +99,15 @@ class Api:
 @contextmanager
 def run_control_plane(folder: Path, address: str) -> Iterator[Api]:
     """Run etcd, API server, controllers and scheduler of a new cluster. Clients use the file ``kubeconfig``."""
+    assert Path("/proc/thread-self/ns/net").readlink() != _MACHINE_NETWORK, "the control plane needs its own network"
     folder.mkdir()
     names = (LOCALHOST, x509.DNSName(ISSUER_HOST), x509.IPAddress(ip_address(address)))
     certificate, key = create_localhost_certificate(folder, *names)
     token, configuration, signing = secrets.token_hex(), folder / "kubeconfig", folder / "service-accounts.key"
     (folder / "tokens").write_text(f"{token},admin,admin,system:masters\n")
     subprocess.run(["openssl", "genrsa", "-out", signing, "2048"], check=True, capture_output=True)
-    cluster = {"server": f"https://localhost:{API_PORT}", "certificate-authority": str(certificate)}
+    host = f"[{address}]" if ":" in address else address
+    cluster = {"server": f"https://{host}:{API_PORT}", "certificate-authority": certificate.name}
     content = {
         "clusters": [{"name": "test", "cluster": cluster}],
         "users": [{"name": "admin", "user": {"token": token}}],
@@ -123,7 +126,8 @@ def run_control_plane(folder: Path, address: str) -> Iterator[Api]:
         start(
             "kube-apiserver",
             "--etcd-servers=http://localhost:2379",
-            "--bind-address=127.0.0.1",
+            "--bind-address=::",
+            "--kubelet-preferred-address-types=InternalIP",
             f"--advertise-address={address}",
             f"--tls-cert-file={certificate}",
             f"--tls-private-key-file={key}",

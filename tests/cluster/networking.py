@@ -1,88 +1,99 @@
-"""Stands in for a cluster's DNS and network plugin: service names and network policies."""
+"""A cluster's addresses and DNS, and a stand-in for the part of a network plugin that enforces policies."""
 
 import subprocess
-import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
+import msgspec
+
 from tests.acceptance.network import Namespace
-from tests.cluster.control_plane import Api, KubeObject
+from tests.cluster.control_plane import KubeObject, find_program, run_background_process
 
-_DNS_CACHE_SECONDS = 30.0
-"""How long CoreDNS, as clusters configure it, returns a pod's former address."""
-_HOSTS_FILE_BYTES = 1 << 13
 _NAMESPACE_LABEL = "kubernetes.io/metadata.name"
+_COREFILE = """
+example {
+    hosts hosts
+}
+. {
+    kubernetes cluster.local {
+        kubeconfig kubeconfig test
+        ttl 30
+    }
+    cache 30
+}
+"""
+"""As in most clusters, a pod's former address is returned for 30 seconds."""
 
 
-class HostsFile:
-    """The file ``/etc/hosts`` of all pods.
+class Addresses(msgspec.Struct, frozen=True):
+    """``{}`` stands for the number of a node."""
 
-    The name of a service with an address of its own leads straight to its ready pods, so it cannot change the port.
-    """
-
-    def __init__(self, file: Path, others: Mapping[str, str]) -> None:
-        """``others`` has the addresses of hosts outside of the cluster."""
-        self.file = file
-        self._others = {"localhost": "127.0.0.1", **others}
-        self._known: dict[str, tuple[float, list[str]]] = {}
-        file.touch()
-        self._write()
-
-    def sync_with_endpoints(self, api: Api) -> None:
-        for one in api.list_objects("/apis/discovery.k8s.io/v1/endpointslices"):
-            labels, now = one["metadata"]["labels"], time.monotonic()
-            service = labels["kubernetes.io/service-name"]
-            names = f"{service}.{one['metadata']['namespace']}.svc {service}"
-            addresses = [end["addresses"][0] for end in one["endpoints"] or () if end["conditions"]["ready"]]
-            if addresses and self._known.get(names, (0.0,))[0] <= now:
-                self._known[names] = now + _DNS_CACHE_SECONDS * ("service.kubernetes.io/headless" in labels), addresses
-        self._write()
-
-    def _write(self) -> None:
-        lines = [f"{address} {name}\n" for name, address in self._others.items()]
-        lines += [f"{address} {names}\n" for names, (_, addresses) in self._known.items() for address in addresses]
-        content = "".join(lines).ljust(_HOSTS_FILE_BYTES)
-        if content != self.file.read_text():
-            with self.file.open("r+") as file:  # in place and at once, because containers have it mounted
-                file.write(content)
+    machine: str
+    node: str
+    pods: str
+    services: str
+    anywhere: str
 
 
-def make_firewall_rules(address: str, policies: Sequence[KubeObject], pods: Mapping[str, KubeObject]) -> str:
-    """Return the rules for iptables by which the pod at an address gets only the TCP connections that policies allow.
+IPV4 = Addresses("10.77.0.1", "10.77.0.1{}", "10.244.{}.0/24", "10.96.0.0/24", "0.0.0.0/0")
+IPV6 = Addresses("fd00:77::1", "fd00:77::1{}", "fd00:244:{}::/64", "fd00:96::/112", "::/0")
 
-    ``pods`` has all pods by their addresses. As with Cilium, an ``ipBlock`` never matches a pod.
-    """
-    pod = pods[address]
+
+@contextmanager
+def run_dns(control: Path, address: str) -> Iterator[Path]:
+    """Run CoreDNS in the control plane's directory, and yield a ``resolv.conf`` like that of the namespace ``kms``."""
+    (control / "Corefile").write_text(_COREFILE)
+    (control / "hosts").write_text(f"{address} db.example bucket.example\n")
+    search = "kms.svc.cluster.local svc.cluster.local cluster.local"
+    (control / "resolv.conf").write_text(f"nameserver {address}\nsearch {search}\noptions ndots:5\n")
+    with run_background_process(control / "coredns.log", find_program("coredns")):
+        yield control / "resolv.conf"
+
+
+def make_firewall_rules(policies: Sequence[KubeObject], found: Sequence[KubeObject], addresses: Addresses) -> str:
+    """Return the rules for iptables by which a node forwards only the TCP connections that policies allow."""
+    pods = {pod["status"]["podIP"]: pod for pod in found if "podIP" in pod["status"]}
+    lines = ["*mangle", ":Ingress -", ":Egress -", "-F FORWARD"]
+    for kind, own_side, other_side in (("Ingress", "-d", "-s"), ("Egress", "-s", "-d")):
+        lines.append(f"-A FORWARD -p tcp --syn -j {kind}")
+        for address, pod in pods.items():
+            for peer, action in _list_verdicts(kind, pod, policies, pods, addresses.anywhere):
+                lines.append(f"-A {kind} {own_side} {address} {other_side} {peer} {action}")
+    return "\n".join((*lines, "COMMIT\n"))
+
+
+def _list_verdicts(
+    kind: str, pod: KubeObject, policies: Sequence[KubeObject], pods: Mapping[str, KubeObject], anywhere: str
+) -> Iterator[tuple[str, str]]:
+    """Yield the peers of a pod in one direction, with their actions. As with Cilium, an ``ipBlock`` matches no pod."""
     namespace = pod["metadata"]["namespace"]
     own = [one["spec"] for one in policies if one["metadata"]["namespace"] == namespace]
-    anywhere = "::/0" if ":" in address else "0.0.0.0/0"
-    lines = ["-A INPUT -i lo -j ACCEPT", "-A OUTPUT -o lo -j ACCEPT"]
-    for kind, field, chain in (("Ingress", "from", "INPUT -s"), ("Egress", "to", "OUTPUT -d")):
-        applying = [one for one in own if kind in one["policyTypes"] and _is_selected(one["podSelector"], pod)]
-        allowed = [
-            (peer, f"-p tcp --dport {port['port']} -j ACCEPT")
-            for policy in applying
-            for rule in policy.get(kind.lower(), ())
-            for peer in rule.get(field) or [{}]
-            for port in rule["ports"]
-            if port["protocol"] == "TCP"
-        ]
-        for peer, action in allowed:
-            if "ipBlock" not in peer:
-                selected = _select_pods(peer, namespace, pods) if peer else [anywhere]
-                lines += [f"-A {chain} {other} {action}" for other in selected]
-        if applying:
-            lines += [f"-A {chain} {other} -p tcp --syn -j DROP" for other in pods]
-            blocks = [(peer["ipBlock"]["cidr"], action) for peer, action in allowed if "ipBlock" in peer]
-            lines += [f"-A {chain} {cidr} {action}" for cidr, action in blocks if (":" in cidr) == (":" in address)]
-            lines.append(f"-A {chain} {anywhere} -p tcp --syn -j DROP")
-    return "\n".join(("*filter", *lines, "COMMIT\n"))
+    applying = [one for one in own if kind in one["policyTypes"] and _is_selected(one["podSelector"], pod)]
+    if not applying:
+        return
+    allowed = [
+        (peer, f"-p tcp --dport {port['port']} -j RETURN")
+        for policy in applying
+        for rule in policy.get(kind.lower(), ())
+        for peer in rule.get("from" if kind == "Ingress" else "to") or [{}]
+        for port in rule["ports"]
+        if port["protocol"] == "TCP"
+    ]
+    for peer, action in allowed:
+        if "ipBlock" not in peer:
+            yield from ((other, action) for other in (_select_pods(peer, namespace, pods) if peer else [anywhere]))
+    yield from ((other, "-j DROP") for other in pods)
+    for peer, action in allowed:
+        if "ipBlock" in peer and (":" in peer["ipBlock"]["cidr"]) == (":" in anywhere):
+            yield peer["ipBlock"]["cidr"], action
+    yield anywhere, "-j DROP"
 
 
-def apply_firewall_rules(network: Namespace, address: str, rules: str) -> None:
-    program = "ip6tables-restore" if ":" in address else "iptables-restore"
+def apply_firewall_rules(network: Namespace, rules: str, addresses: Addresses) -> None:
+    program = "ip6tables-restore" if addresses == IPV6 else "iptables-restore"
     with network.enter():
-        subprocess.run([program, "-w"], input=rules, text=True, check=True)
+        subprocess.run([program, "-w", "--noflush"], input=rules, text=True, check=True)
 
 
 def _select_pods(peer: KubeObject, own_namespace: str, pods: Mapping[str, KubeObject]) -> Iterator[str]:

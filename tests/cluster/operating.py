@@ -79,8 +79,8 @@ def record_failures(cluster: Cluster) -> Iterator[list[tuple[float, str]]]:
 
 def list_image_tags(cluster: Cluster) -> dict[str, str]:
     """Return the tag of each pod's image."""
-    running = cluster.kubelet.get_running_pods()
-    return {name: pod.found["spec"]["containers"][0]["image"].rpartition(":")[2] for name, pod in running.items()}
+    running = cluster.nodes.get_running_pods()
+    return {name: pod["spec"]["containers"][0]["image"].rpartition(":")[2] for name, pod in running.items()}
 
 
 def list_volumes(cluster: Cluster) -> dict[str, str]:

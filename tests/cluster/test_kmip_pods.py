@@ -10,8 +10,8 @@ from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import CREATE_CERTIFICATE_COMMAND, KmipClientFiles
 from tests.cluster import operating
 from tests.cluster.cluster import Cluster
-from tests.cluster.containers import LAST_RELEASE
 from tests.cluster.control_plane import poll_until
+from tests.cluster.images import LAST_RELEASE
 from tests.cluster.operating import install, read_section_commands
 from tests.hosts import pages
 
@@ -69,8 +69,8 @@ def check_both_pods(cluster: Cluster) -> None:
     paths = [cluster.desk / name for name in ("nas.pem", "nas.key", "ca.pem")]
     files = KmipClientFiles(SERVICE_NAME, KMIP_PORT, *paths, "", "")
 
-    # Only the operator's shell resolves the cluster's names.
-    resolve = f"grep {SERVICE_NAME} /etc/hosts | cut -d ' ' -f 1"
+    selecting = "--selector kubernetes.io/service-name=keystead-kmip"
+    resolve = f"kubectl --namespace kms get endpointslices {selecting} --output 'jsonpath={{..addresses[0]}}'"
     poll_until(lambda: len(cluster.attempt(resolve).stdout.split()) == 2, "the addresses of both pods")
     first, second = cluster.type(resolve).split()
     with KmipClient(files, address=first) as creator, KmipClient(files, address=second) as reader:

@@ -15,8 +15,8 @@ from tests.acceptance.service import running_keystead
 from tests.acceptance.test_documents import BLOCK, PROMPT
 from tests.cluster import operating, volumes
 from tests.cluster.cluster import DATABASE_SERVICE, Cluster, run_cluster
-from tests.cluster.containers import LAST_RELEASE, PROGRAM_0_2
 from tests.cluster.control_plane import API_PORT, ISSUER_HOST, poll_until
+from tests.cluster.images import LAST_RELEASE, PROGRAM_0_2
 from tests.cluster.operating import (
     BUCKET_ENVIRONMENT,
     BUCKET_PORT,
@@ -76,7 +76,7 @@ def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: C
     install(cluster)
     encrypt(cluster)
     assert "version 2 is installed" in cluster.type(*read_section_commands("Run commands"))
-    poll_until(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
+    poll_until(lambda: list(cluster.nodes.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
     assert "--set modules.count=2" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set modules.count=3")
     assert "founded without --identity" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set identity.enabled=true")
 
@@ -88,16 +88,16 @@ def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: C
     assert set(list_image_tags(cluster).values()) == {"NEW"}
     assert failed == []
     for pair in (MODULES, AUTHENTICATION_PODS):
-        stopped = [(name, ready & {*pair}) for name, ready in cluster.kubelet.stopped if name in pair]
+        stopped = [(name, ready & {*pair}) for name, ready in cluster.nodes.stopped if name in pair]
         assert stopped == [(pair[1], {pair[0]}), (pair[0], {pair[1]})]
 
     note, uninstall, install_again, destroy = read_section_commands("Remove")
     cluster.type(note, uninstall)
-    assert not cluster.kubelet.get_running_pods()
+    assert not cluster.nodes.get_running_pods()
     cluster.type(install_again)
     assert decrypt(cluster) == PLAINTEXT
     cluster.type(destroy)
-    poll_until(lambda: not any(cluster.kubelet.disks.iterdir()), "the end of the volumes")
+    poll_until(lambda: not any(cluster.nodes.disks.iterdir()), "the end of the volumes")
 
 
 def test_an_upgrade_is_rolled_back_and_nodes_are_drained_while_it_serves(cluster: Cluster) -> None:
@@ -105,7 +105,8 @@ def test_an_upgrade_is_rolled_back_and_nodes_are_drained_while_it_serves(cluster
     encrypt(cluster)
     of_module = f"{NAMESPACED_KUBECTL} get pod {MODULES[0]} --output"
     assert cluster.type(f"{of_module} 'jsonpath={{.metadata.annotations.team}}'") == "keys"
-    assert cluster.type(f"{NAMESPACED_KUBECTL} exec {MODULES[0]} --container module -- /usr/bin/printenv TZ") == "UTC"
+    printing = "python -c 'import os; print(os.environ[\"TZ\"])'"
+    assert cluster.type(f"{NAMESPACED_KUBECTL} exec {MODULES[0]} --container module -- {printing}") == "UTC"
     begin, wait, *_ = read_section_commands("Upgrade")
     with operating.record_failures(cluster) as failed:
         cluster.type(begin, wait)
@@ -229,7 +230,7 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         assert "replicas=1" in expect_failure(
             cluster, pages.substitute(script, {"--set authentication.replicas=1": ""})
         )
-        assert not cluster.kubelet.stopped
+        assert not cluster.nodes.stopped
 
         with operating.record_failures(cluster) as failed:
             # Helm passes the rehearsal, and fails when the pods have lost their controllers.
@@ -242,7 +243,7 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         assert operating.list_volumes(cluster) == moved
         policies = cluster.type("kubectl get persistentvolumes --output 'jsonpath={..persistentVolumeReclaimPolicy}'")
         assert set(policies.split()) == {"Delete"}
-        modules = [(name, {*filter(lambda one: "module" in one, ready)}) for name, ready in cluster.kubelet.stopped]
+        modules = [(name, {*filter(lambda one: "module" in one, ready)}) for name, ready in cluster.nodes.stopped]
         assert [one for one in modules if "module" in one[0]] == [
             ("keystead-module-1-0", {"keystead-module-2-0"}),
             ("keystead-module-2-0", {"keystead-module-1"}),
@@ -309,14 +310,14 @@ def test_a_pod_assumes_a_role_and_all_services_work(cluster: Cluster) -> None:
             "kubectl --namespace shop create --filename pod.json",
             "kubectl --namespace shop wait pod/app --for='jsonpath={.status.phase}=Succeeded' --timeout=5m",
         )
-        assert (cluster.kubelet.get_running_pods()["app"].folder / "app.log").read_text().strip() == PLAINTEXT
+        assert cluster.type("kubectl --namespace shop logs app") == PLAINTEXT
         poll_until(
             lambda: cluster.attempt(f"{S3_COMMAND} ls --recursive s3://kept/trails/").stdout, "an archived trail"
         )
 
     found = f"{NAMESPACED_KUBECTL} get endpointslices --selector kubernetes.io/service-name=keystead-metrics"
     addresses = cluster.type(f"{found} --output 'jsonpath={{..addresses[0]}}'").split()
-    assert len(addresses) == len(cluster.kubelet.get_running_pods()) - 1
+    assert len(addresses) == len(cluster.nodes.get_running_pods()) - 1
     for address in addresses:
         check_readiness_metrics(cluster, address)
     check_restarts(cluster)
@@ -328,9 +329,11 @@ def check_readiness_metrics(cluster: Cluster, host: str) -> None:
 
 
 def check_restarts(cluster: Cluster) -> None:
-    containers = [one for pod in cluster.kubelet.get_running_pods().values() for one in pod.containers.values()]
+    containers = [
+        one for pod in cluster.nodes.get_running_pods().values() for one in pod["status"]["containerStatuses"]
+    ]
     # Who needs the database ends until the coordinator has made its tables.
-    assert {one.spec["name"] for one in containers if one.restarts} <= {"authentication", "cryptography"}
+    assert {one["name"] for one in containers if one["restartCount"]} <= {"authentication", "cryptography"}
 
 
 def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(tmp_path: Path, images) -> None:
@@ -354,18 +357,14 @@ def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(t
         encrypt(cluster)
         assert decrypt(cluster) == PLAINTEXT
         check_readiness_metrics(cluster, MODULES[0])
-        poll_until(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
+        poll_until(lambda: list(cluster.nodes.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
 
         cluster.type(*read_section_commands("Back up"), read_section_commands("Make a recovery member")[0])
-        owners = {path.stat().st_uid for path in cluster.kubelet.disks.rglob("*") if path.is_file()}
+        owners = {path.stat().st_uid for path in cluster.nodes.disks.rglob("*") if path.is_file()}
         assert owners <= {*range(first_user, first_user + 100)}
         check_restarts(cluster)
         assert f"--set firstUserId={first_user}" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set firstUserId=0")
-        with (
-            operating.run_port_forwarder(cluster, 443, API_PORT),
-            operating.run_port_forwarder(cluster, API_PORT, API_PORT),
-        ):
-            check_fetched_keys(cluster)
+        check_fetched_keys(cluster)
 
 
 def check_fetched_keys(cluster: Cluster) -> None:

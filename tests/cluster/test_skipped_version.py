@@ -7,7 +7,7 @@ import pytest
 
 from tests.cluster import operating
 from tests.cluster.cluster import run_cluster
-from tests.cluster.containers import LAST_RELEASE, Image, build_keystead_image
+from tests.cluster.images import LAST_RELEASE, Image, build_keystead_image
 from tests.hosts import pages
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(3_600)]
@@ -16,7 +16,7 @@ OLD_RELEASE = LAST_RELEASE.with_name("3")
 
 def test_a_reinstalled_chart_skips_a_version_and_keeps_the_keys(tmp_path: Path, images: dict[str, Image]) -> None:
     shutil.unpack_archive(OLD_RELEASE / "program.tar.xz", tmp_path / "program")
-    old_image = build_keystead_image(tmp_path / "program" / "keystead", tmp_path / "image", may_set_limits=False)
+    old_image = build_keystead_image(tmp_path / "program" / "keystead")
     with run_cluster(tmp_path / "cluster", images | {"REGISTRY/keystead:OLD": old_image}) as cluster:
         for name in ("chart", "program"):
             shutil.unpack_archive(OLD_RELEASE / f"{name}.tar.xz", cluster.desk / name)
