@@ -10,12 +10,15 @@ import pytest
 import yaml
 
 from keystead.admin.provision.layouts.kubernetes import build_objects
+from keystead.bootstrap.pod.prepare import decode_values
+from keystead.host.config.pod_values import configure_pod
 from keystead.host.config.pods import format_host_name, list_pod_services
 from keystead.host.config.production import IdentityServiceSettings, ProductionSettings
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.data_directory import Installation
 from keystead.host.service_names import locate_key_of_other_host
 from tests.cluster.control_plane import find_program
+from tests.unit.bootstrap.pod.mounts import build_initial_files
 
 pytestmark = pytest.mark.slow
 CHART = Path(__file__).parents[2] / "deploy" / "helm" / "keystead"
@@ -103,17 +106,68 @@ def test_pods_mount_only_volumes_and_files_that_exist(values: tuple[str, ...], t
                 assert keys <= {*data.get("data", {}), *data.get("binaryData", {})}
 
 
-def test_the_kmip_pods_are_probed_without_http_and_backed_up() -> None:
+def test_the_kmip_pods_are_probed_through_their_link_and_backed_up() -> None:
     found = render_chart("kmip.enabled=true", "backup.enabled=true", "database.authority=PEM")
     (container,) = found["Deployment", "keystead-kmip"]["spec"]["template"]["spec"]["containers"]
-    assert container["readinessProbe"]["exec"]["command"][:2] == ["keystead", "health"]
-    assert "httpGet" not in container["livenessProbe"]
+    assert container["readinessProbe"]["httpGet"] == {"path": "/readyz/role", "port": 7602}
     assert {"tls", "database"} <= {mount["name"] for mount in container["volumeMounts"]}
     policy = found["NetworkPolicy", "keystead-kmip"]["spec"]
     assert [rule["ports"][0]["port"] for rule in (*policy["ingress"], *policy["egress"])] == [5696, 5432]
     assert {"/data/kmip", "/data/hosts/keystead-kmip"} <= set(yaml.dump(found["CronJob", "keystead-backup"]).split())
     with pytest.raises(ValueError, match="replicas"):
         render_chart("kmip.replicas=0")
+
+
+def render_workloads(*values: str) -> dict[str, dict[str, Any]]:
+    """Return the pod templates by service, with every service enabled."""
+    found = render_chart(*(f"{service}.enabled=true" for service in SERVICES), *values)
+    workloads = {name: item for (kind, name), item in found.items() if kind in {"StatefulSet", "Deployment"}}
+    return {name.removeprefix("keystead-"): item["spec"]["template"] for name, item in workloads.items()}
+
+
+def test_each_container_gets_its_configuration_and_is_probed_without_a_process() -> None:
+    values = "archiver.destinations={s3://trails},fetcher.hosts={login.example},metrics.enabled=true"
+    for service, template in render_workloads(values).items():
+        seed, *containers = template["spec"]["initContainers"] + template["spec"]["containers"]
+        pod_values = decode_values(seed["env"][1]["value"])
+        files = configure_pod(service.replace("module", "module-1"), pod_values, build_initial_files())
+        for container in containers:
+            name = Path(container["args"][-1]).stem
+            assert name in files["link"].probed
+            assert container["livenessProbe"]["httpGet"]["path"] in {"/livez", f"/livez/{name}"}
+            assert "exec" not in container.get("readinessProbe", {})
+
+
+def test_the_usual_settings_reach_every_pod_and_a_workload_can_have_its_own() -> None:
+    workloads = render_workloads(
+        "priorityClassName=high,modules.priorityClassName=higher,podLabels.team=keys,podLabels.keystead/role=wrong",
+        "podAnnotations.note=text,serviceAccount.name=own,topologySpreadConstraints[0].topologyKey=rack",
+        "affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight=1",
+    )
+    for service, template in workloads.items():
+        metadata, pod = template["metadata"], template["spec"]
+        assert metadata["labels"].items() >= {"team": "keys", "keystead/role": service}.items()
+        assert metadata["annotations"] == {"note": "text"}
+        assert pod["priorityClassName"] == {"module": "higher"}.get(service, "high")
+        assert pod["serviceAccountName"] == "own"
+        assert service in pod["topologySpreadConstraints"][0]["labelSelector"]["matchLabels"].values()
+        assert "nodeAffinity" in pod["affinity"]
+        terms = pod["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+        assert [Path(term["podAffinityTerm"]["topologyKey"]).name for term in terms] == ["hostname", "zone"]
+    assert ("ServiceAccount", "keystead") not in render_chart("serviceAccount.create=false")
+
+
+def test_only_clients_of_the_database_mount_its_secrets() -> None:
+    workloads = render_workloads("database.passwordSecret=db-app,database.authoritySecret=db-ca")
+    for secret in ("db-app", "db-ca"):
+        mounting = {service for service, template in workloads.items() if secret in json.dumps(template)}
+        assert mounting == {"coordinator", "authentication", "cryptography", "kmip"}
+
+
+@pytest.mark.parametrize("value", ["postgresql://u:secret@db/k", "db.example", "postgresql://db/k,backup.enabled=true"])
+def test_an_unusable_database_url_is_rejected(value: str) -> None:
+    with pytest.raises(ValueError, match=r"database.url"):
+        render_chart(f"database.url={value}")
 
 
 def test_modules_are_updated_one_after_another() -> None:
@@ -123,7 +177,7 @@ def test_modules_are_updated_one_after_another() -> None:
     assert spec["replicas"] == 3
     assert spec["updateStrategy"]["rollingUpdate"] == {"partition": 1}, "it counts from the first pod"
     (link,) = [one for one in spec["template"]["spec"]["initContainers"] if one["name"] == "link"]
-    assert "--newest-domain" in link["readinessProbe"]["exec"]["command"]
+    assert link["readinessProbe"]["httpGet"]["path"] == "/newest-domain"
     services = {name: one["spec"]["selector"] for (kind, name), one in found.items() if kind == "Service"}
     assert services["keystead-module-3"] == {"statefulset.kubernetes.io/pod-name": "keystead-module-3"}
 
@@ -209,7 +263,7 @@ def test_only_the_fetcher_gets_its_tokens_and_its_proxy() -> None:
         {"serviceAccountToken": {"path": "cluster"}},
         {"secret": {"name": "login", "items": [{"key": "token", "path": "token-0"}]}},
     ]
-    settings = json.loads(containers["seed"]["env"][-1]["value"])
+    settings = json.loads(containers["seed"]["env"][-1]["value"])["fetcher"]
     assert settings["authority"] == "-----BEGIN CERTIFICATE-----"
     assert settings["token_files"] == {
         "kubernetes.default.svc": "/etc/keystead-tokens/cluster",

@@ -77,8 +77,7 @@ def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: C
     encrypt(cluster)
     assert "version 2 is installed" in cluster.type(*read_section_commands("Run commands"))
     poll_until(lambda: list(cluster.nodes.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
-    assert "--set modules.count=2" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set modules.count=3")
-    assert "founded without --identity" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set identity.enabled=true")
+    assert "archiver.destinations" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set archiver.enabled=true")
 
     begin, wait, go_on, wait_again, finish = read_section_commands("Upgrade")
     with operating.record_failures(cluster) as failed:
@@ -332,8 +331,7 @@ def check_restarts(cluster: Cluster) -> None:
     containers = [
         one for pod in cluster.nodes.get_running_pods().values() for one in pod["status"]["containerStatuses"]
     ]
-    # Who needs the database ends until the coordinator has made its tables.
-    assert {one["name"] for one in containers if one["restartCount"]} <= {"authentication", "cryptography"}
+    assert not [one["name"] for one in containers if one["restartCount"]]
 
 
 def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(tmp_path: Path, images) -> None:

@@ -80,6 +80,7 @@ def test_a_value_of_a_future_chart_gets_its_default(run, tmp_path):
     future = shutil.copytree(CHART.parents[1], tmp_path / "deploy", symlinks=True) / "helm" / "keystead"
     modules = DEFAULTS["modules"] | {"future": {"name": "default"}}
     (future / "values.yaml").write_text(yaml.dump(DEFAULTS | {"valuesVersion": "99.0.0", "modules": modules}))
+    shutil.copy(future / "values.yaml", future / "files" / "defaults.yaml")
     with (future / "templates" / "common.yaml").open("a") as template:
         template.write("\n---\napiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {{ .Values.modules.future.name }}\n")
     assert ("ConfigMap", "default") in upgrade(run, future, "--reuse-values")

@@ -6,11 +6,13 @@ import signal
 import ssl
 import subprocess
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 
+from keystead.bootstrap.pod.waiting import ask_coordinator_about_contact, wait_for
 from keystead.bootstrap.supervisor.first_start import InitialOperator, create_domain
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
@@ -34,6 +36,7 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.unix import UnixNetwork
+from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.forking.programs import get_service_command
 
@@ -194,3 +197,34 @@ def test_two_hosts_are_one_installation_until_one_is_removed_from_the_domain(hos
         assert wait_for_log_event(link, "host_refused")["host"] == "host-b"
 
     asyncio.run(main())
+
+
+def probe(port: int, path: str) -> int:
+    def request() -> int:
+        with closing(HTTPConnection("127.0.0.1", port)) as connection:
+            connection.request("GET", path)
+            return connection.getresponse().status
+
+    return wait_for("the link", request)
+
+
+def test_a_link_answers_probes_for_the_services_of_its_pod(hosts: Hosts) -> None:
+    asyncio.run(hosts.set_up_domain())
+    waiting = ModuleConfiguration("module-2", "b/module-2", "unix:b/module-2.sock", "pin", monitoring="unix:b/waiting")
+    wait_for_log_event(hosts.start("module", "module-2", waiting), "module started")
+    port, probed = find_free_port(), {name: f"unix:b/{name}" for name in ("link", "waiting", "stopped")}
+    hosts.start_link("host-b", probe_port=port, probed=probed, monitoring=probed["link"], offers={"module-1": MODULE})
+    statuses = {name: [probe(port, f"/{kind}/{name}") for kind in ("livez", "readyz")] for name in (*probed, "other")}
+    assert statuses == {"link": [200, 200], "waiting": [200, 503], "stopped": [503, 503], "other": [404, 404]}
+    assert probe(port, "/newest-domain") == 200
+
+
+def test_a_link_tells_which_pods_it_has_met(hosts: Hosts) -> None:
+    asyncio.run(hosts.set_up_domain())
+    _, link_port = hosts.start_link("host-b")
+    port, peers = find_free_port(), [LinkPeer(name, f"127.0.0.1:{link_port}") for name in ("host-b", "host-c")]
+    hosts.start_link("host-a", probe_port=port, peers=peers, contacts="a/contacts")
+    wait_for("the contact", Path("a/contacts/host-b").read_bytes)
+    assert ask_coordinator_about_contact("host-b", f"127.0.0.1:{port}")
+    assert not ask_coordinator_about_contact("host-c", f"127.0.0.1:{port}")
+    assert probe(port, "/contacts/..") == 503

@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import sys
-import tomllib
 from base64 import b64decode
 from collections.abc import Iterable
 from pathlib import Path, PurePath
@@ -18,6 +17,7 @@ from msgspec.structs import replace
 from keystead.admin.provision.layouts.kubernetes import build_objects
 from keystead.errors import NotFoundError
 from keystead.host.config.pods import (
+    ARCHIVER_KEY_FILE,
     AUTHENTICATION_SERVICES,
     build_configurations,
     format_host_name,
@@ -26,16 +26,13 @@ from keystead.host.config.pods import (
 )
 from keystead.host.config.production import (
     CONTAINER_USER_AND_GROUP_IDS,
-    METRICS_PORT,
     IdentityServiceSettings,
     ProductionSettings,
     describe_state_directory,
-    format_monitoring_address,
 )
 from keystead.host.config.schema import (
     AuditConfiguration,
     AuthenticationConfiguration,
-    CoordinatorConfiguration,
     CryptographyConfiguration,
     EventsConfiguration,
     IssuerKeyFetcherConfiguration,
@@ -45,8 +42,8 @@ from keystead.host.config.schema import (
 )
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump, load
-from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.service_names import format_socket_address, locate_key_of_other_host, read_module_list
+from keystead.host.data_directory import Installation
+from keystead.host.service_names import locate_key_of_other_host
 
 ROOT = Path(__file__).parents[2]
 CHART = ROOT / "deploy" / "helm" / "keystead"
@@ -175,15 +172,6 @@ def test_every_service_reaches_the_others_through_links() -> None:
     assert front_end.tls_cert is not None
 
 
-@pytest.mark.parametrize("role", ["cryptography", "identity"])
-def test_a_pod_trusts_the_proxies_of_the_chart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, role: str) -> None:
-    monkeypatch.setenv("TRUSTED_PROXIES", '["192.0.2.0/28"]')
-    for _ in range(2):  # a kubelet can run the container again
-        assert seed(tmp_path, pod=f"keystead-{role}").returncode == 0
-    original = tomllib.loads((tmp_path / f"{role}.toml").read_text())
-    assert tomllib.loads((tmp_path / "role.toml").read_text()) == original | {"trusted_proxies": ["192.0.2.0/28"]}
-
-
 def test_pods_listen_on_ipv6_too(tmp_path: Path) -> None:
     assert seed(tmp_path).returncode == 0
     configurations = [*build_configurations(SETTINGS).values(), load(tmp_path / "metrics.toml", MetricsConfiguration)]
@@ -199,10 +187,10 @@ def test_an_archiver_runs_beside_each_module() -> None:
     assert module.audit_listen is not None
     assert PurePath(module.audit_listen.removeprefix("unix:")).match(archiver.trails)
     assert f"mountPath: {archiver.directory}, subPath: archiver" in TEMPLATES
-    assert archiver.signing_key == f"{archiver.directory}/operator_key"
+    assert f"mountPath: {ARCHIVER_KEY_FILE.parent}," in TEMPLATES
     authentication = found["authentication"]
     assert isinstance(authentication, AuthenticationConfiguration)
-    assert authentication.audit_listen is None
+    assert authentication.audit_listen is not None
     assert "audit" not in build_configurations(SETTINGS)
 
 
@@ -222,31 +210,8 @@ def test_pods_have_the_users_of_their_services() -> None:
     assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS['keystead-link']}" in TEMPLATES
 
 
-def test_operators_commands_find_the_domain_in_the_coordinators_pod(tmp_path: Path) -> None:
-    """As in a data directory, with the modules behind the links."""
-    (tmp_path / "modules.toml").write_text('names = ["module-1", "module-2"]')
-    for _ in range(2):
-        assert seed(tmp_path, pod="keystead-coordinator-0").returncode == 0
-    data = tmp_path / "data"
-    assert DataDirectory(data).read_installation() == INSTALLATION
-    assert read_module_list(data) == ("module-1", "module-2")
-    found = build_configurations(SETTINGS)["coordinator"]
-    assert isinstance(found, CoordinatorConfiguration)
-    for role, expected in zip(("coordinator", *MODULES), (found.listen, *found.modules), strict=True):
-        target = (data / format_socket_address(role).removeprefix("unix:")).readlink()
-        assert f"unix:/run/keystead/{target.relative_to(tmp_path)}" == expected
-
-
-@pytest.mark.parametrize("pod", ["keystead-authentication-0", "keystead-authentication-1"])
-def test_operators_commands_find_the_database_in_an_authentication_pod(tmp_path: Path, pod: str) -> None:
-    assert seed(tmp_path, pod=pod).returncode == 0
-    (name,) = re.findall(r"mountPath: /var/lib/keystead/installation.toml, subPath: ([^,}]+)", TEMPLATES)
-    database = load(tmp_path / "role.toml", AuthenticationConfiguration).register
-    assert load(tmp_path / name, Installation) == replace(INSTALLATION, repository=database)
-
-
 def seed(runtime: Path, *paths: Path | str, pod: str = "keystead-module-1") -> subprocess.CompletedProcess[str]:
-    """Run the program of the init container. Each source is a folder, or the beginning of paths."""
+    """Run the program of the backup job's first container. Each source is a folder, or the beginning of paths."""
     for name, configuration in build_configurations(SETTINGS).items():
         (runtime / f"{name}.toml").write_text(dump(configuration))
     (runtime / "installation.toml").write_text(dump(INSTALLATION))
@@ -258,76 +223,13 @@ def seed(runtime: Path, *paths: Path | str, pod: str = "keystead-module-1") -> s
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
-def test_a_volume_is_filled_once(tmp_path: Path) -> None:
-    """A root secret that a module has replaced does not come back, and its secret need not exist any more."""
-    source, target = tmp_path / "source", tmp_path / "module-1"
-    for folder in (source, target, target / "lost+found"):
-        folder.mkdir()
-    (source / "root-slot-1").write_text("secret")
-    assert seed(tmp_path, source, target).returncode == 0
-    assert (target / "root-slot-1").stat().st_mode & 0o777 == 0o600
-    (target / "root-slot-1").unlink()
-    assert seed(tmp_path, source, target).returncode == 0
-    assert not (target / "root-slot-1").exists()
-    (source / "root-slot-1").unlink()
-    assert seed(tmp_path, source, target).returncode == 0
-
-
-def test_a_pod_finds_its_files_among_those_of_others(tmp_path: Path) -> None:
-    """All pods of a workload have the same secrets, and each one copies what begins with the name of its host."""
-    for name in ("keystead-authentication.key", "keystead-authentication-1.key"):
-        (tmp_path / name).write_text(name)
-    for pod, expected in {
-        "keystead-authentication-0": "authentication",
-        "keystead-authentication-1": "authentication-1",
-    }.items():
-        runtime, volume = tmp_path / pod, tmp_path / f"volume-{pod}"
-        runtime.mkdir()
-        assert seed(runtime, f"{tmp_path}/HOST.", volume, pod=pod).returncode == 0
-        assert {path.name for path in volume.iterdir()} == {"key", "filled"}
-        assert (volume / "key").read_text() == f"keystead-{expected}.key"
-        assert (runtime / "role.toml").resolve() == runtime / f"{expected}.toml"
-        assert (runtime / "link.toml").resolve() == runtime / f"{expected}.link.toml"
-
-
-def test_a_pod_serves_the_metrics_of_its_processes(tmp_path: Path) -> None:
-    assert seed(tmp_path, pod="keystead-module-2").returncode == 0
-    found = load(tmp_path / "metrics.toml", MetricsConfiguration)
-    assert found.port == METRICS_PORT
-    named = {path.replace(str(tmp_path), "/run/keystead") for path in found.processes.values()}
-    assert named == {format_monitoring_address("module-2"), format_monitoring_address("link")}
-
-
-def test_the_archiver_has_its_own_directory_on_the_volume(tmp_path: Path) -> None:
-    """Only it mounts that folder, which is made with its key."""
-    source, target = tmp_path / "source", tmp_path / "module-1" / "archiver"
-    for folder in (source, target.parent):
-        folder.mkdir()
-    (source / "operator_key").write_text("a key")
-    assert seed(tmp_path, source, target).returncode == 0
-    assert (target / "operator_key").read_text() == "a key"
-    assert (tmp_path / "audit").is_dir()
-
-
-def test_the_archiver_reads_its_directory_as_another_user(tmp_path: Path) -> None:
-    """It shares the volume's group with the module, also where version 0.2 made the folder for the module's user."""
-    source, target = tmp_path / "source", tmp_path / "module-1" / "archiver"
-    for folder in (source, target.parent):
-        folder.mkdir()
-    target.mkdir(mode=0o700)
-    for name in ("filled", "operator_key"):
-        (target / name).touch(mode=0o600)
-    assert seed(tmp_path, source, target).returncode == 0
-    modes = {path.name: path.stat().st_mode & 0o777 for path in (target, *target.iterdir())}
-    assert modes == {"archiver": 0o770, "filled": 0o660, "operator_key": 0o660}
-
-
 def test_the_archiver_has_a_user_and_sees_one_socket() -> None:
     """Whoever controls it reaches neither the module's other sockets nor the link's."""
-    (container,) = re.findall(r"- name: archiver\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
+    (container,) = re.findall(r"- name: archiver\n.*?\n{{- end }}", TEMPLATES, re.DOTALL)
+    container = container.replace("{{ $trail }}", "audit")
     folder = describe_state_directory("audit")
     assert (
-        f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[folder.user]}\n        runAsGroup: "
+        f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[folder.user]}\n    runAsGroup: "
         f"{CONTAINER_USER_AND_GROUP_IDS[folder.group]}\n" in container
     )
     mounted = dict(re.findall(r"{name: sockets, mountPath: ([^,}]+)(?:, subPath: ([^,}]+))?}", container))
@@ -341,7 +243,7 @@ def test_the_archiver_has_a_user_and_sees_one_socket() -> None:
 
 def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
     """Whoever controls it can tell the authentication service which keys an issuer has, and no more."""
-    (container,) = re.findall(r"- name: fetcher\n      image.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
+    (container,) = re.findall(r"- name: fetcher\n.*?\n{{- end }}", TEMPLATES, re.DOTALL)
     assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[describe_state_directory('fetcher').user]}\n" in container
     mounted = re.findall(r"{name: ([\w-]+), mountPath: ([^,}]+)", container)
     found = build_configurations(replace(SETTINGS, issuer_hosts=("login.example.com",)))
@@ -352,44 +254,14 @@ def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
     folder = str(PurePath(fetcher.listen.removeprefix("unix:")).parent)
     assert mounted == [
         ("configuration", "/etc/keystead"),
-        ("fetcher", "/etc/keystead-fetcher"),
         ("fetcher-tokens", "/etc/keystead-tokens"),
         ("sockets", folder),
     ]
 
 
-def test_the_fetcher_gets_the_authorities_and_tokens_of_the_chart(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    original = build_configurations(replace(SETTINGS, issuer_hosts=("login.example",)))["fetcher"]
-    (tmp_path / "fetcher.toml").write_text(dump(original))
-    (tmp_path / "ca.crt").write_text("the cluster's")
-    directory = tmp_path / "configured"
-    directory.mkdir()
-
-    def configure(authority: str, files: list[str], tokens: dict[str, str]) -> IssuerKeyFetcherConfiguration:
-        settings = {
-            "directory": str(directory),
-            "authority": authority,
-            "authority_files": files,
-            "token_files": tokens,
-        }
-        monkeypatch.setenv("FETCHER_SETTINGS", json.dumps(settings))
-        assert seed(tmp_path, pod="keystead-authentication-0").returncode == 0
-        return load(directory / "fetcher.toml", IssuerKeyFetcherConfiguration)
-
-    assert configure("", [], {}) == original
-    tokens = {"login.example": "/tokens/a", "[2001:db8::1]:6443": "/tokens/b"}
-    configured = configure("private", [str(tmp_path / "ca.crt")], tokens)
-    assert configured == replace(
-        original, hosts=[*tokens], bearer_token_files=tokens, authorities=configured.authorities
-    )
-    assert Path(configured.authorities).read_text() == "private\nthe cluster's"
-
-
-def test_an_event_reader_runs_beside_each_module(tmp_path: Path) -> None:
+def test_an_event_reader_runs_beside_each_module() -> None:
     """It sees the module's trail, its own files and its own socket, which the link offers to front ends."""
-    (container,) = re.findall(r"- name: events\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
+    (container,) = re.findall(r"- name: events\n.*?\n{{- end }}", TEMPLATES, re.DOTALL)
     assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[describe_state_directory('events').user]}\n" in container
     found = build_configurations(SETTINGS)
     module, reader, front_end = found["module-1"], found["events"], found["cryptography"]
@@ -401,21 +273,6 @@ def test_an_event_reader_runs_beside_each_module(tmp_path: Path) -> None:
     needed = [PurePath(reader.directory), PurePath(reader.trails).parent, PurePath(reader.listen).parent]
     assert mounted == {str(path).removeprefix("unix:"): path.name for path in needed}
     assert front_end.regions[0].remote_events == [f"unix:/run/keystead/link/keystead-{name}/events" for name in MODULES]
-    source, target = tmp_path / "source", tmp_path / "state"
-    for folder in (source, target):
-        folder.mkdir()
-    (source / "root-slot-1").touch()
-    assert seed(tmp_path, source, target).returncode == 0
-    assert [(path / "events").stat().st_mode & 0o777 for path in (tmp_path, target)] == [0o770, 0o770]
-
-
-def test_an_empty_volume_without_its_secret_is_reported(tmp_path: Path) -> None:
-    """A module must not start with new keys, under a name that the domain knows."""
-    for name in ("source", "module-1"):
-        (tmp_path / name).mkdir()
-    refused = seed(tmp_path, tmp_path / "source", tmp_path / "module-1")
-    assert refused.returncode == 1
-    assert "restore the volume" in refused.stderr
 
 
 @pytest.mark.parametrize(
@@ -433,3 +290,11 @@ def test_every_template_gets_the_defaults_that_reused_values_lack() -> None:
         assert template.read_text().startswith('{{- include "keystead.defaults" . -}}\n'), template.name
     (version,) = re.findall(r"(?m)^version: (.+)$", (CHART / "Chart.yaml").read_text())
     assert f"\nvaluesVersion: {version}\n" in (CHART / "files" / "defaults.yaml").read_text()
+
+
+def test_the_chart_has_current_copies_instead_of_symbolic_links() -> None:
+    """Flux drops links. After you change one of the originals, copy it."""
+    assert not [path for path in CHART.rglob("*") if path.is_symlink()]
+    assert (CHART / "files/defaults.yaml").read_text() == (CHART / "values.yaml").read_text()
+    rules = "keystead.rules.yml"
+    assert (CHART / "files" / rules).read_text() == (ROOT / "deploy/prometheus" / rules).read_text()

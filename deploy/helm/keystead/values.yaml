@@ -11,13 +11,36 @@ firstUserId: 0
 domainConfigMaps: 10
 
 database:
-  # The certificate of the authority that has signed the database's, unless that is a public one: --set-file takes a file.
+  # Replaces the --database of keystead init, if the same data has moved to another address. Without a password.
+  url: ""
+  # Existing Secrets with the password, and with the authority that has signed the server's certificate, unless that is a
+  # public one. Pods pick up changes without a restart.
+  passwordSecret: ""
+  passwordKey: password
+  authoritySecret: ""
+  authorityKey: ca.crt
+  # Without authoritySecret, the authority's certificate itself: --set-file takes a file.
   authority: ""
 
-# All workloads below can have annotations for their pods, and env: environment variables for their service.
+serviceAccount: {create: true, name: keystead, annotations: {}, labels: {}}
+
+# For all pods. Each workload below, from modules to kmip, can have its own value instead. Labels are merged.
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+# Unless this has a podAntiAffinity, the pods of a workload prefer different nodes and zones.
+affinity: {}
+# A constraint without a labelSelector counts the pods of its workload.
+topologySpreadConstraints: []
+podLabels: {}
+
+podAnnotations: {}
+
+# Each workload also has annotations for its pods, env for its service, and config: fields of the service's
+# configuration file (docs/reference/configuration.md), which replace the options of keystead init.
 
 modules:
-  # The number that keystead init was given with --modules.
+  # At first, the --modules of keystead init. A quorum must admit a change: see "Admit pods" in docs/how-to/kubernetes.md.
   count: 2
   # Updates restart one module after another, beginning with the last one. Modules with a lower number than this are not updated.
   partition: 0
@@ -28,12 +51,14 @@ modules:
   resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 512Mi}}
   annotations: {}
   env: []
+  config: {}
 
 coordinator:
   storage: {size: 1Gi, storageClassName: ""}
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 512Mi}}
   annotations: {}
   env: []
+  config: {}
 
 authentication:
   # The second one takes over while the first one is down. An installation that began with version 0.2 has one.
@@ -42,6 +67,7 @@ authentication:
   resources: {requests: {cpu: 250m, memory: 128Mi}, limits: {memory: 512Mi}}
   annotations: {}
   env: []
+  config: {}
 
 # The front ends.
 cryptography:
@@ -49,41 +75,49 @@ cryptography:
   resources: {requests: {cpu: 500m, memory: 128Mi}, limits: {memory: 512Mi}}
   annotations: {}
   env: []
+  config: {}
   # A NodePort or LoadBalancer also takes externalTrafficPolicy. Local keeps the clients' addresses, and is a LoadBalancer's default.
   # Behind a load balancer that sends the PROXY protocol, list its addresses in trustedProxies, as under identity and kmip.
   service: {type: ClusterIP, port: 7600, annotations: {}, trustedProxies: []}
 
-# The endpoint of AWS STS and AWS IAM, if keystead init was run with --identity.
+# The endpoint of AWS STS and AWS IAM. Unless keystead init was run with --identity, a quorum must admit it.
 identity:
   enabled: false
   replicas: 2
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 256Mi}}
   annotations: {}
   env: []
+  config: {}
   service: {type: ClusterIP, port: 7690, annotations: {}, trustedProxies: []}
 
-# The KMIP service, if keystead init was run with --kmip.
+# The KMIP service. Unless keystead init was run with --kmip, a quorum must admit it.
 kmip:
   enabled: false
   replicas: 2
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 512Mi}}
   annotations: {}
   env: []
+  config: {}
   service: {type: ClusterIP, port: 5696, annotations: {}, trustedProxies: []}
 
 link:
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
 
-# Copies the audit trails to the --audit-archive of keystead init, and then removes old audit files from the volumes.
+# Copies the audit trails to archives, and then removes old audit files from the volumes.
 archiver:
   enabled: false
+  # Each s3://BUCKET/PREFIX or syslog+tls://HOST:PORT. By default, the --audit-archive of keystead init.
+  destinations: []
+  config: {}
   # Secrets or configuration maps with environment variables, such as AWS_ACCESS_KEY_ID of a bucket.
   envFrom: []
   resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}
 
-# Fetches the keys of identity providers from each --issuer-host of keystead init.
+# Fetches the keys of identity providers.
 fetcher:
   enabled: false
+  # The hosts that it may contact, as HOST or HOST:PORT. By default, the --issuer-host of keystead init.
+  hosts: []
   # Certificates of private authorities that have signed those of identity providers: --set-file takes a file.
   authority: ""
   # The hosts at which this cluster's API server publishes its keys, as HOST or HOST:PORT. The fetcher then trusts the
@@ -95,9 +129,10 @@ fetcher:
   env: []
   resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 128Mi}}
 
-# Lets accounts look up who used their keys, if keystead init was run with --events.
+# Lets accounts look up who used their keys.
 events:
   enabled: false
+  config: {}
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
 
 # Backs up everything but the modules' files on a schedule, and keeps the newest backups. To survive the loss of all
@@ -140,9 +175,6 @@ networkPolicy:
   issuers: {cidr: "", to: [], port: 443}
   # Who may read the metrics, as in the field "from" of a NetworkPolicy. Empty for everybody.
   prometheus: []
-
-nodeSelector: {}
-tolerations: []
 
 # Do not set this. It tells the templates whether "helm upgrade --reuse-values" has kept the defaults of an earlier chart.
 valuesVersion: 0.6.0

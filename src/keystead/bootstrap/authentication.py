@@ -87,11 +87,22 @@ async def _serve(
     """
     log = ServiceLog("authentication", system.HostClock())
     first_domain = domains[Region(configuration.regions[0].region)]
-    if configuration.register:
-        disk = system.HostDisk(Path(configuration.directory))
-        with closing(_create_peer_clients(config_path, identity, first_domain)) as peers:
-            await joining.obtain_identity_store(disk, peers, first_domain, partial(log.log_throttled, "warning"))
+    disk = system.HostDisk(Path(configuration.directory))
+    if configuration.register and not joining.has_identity_store(disk):
+        # A liveness probe would otherwise restart the service while it waits for a quorum.
+        async with serve_monitoring(
+            _report_missing_store,
+            system.HostClock(),
+            configuration.monitoring,
+            group_may_connect=configuration.group_may_connect,
+        ):
+            with closing(_create_peer_clients(config_path, identity, first_domain)) as peers:
+                await joining.obtain_identity_store(disk, peers, first_domain, partial(log.log_throttled, "warning"))
     await _AuthenticationProcess(config_path, configuration, identity, domains, trail, log).run(process_number)
+
+
+async def _report_missing_store() -> MonitoringReport:
+    return MonitoringReport("the service waits for another one to send it the identity store", ())
 
 
 class _AuthenticationProcess:

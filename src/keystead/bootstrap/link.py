@@ -1,12 +1,13 @@
 """Entry point of the link, the service that connects this host to the other hosts of the domain."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+from keystead.bootstrap.runtime.domain_versions import find_version_problem
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.service_config import (
@@ -32,13 +33,17 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.link.documents import DomainVersionSynchronizer
 from keystead.services.link.hosts import KnownHosts
 from keystead.services.link.peers import PeerAddress, PeerRegistry
+from keystead.services.link.probes import ContactRecord, ProbeApplication
 from keystead.services.link.readiness import ReadinessTracker
 from keystead.services.link.server import LinkServer
 from keystead.services.link.trust import PeerHostAuthenticator
+from keystead.transport.http.parsing import HttpLimits
+from keystead.transport.http.server import HttpServer
 from keystead.transport.unix import BoundSocket, UnixNetwork, parse_socket_path
 
 _ROOT_SECRET_SOCKET_NAME: Final = "keeper"  # noqa: S105 - not a secret
 """Name of the socket on which a module holds copies of other modules' root secrets."""
+_PROBE_LIMITS: Final = HttpLimits(max_connections=256, max_body_bytes=0)
 
 
 def serve(config: Path) -> int:
@@ -65,6 +70,9 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
     server = LinkServer(listener, trust, configuration.offers, documents, readiness, log)
     network = UnixNetwork(group_may_connect=configuration.group_may_connect)
     readiness_listeners: list[Listener] = []
+    contacts = None
+    if configuration.contacts:
+        contacts = ContactRecord(HostDisk(Path(configuration.contacts), public=True), peers.get_connection_states)
 
     async def monitoring_report() -> MonitoringReport:
         return MonitoringReport(
@@ -91,6 +99,8 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
                 {PeerAddress(peer.name, *parse_tcp_address(peer.address)): peer.services for peer in current.peers},
                 tasks,
             )
+            if contacts is not None:
+                contacts.update()
 
         await apply_configuration(configuration)
         log.info("link_started", host=configuration.host, port=listener.getsockname()[1])
@@ -98,8 +108,11 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
             map(tasks.create_task, (documents.run(), _watch_configuration(hosts, apply_configuration, log)))
         )
         group = configuration.group_may_connect
-        async with serve_monitoring(
-            monitoring_report, clock, configuration.monitoring, configuration.metrics_port, group_may_connect=group
+        async with (
+            serve_monitoring(
+                monitoring_report, clock, configuration.monitoring, configuration.metrics_port, group_may_connect=group
+            ),
+            _serve_probes(configuration, domain, contacts),
         ):
             await wait_for_stop_signal()
         for task in background_tasks:
@@ -109,6 +122,26 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
         for readiness_listener in readiness_listeners:
             await readiness_listener.close()
         trust.close()
+
+
+@asynccontextmanager
+async def _serve_probes(
+    configuration: LinkConfiguration, domain: DomainDirectory, contacts: ContactRecord | None
+) -> AsyncIterator[None]:
+    if configuration.probe_port is None:
+        yield
+        return
+    application = ProbeApplication(
+        UnixNetwork(), configuration.probed, lambda: find_version_problem(configuration, domain.state.version), contacts
+    )
+    server = HttpServer(application, HostClock(), limits=_PROBE_LIMITS)
+    listener = bind_listener(configuration.host, configuration.probe_port, "choose another probe_port")
+    serving = asyncio.create_task(server.serve(listener))
+    try:
+        yield
+    finally:
+        server.stop()
+        await serving
 
 
 class PeerHostList:

@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from keystead.admin.status.domain_versions import check_module_versions
+from keystead.bootstrap.runtime.domain_versions import check_module_versions
 from keystead.core import metrics
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.protocols.module_session.messages import Ingest

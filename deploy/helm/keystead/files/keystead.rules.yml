@@ -1,1 +1,278 @@
-../../../prometheus/keystead.rules.yml
+# Alerts for Prometheus: add this file to rule_files. Each alert states the next step for its recipient.
+#
+# severity is "critical" if customers notice it already, or if somebody tampers with the service. Otherwise it is "warning".
+groups:
+  - name: keystead
+    rules:
+      - alert: KeysteadNoModule
+        expr: max by (region) (keystead_modules_connected) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: No security module of {{ $labels.region }} accepts requests, so no key there can be used.
+          next_step: Run "keystead status" where the modules run, and read their logs. Do not delete a module's files.
+
+      - alert: KeysteadErrors
+        # This uses 2 % of a 30-day error budget (99.9 % success) within an hour. The short window ends the alert soon.
+        expr: |
+          sum(rate(keystead_requests_total{outcome="server_error"}[1h])) / sum(rate(keystead_requests_total[1h])) > 0.0144
+          and
+          sum(rate(keystead_requests_total{outcome="server_error"}[5m])) / sum(rate(keystead_requests_total[5m])) > 0.0144
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of all requests fail through no fault of the clients.'
+          next_step: Look at keystead_request_errors_total and at "request_failed" in the front ends' logs.
+
+      - alert: KeysteadRecordsAltered
+        expr: increase(keystead_records_altered[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Somebody altered records in the repository, and {{ $labels.member }} refused them.
+          next_step: Find out who wrote to the repository, then restore it from a backup (docs/how-to/health-and-metrics.md).
+
+      - alert: KeysteadChangesLost
+        expr: keystead_lost_changes > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The database has gone back in time and lacks {{ $value }} changes. Affected keys and most changes are refused.
+          next_step: Run "keystead repository losses", then "keystead repository recover" (docs/how-to/recover-lost-changes.md).
+
+      - alert: KeysteadKeyRolledBack
+        expr: keystead_rolled_back_keys > 0 or increase(keystead_module_rolled_back_records_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The rows of a key were replaced by older ones or deleted, so the key is refused.
+          next_step: Run "keystead repository losses" (docs/how-to/recover-lost-changes.md).
+
+      - alert: KeysteadJournalCopyFailing
+        expr: keystead_journal_copy_failing == 1 or keystead_key_index_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot update its copy of the change journal, so it may not notice lost changes.'
+          next_step: Look for journal_not_copied or keys_not_compared in the coordinator's log (docs/how-to/recover-lost-changes.md).
+
+      - alert: KeysteadNoPrimary
+        # Longer than a failover takes.
+        expr: keystead_database_standby_in_use == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} reaches no primary of the database. It changes no keys, and soon uses none either.'
+          next_step: Run "keystead status" there, and see docs/how-to/database-failover.md if no standby takes over.
+
+      - alert: KeysteadDatabaseServerMissing
+        expr: max by (host, standing) (keystead_database_server{standing=~"away|behind"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The database's server on {{ $labels.host }} is {{ $labels.standing }}, so it cannot take over.
+          next_step: Start it there, or have it copy the database again (docs/how-to/database-failover.md).
+
+      - alert: KeysteadDatabaseDiskFull
+        # Earlier than the handover, at 128 MiB.
+        expr: min by (host) (keystead_database_disk_free_bytes) < 2^30
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The database's server on {{ $labels.host }} has less than a gigabyte of disk space left.
+          next_step: Free some space there (docs/how-to/database-failover.md).
+
+      - alert: KeysteadUnsafePatroni
+        expr: min by (host, version) (keystead_database_patroni_safe) == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.host }} runs Patroni {{ $labels.version }}, which can lose keys in a failover.'
+          next_step: Run deploy/systemd/install and "keystead upgrade host" there (docs/how-to/database-failover.md).
+
+      - alert: KeysteadNoCoordinator
+        expr: max(keystead_coordinator_leads) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No coordinator leads. Keys can be used, but the domain cannot change, and no key rotates or ends.
+          next_step: Check that the coordinators run and reach the repository. Their logs say what they wait for.
+
+      - alert: KeysteadProcessDown
+        expr: keystead_up == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.process }} does not answer.'
+          next_step: Read its log. If it does not run, start it; if it runs and is stuck, restart it.
+
+      - alert: KeysteadProcessNotReady
+        expr: keystead_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.process }} runs but cannot do its job.'
+          next_step: Run "keystead health" with its configuration, which says why. A restart does not help.
+
+      - alert: KeysteadNoMetrics
+        expr: absent(keystead_ready)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Nothing reports metrics of Keystead, so no other alert can fire.
+          next_step: Check the metrics exporter (keystead-metrics), and that Prometheus reaches it.
+
+      - alert: KeysteadInstallationDelayed
+        expr: keystead_installation_delayed == 1
+        labels: {severity: warning}
+        annotations:
+          summary: A change of the domain waits for a member.
+          next_step: Run "keystead domain status", which names the member and its trouble, and start or repair it.
+
+      - alert: KeysteadRotationStuck
+        expr: keystead_rotation_stuck == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The rotation of domain keys cannot go on.
+          next_step: Run "keystead rotation status". If it waits for a quorum, have operators sign the request that it names.
+
+      - alert: KeysteadDomainKeyNotDropped
+        expr: min_over_time(keystead_domain_keys{standing="retired"}[14d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A domain key has been retired for two weeks, and shredded keys are destroyed only when it is dropped.
+          next_step: Run "keystead rotation status" for what is missing, then request the drop (docs/how-to/rotate-domain-keys.md).
+
+      - alert: KeysteadNoBackup
+        expr: max(keystead_backup_restorable) == 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: There is no backup, or the last one lacks root secrets or needs a domain key that has been dropped.
+          next_step: Run "keystead backup setup" (docs/how-to/back-up-and-restore.md). If the alert stays, follow "keystead status".
+
+      - alert: KeysteadBackupNeverProved
+        expr: max(keystead_backup_timestamp_seconds) > 0 unless max(keystead_backup_tested_timestamp_seconds)
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: All backups are unencrypted and untested. Anyone who finds one can act as the root user.
+          next_step: Run "keystead backup setup" (docs/how-to/back-up-and-restore.md).
+
+      - alert: KeysteadBackupNotProved
+        expr: time() - max by (result) (keystead_backup_tested_timestamp_seconds) > 2 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: The last backup that was {{ $labels.result }} is {{ $value | humanizeDuration }} old.
+          next_step: Follow "keystead status", or read the log of the backup job (docs/how-to/back-up-and-restore.md).
+
+      - alert: KeysteadFullBackupFailing
+        expr: keystead_full_backup_failing == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The last full backup of {{ $labels.instance }} was not stored, failed its test, or is damaged.
+          next_step: Follow "keystead status" on that host (docs/how-to/back-up-and-restore.md).
+
+      - alert: KeysteadContinuousBackupBehind
+        expr: keystead_continuous_backup_lag_seconds > 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The backup target of {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}.
+          next_step: Check the target, and look for continuous_backup_failed in the coordinator's log (docs/how-to/continuous-backup.md).
+
+      - alert: KeysteadContinuousBackupNeedsFullBackup
+        expr: keystead_continuous_backup_needs_full_backup == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: The newest changes in the backup target of {{ $labels.instance }} cannot be applied to its last full backup.
+          next_step: Run the backup command that "keystead status" prints on that host (docs/how-to/continuous-backup.md).
+
+      - alert: KeysteadHostRolledBack
+        expr: keystead_continuous_backup_host_rolled_back == 1
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has older users, domain documents or backup settings than its backup target. Revoked access keys may work.'
+          next_step: Run "keystead status" on that host, and follow its advice (docs/how-to/continuous-backup.md).
+
+      - alert: KeysteadAuditDiskFull
+        expr: predict_linear(keystead_audit_trail_free_bytes[6h], 7 * 24 * 3600) < 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.process }} will be full within a week. A module without space answers nothing.
+          next_step: Archive old parts of the audit trail, or enlarge the disk (docs/how-to/audit-trail.md).
+
+      - alert: KeysteadAuditTrailNotSigned
+        expr: time() - keystead_audit_trail_signature_timestamp_seconds > 300
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.process }} has not signed its audit trail for five minutes.'
+          next_step: Look for "audit trail not signed" in its log. Its disk is probably full or broken.
+
+      - alert: KeysteadAuditTrailNotArchived
+        expr: keystead_audit_trail_missing_parts > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.destination }} does not accept audit trails, which stay on the disks of the modules meanwhile.'
+          next_step: Read the archiver's log, and check that destination (docs/how-to/audit-trail.md).
+
+      - alert: KeysteadEventsNotIndexed
+        expr: keystead_events_behind_seconds > 600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Accounts cannot look up the newest events of {{ $labels.instance }}.
+          next_step: Read the event reader's log. Its disk is probably full, or a module does not answer.
+
+      - alert: KeysteadCertificateExpires
+        expr: keystead_certificate_expiration_timestamp_seconds - time() < 14 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: The TLS certificate of a front end expires in {{ $value | humanizeDuration }}.
+          next_step: Replace the files that tls_cert and tls_key name. The front end loads them by itself.
+
+      - alert: KeysteadKmipClientExpires
+        expr: keystead_kmip_client_expiration_timestamp_seconds - time() < 30 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate of the KMIP client {{ $labels.client }} expires within 30 days, or has expired.
+          next_step: Run keystead kmip renew, install the new certificate on the client, and revoke the old one.
+
+      - alert: KeysteadKmipClientLacksPermissions
+        expr: keystead_kmip_client_permitted == 0
+        labels: {severity: warning}
+        annotations:
+          summary: The policies of the KMIP client {{ $labels.client }} do not let it get its keys.
+          next_step: If its policy was deleted, run keystead kmip restore-policy.
+
+      - alert: KeysteadRepositoryFails
+        expr: increase(keystead_database_failures_total[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The repository keeps failing "{{ $labels.call }}" for {{ $labels.process }}.
+          next_step: Check the database server, or the disk of the SQLite file, and the logs of that process.
+
+      - alert: KeysteadClocksDiffer
+        expr: abs(keystead_host_clock_offset_seconds) >= 5 or abs(keystead_database_clock_offset_seconds) >= 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: This host's clock and another one differ by {{ $value | humanizeDuration }}, so requests can fail.
+          next_step: Run "keystead status" on each host to see whose clock is wrong, and synchronize it (docs/explanation/several-hosts.md).
+
+      - alert: KeysteadUsersWentBack
+        expr: increase(keystead_register_went_back_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The database had older users and access keys than {{ $labels.process }}, which stored the newest again.
+          next_step: Find out who restored the database. To keep the older ones, see docs/how-to/users-and-roles.md.
+
+      - alert: KeysteadHostNotConnected
+        expr: keystead_host_connected == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: This host has no link to {{ $labels.host }}.
+          next_step: Check the network between the hosts. The logs of both links say who refused whom.

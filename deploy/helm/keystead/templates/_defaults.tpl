@@ -3,7 +3,7 @@ Adds the defaults of the values that an earlier chart did not have. Every templa
 
 "helm upgrade --reuse-values" replaces values.yaml with that of the installed chart, so new values would be missing.
 In any other case, a value is missing because the operator has removed it with null, and it must not come back.
-files/defaults.yaml is a link to values.yaml, which Helm hides from templates.
+files/defaults.yaml is a copy of values.yaml, which Helm hides from templates. Flux would drop a symbolic link.
 */}}
 {{- define "keystead.defaults" -}}
 {{- $defaults := .Files.Get "files/defaults.yaml" | fromYaml }}

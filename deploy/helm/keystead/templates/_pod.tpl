@@ -30,77 +30,49 @@ readOnlyRootFilesystem: true
 capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* The authority of the database's certificate, for a container that uses the database; call with the root. */}}
-{{- define "keystead.database.env" -}}
-{{- if .Values.database.authority -}}
-[{name: PGSSLMODE, value: verify-full}, {name: PGSSLROOTCERT, value: /etc/keystead-database/authority.crt}]
-{{- else -}}
-[]
-{{- end }}
+{{- define "keystead.image" -}}
+image: {{ .Values.image }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
 {{- end }}
 
-{{/* A container is ready if it can do its job, and is restarted only if it does not respond. */}}
+{{/*
+A container is restarted only if it does not respond; call with the name of its configuration file.
+The link answers for every container of its pod, so a link that hangs must be restarted before the others are.
+*/}}
 {{- define "keystead.liveness" -}}
 livenessProbe:
-  exec: {command: [keystead, health, --live, --config, {{ . }}]}
+  httpGet: {path: /livez/{{ . }}, port: 7602}
   initialDelaySeconds: 60
-  periodSeconds: 60
+  periodSeconds: 30
   timeoutSeconds: 10
-  failureThreshold: 5
-{{- end }}
-
-{{/* What seed.py adds to the fetcher's configuration, as JSON; call with the values of the fetcher. */}}
-{{- define "keystead.fetcher.settings" -}}
-{{- $files := dict }}
-{{- range .clusterHosts }}
-{{- $_ := set $files . "/etc/keystead-tokens/cluster" }}
-{{- end }}
-{{- range $index, $token := .tokens }}
-{{- range $token.hosts }}
-{{- if hasKey $files . }}
-{{- fail (printf "the fetcher has two tokens for %s: name it only once in fetcher.clusterHosts and fetcher.tokens" .) }}
-{{- end }}
-{{- $_ := set $files . (printf "/etc/keystead-tokens/token-%d" $index) }}
-{{- end }}
-{{- end }}
-{{- $authorityFiles := .clusterHosts | empty | ternary list (list "/seed/cluster/ca.crt") }}
-{{- dict "directory" "/etc/keystead-fetcher" "authority" (.authority | default "") "authority_files" $authorityFiles "token_files" $files | toJson }}
+  failureThreshold: {{ eq . "link" | ternary 5 10 }}
 {{- end }}
 
 {{/*
 A pod with one service and the link that connects it to the others. Call with a dict of
-root, component, user, group, resources, annotations, env, antiAffinity,
+root, component, user, group, the values of its workload,
 claim (which of the volumes "state" and "domain" is persistent),
 hosts (names of all pods of the workload, if each one has files of its own; otherwise the name of the workload),
 places (where the configurations of these pods have the volume "state"),
 and for a service that clients reach: port, portName, and certificate (its secret).
 User and group IDs come from src/keystead/host/config/service_table.py.
-The first container finds out which configuration is for this pod, and names it role.toml and link.toml.
+The first container writes the pod's configuration at every start: see src/keystead/bootstrap/pod.
 */}}
 {{- define "keystead.pod" -}}
-{{- $hasDatabase := and .root.Values.database.authority (has .component (list "coordinator" "authentication" "cryptography" "kmip")) -}}
-{{- $fetcher := and (eq .component "authentication") .root.Values.fetcher.enabled .root.Values.fetcher -}}
+{{- $all := .root.Values -}}
+{{- $_ := set . "usesDatabase" (has .component (list "coordinator" "authentication" "cryptography" "kmip")) -}}
+{{- $_ := set . "archiver" (and (eq .claim "state") $all.archiver.enabled $all.archiver) -}}
+{{- $_ := set . "events" (and (eq .component "module") $all.events.enabled $all.events) -}}
+{{- $_ := set . "fetcher" (and (eq .component "authentication") $all.fetcher.enabled $all.fetcher) -}}
 {{- $proxies := (.service | default dict).trustedProxies -}}
-metadata:
-  labels:
-    {{- include "keystead.labels" . | nindent 4 }}
-    keystead/role: {{ .component }}
-  {{- with .annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+{{- $env := .env | default list -}}
+{{- if .usesDatabase }}
+{{- $env = concat $env (include "keystead.database.env" .root | fromYamlArray) | default list }}
+{{- end -}}
+metadata: {{- include "keystead.metadata" . | nindent 2 }}
 spec:
-  serviceAccountName: keystead
-  automountServiceAccountToken: false
-  enableServiceLinks: false
-  {{- with .root.Values.imagePullSecrets }}
-  imagePullSecrets: {{ toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .root.Values.nodeSelector }}
-  nodeSelector: {{ toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .root.Values.tolerations }}
-  tolerations: {{ toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "keystead.placement" . | nindent 2 }}
+  {{- include "keystead.spread" . | nindent 2 }}
   securityContext:
     runAsNonRoot: true
     runAsUser: {{ include "keystead.user" (list .root .user) }}
@@ -108,25 +80,9 @@ spec:
     fsGroup: {{ include "keystead.group" (list .root .group) }}
     fsGroupChangePolicy: OnRootMismatch
     seccompProfile: {type: RuntimeDefault}
-  affinity:
-    podAntiAffinity:
-      {{- if eq .antiAffinity "required" }}
-      requiredDuringSchedulingIgnoredDuringExecution:
-        - topologyKey: kubernetes.io/hostname
-          labelSelector:
-            matchLabels: {{- include "keystead.labels" . | nindent 14 }}
-      {{- else }}
-      preferredDuringSchedulingIgnoredDuringExecution:
-        - weight: 100
-          podAffinityTerm:
-            topologyKey: kubernetes.io/hostname
-            labelSelector:
-              matchLabels: {{- include "keystead.labels" . | nindent 16 }}
-      {{- end }}
   initContainers:
     - name: seed
-      image: {{ .root.Values.image }}
-      imagePullPolicy: {{ .root.Values.imagePullPolicy }}
+      {{- include "keystead.image" .root | nindent 6 }}
       securityContext: {{- include "keystead.confined" . | nindent 8 }}
       env:
         {{- if .claim }}
@@ -134,66 +90,56 @@ spec:
         {{- else }}
         - {name: POD, value: {{ index .hosts 0 }}}
         {{- end }}
-        {{- with $fetcher }}
-        - {name: FETCHER_SETTINGS, value: {{ include "keystead.fetcher.settings" . | quote }}}
+        - {name: POD_VALUES, value: {{ include "keystead.values" . | quote }}}
+        {{- if .port }}{{/* it waits for the database as the service would connect to it */}}
+        {{- range $env }}
+        - {{ toJson . }}
         {{- end }}
-        {{- with $proxies }}
-        - {name: TRUSTED_PROXIES, value: {{ toJson . | quote }}}
         {{- end }}
-      command:
-        - /opt/keystead/bin/python
-        - /seed/program/seed.py
-        - $(POD)
-        - /seed/state/{{ if eq .claim "state" }}HOST.{{ end }}
-        - /volumes/state
-        - /seed/domain/
-        - /volumes/domain
-        - /seed/links/HOST.
-        - /volumes/link
-        {{- if .archiver }}
-        - /seed/archiver/
-        - /volumes/state/archiver
-        {{- end }}
+      command: [/opt/keystead/bin/python, -m, keystead.bootstrap.pod]
+      terminationMessagePolicy: FallbackToLogsOnError
       resources: {{- toYaml .root.Values.link.resources | nindent 8 }}
       volumeMounts:
-        - {name: configuration, mountPath: /etc/keystead, readOnly: true}
-        - {name: seed-program, mountPath: /seed/program}
+        - {name: seed-configuration, mountPath: /seed/configuration}
         - {name: seed-state, mountPath: /seed/state}
         - {name: seed-domain, mountPath: /seed/domain}
         - {name: seed-links, mountPath: /seed/links}
-        {{- if .archiver }}
-        - {name: seed-archiver, mountPath: /seed/archiver}
-        {{- end }}
+        - {name: configuration, mountPath: /etc/keystead}
         - {name: state, mountPath: /volumes/state}
         - {name: domain, mountPath: /volumes/domain}
         - {name: link, mountPath: /volumes/link}
-        {{- with $fetcher }}
-        - {name: fetcher, mountPath: /etc/keystead-fetcher}
-        {{- if .clusterHosts }}
+        - {name: sockets, mountPath: /run/keystead}
+        {{- if eq .component "authentication" }}
+        - {name: seed-password, mountPath: /seed/password}
+        {{- end }}
+        {{- if .archiver }}
+        - {name: archiver-key, mountPath: /volumes/archiver-key}
+        {{- end }}
+        {{- if and .fetcher .fetcher.clusterHosts }}
         - {name: cluster-authority, mountPath: /seed/cluster}
         {{- end }}
+        {{- if and .port .usesDatabase }}
+        - {name: state, mountPath: /var/lib/keystead/{{ .component }}}
+        {{- include "keystead.database.mount" .root | nindent 8 }}
         {{- end }}
-        - {name: sockets, mountPath: /run/keystead}
     - name: link
       restartPolicy: Always # a sidecar, which stops after the service has sent its last response
-      image: {{ .root.Values.image }}
-      imagePullPolicy: {{ .root.Values.imagePullPolicy }}
+      {{- include "keystead.image" .root | nindent 6 }}
       securityContext:
         runAsUser: {{ include "keystead.user" (list .root 7606) }}
         {{- include "keystead.confined" . | nindent 8 }}
-      args: [serve, link, --config, /run/keystead/link.toml]
-      ports: [{name: link, containerPort: 7601}]
+      args: [serve, link, --config, /etc/keystead/link.toml]
+      ports: [{name: link, containerPort: 7601}, {name: probes, containerPort: 7602}]
       readinessProbe:
-        exec:
-          {{- /* The next module is only restarted once this one has the domain keys of the others. */}}
-          command: [keystead, health, --config, /run/keystead/link.toml{{ if eq .component "module" }}, --newest-domain{{ end }}]
+        {{- /* The next module is only restarted once this one has the domain keys of the others. */}}
+        httpGet: {path: {{ eq .component "module" | ternary "/newest-domain" "/readyz/link" }}, port: 7602}
         {{- if .claim }}
         # Other pods cannot reach this one for the 30 seconds in which name servers cache its previous address.
         initialDelaySeconds: 35
         {{- end }}
-        periodSeconds: 20
+        periodSeconds: 5
         timeoutSeconds: 10
-      {{- include "keystead.liveness" "/run/keystead/link.toml" | nindent 6 }}
+      {{- include "keystead.liveness" "link" | nindent 6 }}
       resources: {{- toYaml .root.Values.link.resources | nindent 8 }}
       volumeMounts:
         - {name: configuration, mountPath: /etc/keystead, readOnly: true}
@@ -202,16 +148,11 @@ spec:
         - {name: domain, mountPath: /var/lib/keystead/domain}
   containers:
     - name: {{ .component }}
-      image: {{ .root.Values.image }}
-      imagePullPolicy: {{ .root.Values.imagePullPolicy }}
+      {{- include "keystead.image" .root | nindent 6 }}
       securityContext: {{- include "keystead.confined" . | nindent 8 }}
-      args: [serve, {{ .component }}, --config, /run/keystead/role.toml]
-      {{- $env := .env }}
+      args: [serve, {{ .component }}, --config, /etc/keystead/role.toml]
       {{- if eq .component "coordinator" }}{{/* for operators' commands */}}
       {{- $env = append $env (dict "name" "KEYSTEAD_DATA" "value" "/run/keystead/data") }}
-      {{- end }}
-      {{- if $hasDatabase }}
-      {{- $env = concat $env (include "keystead.database.env" .root | fromYamlArray) }}
       {{- end }}
       env: {{- toYaml $env | nindent 8 }}
       {{- if .port }}
@@ -233,11 +174,10 @@ spec:
         failureThreshold: 5
       {{- else }}
       readinessProbe:
-        exec: {command: [keystead, health, --config, /run/keystead/role.toml]}
-        initialDelaySeconds: 15
-        periodSeconds: 20
+        httpGet: {path: /readyz/role, port: 7602}
+        periodSeconds: 5
         timeoutSeconds: 10
-      {{- include "keystead.liveness" "/run/keystead/role.toml" | nindent 6 }}
+      {{- include "keystead.liveness" "role" | nindent 6 }}
       {{- end }}
       resources: {{- toYaml .resources | nindent 8 }}
       volumeMounts:
@@ -249,95 +189,26 @@ spec:
         {{- if ne .component "module" }}
         - {name: domain, mountPath: /var/lib/keystead/domain}
         {{- end }}
-        {{- if eq .component "coordinator" }}{{/* its own directory is in memory, but evidence must outlive the pod */}}
+        {{- if eq .component "coordinator" }}{{/* its Secret stays in memory, and what it writes outlives the pod */}}
+        - {name: state, mountPath: /etc/keystead-coordinator}
+        - {name: domain, mountPath: /var/lib/keystead/coordinator, subPath: coordinator}
         - {name: domain, mountPath: /var/lib/keystead/coordinator/journal, subPath: journal}
         {{- end }}
         {{- if eq .component "authentication" }}{{/* for operators' commands */}}
-        - {name: sockets, mountPath: /var/lib/keystead/installation.toml, subPath: authentication-installation.toml, readOnly: true}
+        - {name: configuration, mountPath: /var/lib/keystead/installation.toml, subPath: installation.toml, readOnly: true}
         {{- end }}
-        {{- if $hasDatabase }}
-        - {name: database, mountPath: /etc/keystead-database, readOnly: true}
+        {{- if .usesDatabase }}
+        {{- include "keystead.database.mount" .root | nindent 8 }}
         {{- end }}
         {{- if .port }}
         - {name: tls, mountPath: /etc/keystead-tls, readOnly: true}
         {{- end }}
-    {{- if .archiver }}
-    # Runs as a separate user, and sees only its own files and the audit trail's socket. The pod is ready without it.
-    - name: archiver
-      image: {{ .root.Values.image }}
-      imagePullPolicy: {{ .root.Values.imagePullPolicy }}
-      securityContext:
-        runAsUser: {{ include "keystead.user" (list .root 7608) }}
-        runAsGroup: {{ include "keystead.group" (list .root 7608) }}
-        {{- include "keystead.confined" . | nindent 8 }}
-      args: [serve, audit, --config, /etc/keystead/audit.toml]
-      envFrom: {{- toYaml .archiver.envFrom | nindent 8 }}
-      {{- include "keystead.liveness" "/etc/keystead/audit.toml" | nindent 6 }}
-      resources: {{- toYaml .archiver.resources | nindent 8 }}
-      volumeMounts:
-        - {name: configuration, mountPath: /etc/keystead, readOnly: true}
-        - {name: state, mountPath: /var/lib/keystead/audit, subPath: archiver}
-        - {name: sockets, mountPath: /run/keystead/audit, subPath: audit}
-        - {name: sockets, mountPath: /run/keystead/archiver, subPath: archiver}
-    {{- end }}
-    {{- if .events }}
-    # Runs as a separate user, like the archiver. The link of the pod offers its socket to front ends.
-    - name: events
-      image: {{ .root.Values.image }}
-      imagePullPolicy: {{ .root.Values.imagePullPolicy }}
-      securityContext:
-        runAsUser: {{ include "keystead.user" (list .root 7624) }}
-        {{- include "keystead.confined" . | nindent 8 }}
-      args: [serve, events, --config, /etc/keystead/events.toml]
-      {{- include "keystead.liveness" "/etc/keystead/events.toml" | nindent 6 }}
-      resources: {{- toYaml .events.resources | nindent 8 }}
-      volumeMounts:
-        - {name: configuration, mountPath: /etc/keystead, readOnly: true}
-        - {name: state, mountPath: /var/lib/keystead/events, subPath: events}
-        - {name: domain, mountPath: /var/lib/keystead/domain, readOnly: true}
-        - {name: sockets, mountPath: /run/keystead/audit, subPath: audit}
-        - {name: sockets, mountPath: /run/keystead/events, subPath: events}
-    {{- end }}
-    {{- if $fetcher }}
-    # Runs as a separate user, and sees no file of the authentication service and no socket but its own. No other
-    # container sees its bearer tokens.
-    - name: fetcher
-      image: {{ .root.Values.image }}
-      imagePullPolicy: {{ .root.Values.imagePullPolicy }}
-      securityContext:
-        runAsUser: {{ include "keystead.user" (list .root 7626) }}
-        {{- include "keystead.confined" . | nindent 8 }}
-      args: [serve, fetcher, --config, /etc/keystead-fetcher/fetcher.toml]
-      env: {{- $fetcher.env | default list | toYaml | nindent 8 }}
-      {{- include "keystead.liveness" "/etc/keystead-fetcher/fetcher.toml" | nindent 6 }}
-      resources: {{- toYaml $fetcher.resources | nindent 8 }}
-      volumeMounts:
-        - {name: configuration, mountPath: /etc/keystead, readOnly: true}
-        - {name: fetcher, mountPath: /etc/keystead-fetcher, readOnly: true}
-        {{- if or $fetcher.clusterHosts $fetcher.tokens }}
-        - {name: fetcher-tokens, mountPath: /etc/keystead-tokens, readOnly: true}
-        {{- end }}
-        - {name: sockets, mountPath: /run/keystead/fetcher, subPath: fetcher}
-    {{- end }}
-    {{- if .root.Values.metrics.enabled }}
-    - name: metrics
-      image: {{ .root.Values.image }}
-      imagePullPolicy: {{ .root.Values.imagePullPolicy }}
-      securityContext:
-        runAsUser: {{ include "keystead.user" (list .root 7609) }}
-        {{- include "keystead.confined" . | nindent 8 }}
-      args: [serve, metrics, --config, /run/keystead/metrics.toml]
-      ports: [{name: metrics, containerPort: 9464}]
-      {{- include "keystead.liveness" "/run/keystead/metrics.toml" | nindent 6 }}
-      resources: {{- toYaml .root.Values.metrics.resources | nindent 8 }}
-      volumeMounts:
-        - {name: sockets, mountPath: /run/keystead}
-    {{- end }}
+    {{- include "keystead.sidecars" . | nindent 4 }}
   volumes:
     - name: configuration
+      emptyDir: {medium: Memory, sizeLimit: 8Mi}
+    - name: seed-configuration
       configMap: {name: keystead-configuration}
-    - name: seed-program
-      configMap: {name: keystead-seed}
     - name: seed-domain
       {{- include "keystead.documents" .root | nindent 6 }}
     # All pods of a workload have the same volumes. Only the first container sees the keys of the others.
@@ -357,33 +228,14 @@ spec:
           {{- range .hosts }}
           - secret:
               name: {{ . }}-link
+              optional: true # an added pod waits for its key, and must not keep the others from starting
               items: [{key: operator_key, path: {{ . }}.operator_key}]
           {{- end }}
-    {{- if .archiver }}
-    - name: seed-archiver
-      secret: {secretName: keystead-archiver}
+    {{- if eq .component "authentication" }}{{/* it has no Secret of its own with the password of "keystead init" */}}
+    - name: seed-password
+      secret: {secretName: keystead-cryptography, optional: true, items: [{key: pgpass, path: pgpass}]}
     {{- end }}
-    {{- with $fetcher }}
-    - name: fetcher
-      emptyDir: {medium: Memory, sizeLimit: 2Mi}
-    {{- if or .clusterHosts .tokens }}
-    - name: fetcher-tokens
-      projected:
-        sources:
-          {{- if .clusterHosts }}
-          - serviceAccountToken: {path: cluster}
-          {{- end }}
-          {{- range $index, $token := .tokens }}
-          - secret:
-              name: {{ $token.secret | quote }}
-              items: [{key: token, path: token-{{ $index }}}]
-          {{- end }}
-    {{- end }}
-    {{- if .clusterHosts }}
-    - name: cluster-authority
-      configMap: {name: kube-root-ca.crt}
-    {{- end }}
-    {{- end }}
+    {{- include "keystead.sidecars.volumes" . | nindent 4 }}
     - name: link
       emptyDir: {medium: Memory, sizeLimit: 1Mi}
     - name: sockets
@@ -396,106 +248,11 @@ spec:
     - name: state
       emptyDir: {medium: Memory, sizeLimit: 16Mi}
     {{- end }}
-    {{- if $hasDatabase }}
-    - name: database
-      configMap: {name: keystead-database}
+    {{- if .usesDatabase }}
+    {{- include "keystead.database.volume" .root | nindent 4 }}
     {{- end }}
     {{- if .port }}
     - name: tls
       secret: {secretName: {{ .certificate }}}
     {{- end }}
-{{- end }}
-
-{{/*
-A workload whose pods have a name and a volume each; call with the dict of keystead.pod, and storage and partition.
-The first pod has the number .start.
-*/}}
-{{- define "keystead.stateful" -}}
-{{- range $index, $host := .hosts }}
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ $host }}
-  labels: {{- include "keystead.labels" $ | nindent 4 }}
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true # links and services authenticate each other, and check readiness themselves
-  selector: {statefulset.kubernetes.io/pod-name: keystead-{{ $.component }}-{{ add $index $.start }}}
-  ports: [{name: link, port: 7601}]
----
-{{- end }}
-apiVersion: apps/v1
-kind: StatefulSet
-metadata:
-  name: keystead-{{ .component }}
-  labels: {{- include "keystead.labels" . | nindent 4 }}
-spec:
-  serviceName: {{ index .hosts 0 }}
-  replicas: {{ len .hosts }}
-  ordinals: {start: {{ .start }}}
-  # All start at once, also after a failure of the cluster. They are updated one after another.
-  podManagementPolicy: Parallel
-  updateStrategy:
-    # Kubernetes counts from the first pod, whatever its number is.
-    rollingUpdate: {partition: {{ sub .partition .start | max 0 }}}
-  selector:
-    matchLabels: {keystead/role: {{ .component }}}
-  template: {{- include "keystead.pod" . | nindent 4 }}
-  volumeClaimTemplates:
-    - metadata: {name: {{ .claim }}}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .storage.storageClassName }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources: {requests: {storage: {{ .storage.size }}}}
----
-# Nodes are drained so that all pods but one keep serving.
-{{ include "keystead.budget" . }}
-{{- end }}
-
-{{- define "keystead.budget" -}}
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: keystead-{{ .component }}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {keystead/role: {{ .component }}}
-{{- end }}
-
-{{/* A service that clients reach, with several pods; call with the dict of keystead.pod, and name, service and replicas. */}}
-{{- define "keystead.served" -}}
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ .name }}
-  labels: {{- include "keystead.labels" . | nindent 4 }}
-  {{- with .service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  type: {{ .service.type }}
-  {{- if or (eq .service.type "LoadBalancer") (and (eq .service.type "NodePort") .service.externalTrafficPolicy) }}
-  {{- /* With Cluster, nodes replace the client's address with their own, which a condition on aws:SourceIp then tests. */}}
-  externalTrafficPolicy: {{ .service.externalTrafficPolicy | default "Local" }}
-  {{- end }}
-  selector: {keystead/role: {{ .component }}}
-  ports: [{name: {{ .portName }}, port: {{ .service.port }}, targetPort: {{ .portName }}}]
----
-apiVersion: apps/v1
-kind: Deployment
-metadata:
-  name: keystead-{{ .component }}
-  labels: {{- include "keystead.labels" . | nindent 4 }}
-spec:
-  replicas: {{ .replicas }}
-  selector:
-    matchLabels: {keystead/role: {{ .component }}}
-  strategy:
-    rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
-  template: {{- include "keystead.pod" . | nindent 4 }}
----
-{{ include "keystead.budget" . }}
 {{- end }}

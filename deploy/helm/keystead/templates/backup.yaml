@@ -53,13 +53,7 @@ spec:
     spec:
       activeDeadlineSeconds: {{ .Values.backup.deadlineSeconds }}
       template:
-        metadata:
-          {{- with .Values.backup.annotations }}
-          annotations: {{- toYaml . | nindent 12 }}
-          {{- end }}
-          labels:
-            {{- include "keystead.labels" (dict "component" "backup") | nindent 12 }}
-            keystead/role: backup
+        metadata: {{- include "keystead.metadata" (merge (dict "root" . "component" "backup") .Values.backup) | nindent 10 }}
         spec:
           {{- include "keystead.backup.pod" . | nindent 10 }}
           initContainers:
@@ -161,10 +155,7 @@ spec:
               emptyDir: {medium: Memory, sizeLimit: 1Mi}
             - name: sockets
               emptyDir: {medium: Memory, sizeLimit: 16Mi}
-            {{- if .Values.database.authority }}
-            - name: database
-              configMap: {name: keystead-database}
-            {{- end }}
+            {{- include "keystead.database.volume" . | nindent 12 }}
             {{- with .Values.backup.keysSecret }}
             - name: keys
               secret: {secretName: {{ . | quote }}}
@@ -194,26 +185,13 @@ volumeMounts:
   - {name: keys, mountPath: /keys, readOnly: true}
   - {name: scratch, mountPath: /dev/shm} # for the secrets of a backup, until they are encrypted
   {{- end }}
-  {{- if .Values.database.authority }}
-  - {name: database, mountPath: /etc/keystead-database, readOnly: true}
-  {{- end }}
+  {{- include "keystead.database.mount" . | nindent 2 }}
 {{- end }}
 
 {{/* The user and the placement of pods that use the backup volume. */}}
 {{- define "keystead.backup.pod" -}}
 restartPolicy: OnFailure
-serviceAccountName: keystead
-automountServiceAccountToken: false
-enableServiceLinks: false
-{{- with .Values.imagePullSecrets }}
-imagePullSecrets: {{ toYaml . | nindent 2 }}
-{{- end }}
-{{- with .Values.nodeSelector }}
-nodeSelector: {{ toYaml . | nindent 2 }}
-{{- end }}
-{{- with .Values.tolerations }}
-tolerations: {{ toYaml . | nindent 2 }}
-{{- end }}
+{{ include "keystead.placement" (merge (dict "root" .) .Values.authentication) }}
 # The user of the authentication service, whose volume can only be mounted on one node.
 securityContext:
   runAsNonRoot: true
@@ -235,7 +213,7 @@ metadata:
   {{- with .Values.backup.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
-  labels: {{- include "keystead.labels" (dict "component" "bind-backups") | nindent 4 }}
+  labels: {{- merge (include "keystead.labels" (dict "component" "bind-backups") | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 4 }}
 spec:
   {{- include "keystead.backup.pod" . | nindent 2 }}
   containers:

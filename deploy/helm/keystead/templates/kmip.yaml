@@ -1,12 +1,7 @@
 {{- include "keystead.defaults" . -}}
 {{- if .Values.kmip.enabled }}
-{{- with (lookup "v1" "ConfigMap" .Release.Namespace "keystead-configuration").data }}
-{{- if not (hasKey . "kmip.toml") }}
-{{- fail "the domain was founded without --kmip: first run keystead kmip add-to-kubernetes (see docs/how-to/kmip.md), or add --set kmip.enabled=false" }}
-{{- end }}
-{{- end }}
 {{- $kmip := dict "root" $ "component" "kmip" "user" 7628 "group" 7628 "claim" "" }}
-{{- $kmip = merge $kmip (dict "antiAffinity" "preferred" "name" "keystead-kmip" "port" 5696 "portName" "kmip") }}
+{{- $kmip = merge $kmip (dict "name" "keystead-kmip" "port" 5696 "portName" "kmip") }}
 {{- $kmip = merge $kmip (dict "hosts" (list "keystead-kmip") "places" (list "kmip")) }}
 {{- $kmip = merge $kmip (dict "certificate" "keystead-kmip-tls") }}
 {{ include "keystead.served" (merge $kmip .Values.kmip) }}

@@ -7,10 +7,4 @@
 {{- end }}
 {{- $module := dict "root" $ "component" "module" "user" 7601 "group" 7611 "claim" "state" "start" 1 }}
 {{- $module = merge $module (dict "hosts" $hosts "places" $places) .Values.modules }}
-{{- if .Values.archiver.enabled }}
-{{- $module = merge $module (dict "archiver" .Values.archiver) }}
-{{- end }}
-{{- if $.Values.events.enabled }}
-{{- $module = merge $module (dict "events" $.Values.events) }}
-{{- end }}
 {{ include "keystead.stateful" $module }}

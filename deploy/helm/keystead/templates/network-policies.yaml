@@ -11,10 +11,10 @@ spec:
   policyTypes: [Ingress, Egress]
   ingress:
     - from: [{podSelector: {matchLabels: {app.kubernetes.io/name: keystead}}}]
-      ports: [{protocol: TCP, port: 7601}]
+      ports: [{protocol: TCP, port: 7601}, {protocol: TCP, port: 7602}]
   egress:
     - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: keystead}}}]
-      ports: [{protocol: TCP, port: 7601}]
+      ports: [{protocol: TCP, port: 7601}, {protocol: TCP, port: 7602}]
     - {{- include "keystead.egress" (list (.Values.networkPolicy.dns | default (dict "port" 53)) "UDP" "TCP") | nindent 6 }}
 ---
 # Modules have no database.
@@ -31,14 +31,15 @@ spec:
     - {{- include "keystead.egress" (list .Values.networkPolicy.database "TCP") | nindent 6 }}
 {{- if .Values.archiver.enabled }}
 ---
-# Archivers run beside the modules, which have no network of their own: they cannot open connections.
+# Archivers run beside the modules and the authentication services. A policy cannot tell containers apart.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: keystead-archive
 spec:
   podSelector:
-    matchLabels: {app.kubernetes.io/name: keystead, app.kubernetes.io/component: module}
+    matchExpressions:
+      - {key: keystead/role, operator: In, values: [module, authentication]}
   policyTypes: [Egress]
   egress:
     - {{- include "keystead.egress" (list .Values.networkPolicy.archive "TCP") | nindent 6 }}

@@ -1,29 +1,27 @@
 {{- include "keystead.defaults" . -}}
-{{- /* Rejects changes that would stop pods which cannot start again. These checks need a cluster, so "helm template" skips them. */}}
+{{- if and .Values.database.url .Values.backup.enabled }}
+{{- fail "the job of backup.enabled would back up the database of keystead init, not database.url: remove one of these values" }}
+{{- end }}
+
+{{- /* Rejects changes that would stop pods. These checks need a cluster, so "helm template" skips them. */}}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace "keystead-configuration").data }}
-{{- $configured := . }}
-{{- $modules := 0 }}
-{{- range keys . }}
-{{- if regexMatch "^module-[0-9]+[.]toml$" . }}
-{{- $modules = add1 $modules }}
+{{- $next := add1 $.Values.modules.count }}
+{{- if lookup "v1" "Secret" $.Release.Namespace (printf "keystead-module-%d-first-files" $next) }}
+{{- fail (printf "the domain was founded with more than %v modules: set modules.count to their number" $.Values.modules.count) }}
 {{- end }}
-{{- end }}
-{{- if ne (int $modules) (int $.Values.modules.count) }}
-{{- fail (printf "the domain was founded with %d modules: add --set modules.count=%d" $modules $modules) }}
-{{- end }}
-{{- if and (eq (int $.Values.authentication.replicas) 2) (not (hasKey . "authentication-1.toml")) }}
-{{- fail "the domain was founded with one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
+{{- if and (eq (int $.Values.authentication.replicas) 2) (lookup "apps/v1" "StatefulSet" $.Release.Namespace "keystead-module-1") }}
+{{- fail "version 0.2 has one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
 {{- end }}
 {{- $configMaps := int (get . "domain-size.json" | default "{}" | fromJson).config_maps }}
 {{- if gt $configMaps (int ($.Values.domainConfigMaps | default 10)) }}
 {{- fail (printf "the domain's documents fill %d ConfigMaps: add --set domainConfigMaps=%d" $configMaps $configMaps) }}
 {{- end }}
-{{- $options := dict "archiver" "--audit-archive" "events" "--events" "fetcher" "--issuer-host" "identity" "--identity" }}
-{{- range $service, $option := $options }}
-{{- $file := printf "%s.toml" (eq $service "archiver" | ternary "audit" $service) }}
-{{- if and (get $.Values $service).enabled (not (hasKey $configured $file)) }}
-{{- fail (printf "the domain was founded without %s: add --set %s.enabled=false" $option $service) }}
+{{- if and $.Values.archiver.enabled (not (or $.Values.archiver.destinations (hasKey . "audit.toml"))) }}
+{{- fail "the archiver has no destination: set archiver.destinations" }}
 {{- end }}
+{{- $fetcher := $.Values.fetcher }}
+{{- if and $fetcher.enabled (not (or $fetcher.hosts $fetcher.clusterHosts $fetcher.tokens (hasKey . "fetcher.toml"))) }}
+{{- fail "the fetcher has no host to contact: set fetcher.hosts" }}
 {{- end }}
 {{- end }}
 

@@ -1,6 +1,5 @@
 {{- include "keystead.defaults" . -}}
 {{- $coordinator := dict "root" $ "component" "coordinator" "user" 7602 "group" 7612 "claim" "domain" "start" 0 "partition" 0 }}
-{{- $coordinator = merge $coordinator (dict "antiAffinity" "preferred" "places" (list "coordinator")) }}
 {{- $coordinator = merge $coordinator (dict "hosts" (list "keystead-coordinator")) .Values.coordinator }}
 {{ include "keystead.stateful" $coordinator }}
 ---
@@ -9,6 +8,6 @@
 {{- $hosts = append $hosts "keystead-authentication-1" }}
 {{- end }}
 {{- $authentication := dict "root" $ "component" "authentication" "user" 7603 "group" 7613 "claim" "state" "start" 0 }}
-{{- $authentication = merge $authentication (dict "antiAffinity" "preferred" "places" (list "authentication")) }}
+{{- $authentication = merge $authentication (dict "places" (list "authentication")) }}
 {{- $authentication = merge $authentication (dict "hosts" $hosts "partition" 0) .Values.authentication }}
 {{ include "keystead.stateful" $authentication }}

@@ -40,7 +40,7 @@ def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool)
     """
     health = query_health(config)
     if health.ready and newest_domain:
-        from keystead.admin.status.domain_versions import check_module_versions  # noqa: PLC0415 - other probes need no modules
+        from keystead.bootstrap.runtime.domain_versions import check_module_versions  # noqa: PLC0415 - other probes need no modules
 
         problem = asyncio.run(check_module_versions(config))
         health = HealthReport(live=True, ready=not problem, problem=problem)

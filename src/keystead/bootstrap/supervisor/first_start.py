@@ -30,7 +30,7 @@ from keystead.errors import (
     RepositoryUnavailable,
 )
 from keystead.host import endpoint, service_names, system
-from keystead.host.config import supervised
+from keystead.host.config import pods, supervised
 from keystead.host.config.service_table import SERVICES
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation, RegionDirectory
 from keystead.host.plan import ProcessSpec, StartupPlan
@@ -276,6 +276,7 @@ async def run_first_start(
             )
             for host in plan.hosts
         ),
+        *_create_standby_authentication_operators(plan, randomness),
     )
     clock = system.HostClock()
     clients = {
@@ -389,6 +390,15 @@ def _load_signing_key_of_service(
     return InitialOperator(
         operator_name, load_or_create_operator_key(path, name, randomness), _INITIAL_PERMISSIONS_BY_SERVICE[name]
     )
+
+
+def _create_standby_authentication_operators(plan: StartupPlan, randomness: Randomness) -> list[InitialOperator]:
+    """Give the second authentication pod its own key, so that each pod's key can be removed when its volume is lost."""
+    name = pods.STANDBY_AUTHENTICATION_SERVICE
+    if pods.format_host_name(name) not in plan.hosts:
+        return []
+    key = load_or_create_operator_key(service_names.locate_operator_key(name), name, randomness)
+    return [InitialOperator(name, key, _INITIAL_PERMISSIONS_BY_SERVICE[service_names.AUTHENTICATION_SERVICE])]
 
 
 def load_or_create_operator_key(path: Path, name: str, randomness: Randomness) -> OperatorKey:

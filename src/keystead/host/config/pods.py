@@ -6,6 +6,7 @@ Services.
 """
 
 from collections.abc import Sequence
+from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
@@ -18,7 +19,7 @@ from keystead.host.config.service_table import SERVICES, TLS_SERVERS, HostSettin
 from keystead.host.listener import ALL_ADDRESSES
 
 STANDBY_AUTHENTICATION_SERVICE: Final = f"{service_names.AUTHENTICATION_SERVICE}-1"
-"""The authentication service that responds while the first one is down. Both have the same files and signing key."""
+"""The authentication service that responds while the first one is down. Each can refill the other."""
 LINK_SERVICE_NAME_SUFFIX: Final = ".link"
 """Appended to a service's name to get the configuration name of the link service in the same pod."""
 AUTHENTICATION_SERVICES: Final = (service_names.AUTHENTICATION_SERVICE, STANDBY_AUTHENTICATION_SERVICE)
@@ -28,6 +29,11 @@ _CORES_PER_POD: Final = 1
 """Pods have no CPU limit, so a service would otherwise start workers for all cores of the node. Add pods to scale."""
 TLS_DIRECTORY: Final = "/etc/keystead-tls"
 """Where a client-facing service finds its certificate, under the file names that Kubernetes uses."""
+PROBE_PORT: Final = 7602
+CONTACTS_DIRECTORY: Final = production.DOMAIN_DIRECTORY / "contacts"
+"""Where the coordinator's link records which pods have run, and so have used their first files."""
+ARCHIVER_KEY_FILE: Final = Path("/etc/keystead-archiver") / service_names.OPERATOR_KEY_FILE
+ADMISSION_ADVICE: Final = "see docs/how-to/kubernetes.md#admit-pods"
 _CLIENT_FACING_FIELDS: Final = MappingProxyType(
     {"host": ALL_ADDRESSES, "tls_cert": f"{TLS_DIRECTORY}/tls.crt", "tls_key": f"{TLS_DIRECTORY}/tls.key"}
 )
@@ -36,6 +42,11 @@ _CLIENT_FACING_FIELDS: Final = MappingProxyType(
 def format_host_name(service: str) -> str:
     """Return the name of the host, that is the pod, in which a service runs."""
     return f"keystead-{service}"
+
+
+def parse_pod_name(pod: str) -> str:
+    """Return the service in a StatefulSet's pod. The pod with the number 0 has the name of its workload."""
+    return pod.removeprefix(format_host_name("")).removesuffix("-0")
 
 
 def list_pod_services(
@@ -61,7 +72,7 @@ def build_configurations(
         )
         by_name[f"{service}{LINK_SERVICE_NAME_SUFFIX}"] = _configure_link_service(service, modules, others, settings)
     del by_name[service_names.METRICS_SERVICE]  # this configuration is for all processes of a single host
-    # The archiver and the event reader, if enabled, run in each module's pod and need no changes here.
+    # The archiver, the event reader and the fetcher run beside their services, and need no changes here.
     return by_name
 
 
@@ -76,10 +87,7 @@ def _adapt_to_pods(configuration: msgspec.Struct, modules: list[str], others: li
             return replace(configuration, modules=modules)
         case schema.AuthenticationConfiguration():
             regions = [replace(entry, modules=modules) for entry in configuration.regions]
-            # No archiver in this pod: a compromised service could use the archiver's network access to leak secrets.
-            return replace(
-                configuration, regions=regions, others=others, cores=_CORES_PER_POD, audit_listen=None, archiver=""
-            )
+            return replace(configuration, regions=regions, others=others, cores=_CORES_PER_POD)
         case schema.CryptographyConfiguration():
             return replace(
                 configuration,
@@ -137,7 +145,7 @@ def _configure_link_service(
     to_modules = [_build_peer(entry, [entry]) for entry in modules]
     to_authentication = [_build_peer(entry, [service_names.AUTHENTICATION_SERVICE]) for entry in others]
     peers = {
-        service_names.COORDINATOR_SERVICE: to_modules,
+        service_names.COORDINATOR_SERVICE: [*to_modules, *(_build_peer(entry, []) for entry in others)],
         service_names.AUTHENTICATION_SERVICE: [*to_modules, *to_authentication],
         service_names.FRONT_END_SERVICE: [
             *(_build_peer(entry, [entry, *beside_module]) for entry in modules),

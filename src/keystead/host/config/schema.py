@@ -549,6 +549,12 @@ class LinkConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_f
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; reloaded at runtime."""
     address: str = ""
     """``HOST:PORT`` at which other hosts reach this link, which announces it to them. Reloaded at runtime."""
+    probe_port: int | None = None
+    """Port at which anyone can ask over HTTP whether the services in ``probed`` are healthy; none by default."""
+    probed: dict[Name, str] = {}
+    """Addresses of monitoring sockets, by the name in the paths ``/livez/NAME`` and ``/readyz/NAME``."""
+    contacts: str = ""
+    """Directory that records which peers have ever been connected, for ``/contacts/NAME``; none by default."""
 
 
 class LinkPeer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

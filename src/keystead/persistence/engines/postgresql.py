@@ -45,6 +45,8 @@ SCAN_TIMEOUT_SECONDS: Final = 60.0
 """Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
 INITIAL_RETRY_DELAY_SECONDS: Final = 0.01
 MAX_RETRY_DELAY_SECONDS: Final = 0.5
+PASSWORD_FILE_VARIABLE: Final = "KEYSTEAD_DATABASE_PASSWORD_FILE"  # noqa: S105 - not a secret
+"""Names a file with only the password, such as a mounted Secret. It is read for each connection."""
 _ENGINE_NAME: Final = "postgresql"
 _UPGRADE_LOCK_ID: Final = 0x6B657973
 """Number of the advisory lock that serializes upgrades."""
@@ -170,7 +172,7 @@ class PostgresqlDatabase(database.Database):
 
     async def _run_once(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
         pool = await self._get_pool()
-        connection = await pool.acquire(timeout=STATEMENT_TIMEOUT_SECONDS)
+        connection = await _acquire_connection(pool)
         try:
             return await attempt(connection)
         except asyncpg.ReadOnlySQLTransactionError:
@@ -197,6 +199,25 @@ class PostgresqlDatabase(database.Database):
                     command_timeout=STATEMENT_TIMEOUT_SECONDS,
                 )
             return self._pool
+
+
+async def _acquire_connection(pool: Any) -> Connection:  # noqa: ANN401 - asyncpg has no types
+    """Return a connection of the pool, making do with the open ones while no new one is accepted.
+
+    A new password or authority never reaches the server and this host at the same moment.
+    """
+    try:
+        return await pool.acquire(timeout=STATEMENT_TIMEOUT_SECONDS)
+    except (asyncpg.InvalidPasswordError, ssl.SSLCertVerificationError):
+        async with asyncio.timeout(STATEMENT_TIMEOUT_SECONDS):
+            while pool.get_size():
+                # The pool hands out the slot that came back last, which is the one that has just failed to connect.
+                slots = pool._queue._queue  # noqa: SLF001 - asyncpg has no way to ask for an open connection
+                slots.sort(key=lambda slot: slot.is_connected())
+                if slots and slots[-1].is_connected():
+                    return await pool.acquire()
+                await asyncio.sleep(INITIAL_RETRY_DELAY_SECONDS)
+        raise
 
 
 class _PooledConnection(asyncpg.Connection):  # type: ignore[misc]  # asyncpg has no types
@@ -411,6 +432,8 @@ def build_connect_options(url: str) -> dict[str, Any]:
         arguments["target_session_attrs"] = "read-write"
     if remote and "sslmode" not in parameters and "PGSSLMODE" not in os.environ:
         arguments["ssl"] = create_client_context()
+    if password_file := os.environ.get(PASSWORD_FILE_VARIABLE):
+        arguments["password"] = lambda: Path(password_file).read_text(encoding="utf-8-sig").rstrip("\r\n")
     return arguments
 
 

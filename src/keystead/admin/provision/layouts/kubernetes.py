@@ -80,9 +80,7 @@ def build_objects(
         _build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts),
         *domain_maps,
         *(
-            _build_secret_with_initial_files(
-                host, _read_files_as_base64(incoming / pods.get_canonical_service_name(service))
-            )
+            _build_secret_with_initial_files(host, _read_initial_files(incoming, service))
             if service in {*settings.modules, *pods.AUTHENTICATION_SERVICES}
             else _build_secret(host, _read_files_as_base64(incoming / service))
             for service, host in hosts.items()
@@ -147,6 +145,14 @@ def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
         parts[-1][name] = content
     names = [DOMAIN_CONFIG_MAP_NAME, *(f"{DOMAIN_CONFIG_MAP_NAME}-{number}" for number in range(2, len(parts) + 1))]
     return [_build_object("ConfigMap", name, binaryData=part) for name, part in zip(names, parts, strict=True)]
+
+
+def _read_initial_files(incoming: Path, service: str) -> dict[str, str]:
+    """Return a pod's files. The standby authentication service gets those of the first one, except for its own."""
+    files = _read_files_as_base64(incoming / pods.get_canonical_service_name(service))
+    if (incoming / service).is_dir():
+        files |= _read_files_as_base64(incoming / service)
+    return files
 
 
 def _build_secret_with_initial_files(host: str, files: Mapping[str, str]) -> dict[str, Any]:

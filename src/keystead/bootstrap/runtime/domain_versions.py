@@ -22,16 +22,16 @@ async def check_module_versions(config: Path) -> str:
     """
     link = load(config, LinkConfiguration)
     try:
-        return await _find_version_problem(link)
+        return await find_version_problem(link, load_pinned_domain(link.domain_directory, link.domain).state.version)
     except (PeerUnavailable, Refusal) as error:
         return str(error)
 
 
-async def _find_version_problem(link: LinkConfiguration) -> str:
+async def find_version_problem(link: LinkConfiguration, newest: int) -> str:
+    """Like ``check_module_versions``, given the link's version of the domain; raises PeerUnavailable, Refusal."""
     # In a new pod, the link service has only the domain's initial documents until it connects to another host.
     if link.peers and link.monitoring is not None and not await _is_connected_to_another_host(link.monitoring):
         return "the link reaches no other host, so it cannot know the newest version of the domain"
-    newest = load_pinned_domain(link.domain_directory, link.domain).state.version
     for name, address in link.offers.items():
         if service_names.is_security_module_name(name) and (version := await _query_domain_version(address)) < newest:
             return f"{name} has version {version} of the domain, and others have {newest}"
