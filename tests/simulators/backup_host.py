@@ -8,11 +8,13 @@ import sqlite3
 from contextlib import closing
 from functools import partial
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from keystead.admin.backup import single, writer
 from keystead.admin.backup.restore import from_target, single_keys
+from keystead.admin.backup.settings import inheritance
 from keystead.backup.full import recovery_keys
 from keystead.backup.shipping.full_backups import FullBackups
 from keystead.backup.shipping.shipper import JournalShipper, JournalShipperDependencies
@@ -84,9 +86,26 @@ class BackupHost:
         origin = identify_origin(self.data)
         self.settings = state_files.BackupSettings(os.urandom(32), str(self.site.target), None, 0, origin=origin)
         continuous_files.write_state_file(self.data, state_files.SETTINGS_FILE, self.settings)
+        (self.site.target / self.settings.place.stream_id).mkdir()
+        continuous_files.write_policy(self.data, BackupPolicy(self.keys.digest, self.keys.fingerprints))
+        return self.start_backups()
+
+    def admit(self, name):
+        """Return another host, which has inherited this one's backups."""
+        other = self.copy(name)
+        shutil.rmtree(other.data / recovery_keys.WRITER_DIRECTORY)
+        sent = msgspec.json.encode(inheritance.export_backups(self.data))
+        received = msgspec.json.decode(sent, type=inheritance.InheritedBackups)
+        assert inheritance.enable_inherited_backups(other.data, received)
+        return other.start_backups()
+
+    def start_backups(self):
+        """Take the first full backup with the settings in the data directory."""
+        self.settings = continuous_files.read_state_file(
+            self.data, state_files.SETTINGS_FILE, state_files.BackupSettings
+        )
         self.stream = self.site.target / self.settings.place.stream_id
-        self.stream.mkdir()
-        self.policy = BackupPolicy(self.keys.digest, self.keys.fingerprints)
+        self.policy = continuous_files.read_policy(self.data)
         self.start_coordinator()
         self.ship()
         self.run_round()

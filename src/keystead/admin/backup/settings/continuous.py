@@ -14,7 +14,7 @@ from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.bucket_advice import probe_bucket
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.settings import continuous_units, notices, predecessors, regions
-from keystead.admin.backup.settings.stream_directory import create_stream_directory
+from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import (
@@ -175,22 +175,16 @@ def start_shipping(
             format_command("upgrade", "finish", data=data),
         )
     target = choices.target
-    is_directory = "://" not in target
-    has_copies = has_units and not is_postgresql_url(locate_repository(data))
+    if "://" not in target:
+        target = _resolve_directory(Path(target), data, has_units=has_units)
     # Keep the key that encrypts the continuous backup. Earlier full backups contain that key, so changes in the new
     # target can be applied to them too.
     former = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
     # A copy of the data directory gets a new key, and so a directory of its own even in the target of the original.
     is_copy = read_foreign_origin(data) is not None
     continued = None if is_copy or replaces_key else former
-    settings = BackupSettings(
-        stream_key=state_files.generate_stream_key() if continued is None else continued.stream_key,
-        target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
-        s3=s3,
-        written=HostClock().now(),
-        register_copies=str(continuous_units.ENCRYPTED_STORE_COPY_DIRECTORY) if has_copies else None,
-        origin=identify_origin(data),
-    )
+    stream_key = state_files.generate_stream_key() if continued is None else continued.stream_key
+    settings = build_settings(data, stream_key, target, s3, has_units=has_units)
     stream_id = derive_stream_id(settings.stream_key)
     store = open_segment_store(settings.target, settings.s3, settings.stream_key)
     predecessors.record_original(data)
@@ -208,10 +202,26 @@ def start_shipping(
     return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
 
 
+def build_settings(
+    data: Path, stream_key: bytes, target: str, s3: S3Settings | None, *, has_units: bool
+) -> BackupSettings:
+    """Return the settings with which this data directory ships to a target."""
+    has_copies = has_units and not is_postgresql_url(locate_repository(data))
+    return BackupSettings(
+        stream_key=stream_key,
+        target=target,
+        s3=s3,
+        written=HostClock().now(),
+        register_copies=str(continuous_units.ENCRYPTED_STORE_COPY_DIRECTORY) if has_copies else None,
+        origin=identify_origin(data),
+    )
+
+
 def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, *, is_new: bool) -> None:
     """Create this host's directories in the target, and check that it can be read; raises OperatorError."""
     try:
-        if is_new:
+        # A host that was restored while the target was unreachable has settings, but has not used them.
+        if is_new or read_state_file(data, state_files.PROGRESS_FILE, BackupProgress) is None:
             predecessors.require_stopped_predecessors(data, settings)
         if settings.s3 is None:
             earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
@@ -221,8 +231,7 @@ def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, *
     except (OSError, PeerUnavailable) as error:
         step = "check the target and its permissions"
         if isinstance(error, PermissionError):
-            owner = (data / service_names.COORDINATOR_SERVICE).stat().st_uid
-            step += f"; on a share, give the directory to the coordinator's user ID {owner}, with mode 755"
+            step += f"; {suggest_permissions(data / service_names.COORDINATOR_SERVICE)}"
         raise UnreachableError(f"cannot use {settings.target}: {error}", step) from None
 
 
@@ -239,13 +248,13 @@ def _switch_target(data: Path, settings: BackupSettings, former: BackupSettings 
     Only the coordinator can test a target, because it has another user and a sandbox. If it reports a failure, this
     puts back the ``former`` settings, also after Ctrl-C, and raises UnreachableError.
     """
-    _apply_settings(data, settings, has_units=has_units)
+    apply_settings(data, settings, has_units=has_units)
     is_shipping = False
     try:
         is_shipping = _wait_for_first_segment(data, settings)
     finally:
         if former is not None and not is_shipping and (reason := read_failure_reason(data)):
-            _apply_settings(data, former, has_units=has_units)
+            apply_settings(data, former, has_units=has_units)
             raise UnreachableError(
                 f"the coordinator cannot use {settings.target}: {reason}",
                 f"the previous settings, with the target {former.target}, are in use again",
@@ -253,7 +262,8 @@ def _switch_target(data: Path, settings: BackupSettings, former: BackupSettings 
     return is_shipping
 
 
-def _apply_settings(data: Path, settings: BackupSettings, *, has_units: bool) -> None:
+def apply_settings(data: Path, settings: BackupSettings, *, has_units: bool) -> None:
+    """Give the coordinator these settings, and access to their target; raises OperatorError."""
     if has_units:
         directory = Path(settings.target) if settings.s3 is None else None
         continuous_units.install_units(directory, has_copies=settings.register_copies is not None)

@@ -4,9 +4,10 @@ See ``spec/continuous-backup.md``, section 6.
 """
 
 import asyncio
+from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -34,6 +35,8 @@ from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.sealing import NONCE_BYTES
+
+T = TypeVar("T")
 
 READ_TIMEOUT_SECONDS: Final = 10.0
 
@@ -63,9 +66,13 @@ def _read_notice(settings: BackupSettings) -> Notice | None:
 
 
 def _read_in_time(directory: BackupTarget, place: Place) -> Notice | None:
-    """Return the latest notice; raises OSError or PeerUnavailable, also if the file system hangs."""
+    return call_in_time(read_latest_notice, directory, place.notice_key)
+
+
+def call_in_time(read: Callable[..., T], *arguments: object) -> T:
+    """Read from a target; raises OSError or PeerUnavailable, also if the file system hangs."""
     try:
-        reading = run_in_thread(read_latest_notice, directory, place.notice_key)
+        reading = run_in_thread(read, *arguments)
         return asyncio.run(asyncio.wait_for(reading, READ_TIMEOUT_SECONDS))
     except TimeoutError:
         raise PeerUnavailable(f"no answer within {READ_TIMEOUT_SECONDS:.0f} seconds") from None

@@ -148,17 +148,17 @@ def _set_up_region(
             reverted_setup.record_abandoned_streams(data, target, key.identity)
     keys, policy = _apply_options(options, keys if key is None else key.add_to(keys), policy)
     if newer is not None:  # the coordinator may take a backup as soon as the host is no longer behind
-        _store_keys(data, keys)
+        store_keys(data, keys)
         continuous_files.write_policy(data, _update_policy(policy, keys))
     choices = notices.build_choices(options.target, keys, policy)
     if not continuous.start_shipping(data, choices, target.s3, replaces_key=has_ended).is_shipping:
         return None
     if has_units:
         continuous_units.enable_backup_writer()
-    _store_keys(data, keys)
+    store_keys(data, keys)
     if newer is not None:
         reverted_setup.describe_differences(data, newer.choices, choices)
-    return _order_backup(data, _update_policy(policy, keys))
+    return order_backup(data, _update_policy(policy, keys))
 
 
 def _back_up_regions(
@@ -215,7 +215,7 @@ def take_backup_now(data: Path, *, as_json: bool) -> int:
     """Have the coordinator of each region take a full backup, and wait for it; raises OperatorError."""
 
     def order(region: Path) -> BackupEntry:
-        return _order_backup(region, _require_working_backups(region))
+        return order_backup(region, _require_working_backups(region))
 
     return _back_up_regions(data, regions.list_regions_with_backups(data), order, None, as_json=as_json)
 
@@ -273,7 +273,7 @@ def _use_keys(data: Path, keys: WriterKeys) -> BackupEntry | None:
     policy = _require_working_backups(data)
     settings = _require_settings(data)
     is_removing = bool(_list_recipients(data) - set(keys.fingerprints))
-    _store_keys(data, keys)
+    store_keys(data, keys)
     choices = notices.build_choices(settings.target, keys, policy)
     if is_removing:
         # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
@@ -282,7 +282,7 @@ def _use_keys(data: Path, keys: WriterKeys) -> BackupEntry | None:
         policy = replace(policy, drilled=())
     else:
         notices.record_choices(data, settings, settings, choices)
-    return _order_backup(data, _update_policy(policy, keys))
+    return order_backup(data, _update_policy(policy, keys))
 
 
 def require_encrypted_backups(data: Path) -> None:
@@ -349,7 +349,7 @@ def _require_running_coordinator(data: Path) -> None:
         ) from None
 
 
-def _store_keys(data: Path, keys: WriterKeys) -> None:
+def store_keys(data: Path, keys: WriterKeys) -> None:
     """Record the changed recipients in the audit trail, and only then change them."""
     former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
     changes = {
@@ -373,7 +373,7 @@ def _update_policy(policy: BackupPolicy, keys: WriterKeys) -> BackupPolicy:
     return replace(policy, keys_digest=keys.digest, recipients=keys.fingerprints)
 
 
-def _order_backup(data: Path, policy: BackupPolicy) -> BackupEntry:
+def order_backup(data: Path, policy: BackupPolicy) -> BackupEntry:
     """Store the policy with a new order, and return the backup that fulfils it; raises OperatorError."""
     order = SystemRandomness().generate_bytes(16).hex()
     continuous_files.write_policy(data, replace(policy, order=order))
@@ -403,11 +403,16 @@ def _build_backup_error(data: Path, reason: str) -> OperatorError:
     )
 
 
-def _print_result(data: Path, entry: BackupEntry, *, as_json: bool) -> StoredBackupReport:
+def require_passed_test(entry: BackupEntry) -> None:
+    """Raise OperatorError if a stored backup has failed its test."""
     if entry.proof is Proof.FAILED:
         raise OperatorError(
             f"the backup is stored, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
         )
+
+
+def _print_result(data: Path, entry: BackupEntry, *, as_json: bool) -> StoredBackupReport:
+    require_passed_test(entry)
     state = create.verify_domain(data, create.require_installation(data).domain)
     location = f"{_require_settings(data).target.rstrip('/')}/{entry.stream_id}/{entry.name}"
     if not as_json:

@@ -25,6 +25,14 @@ def create_stream_directory(target: Path, stream_id: str, coordinator: Path) -> 
             _create_as_coordinator(parent, stream_id, coordinator)
 
 
+def suggest_permissions(coordinator: Path) -> str:
+    """Return what a target needs so that a host can create its directory there."""
+    return (
+        f"on a share, give the directory to the coordinator's user ID {coordinator.stat().st_uid}, with mode 755, "
+        "or give it mode 1777 if hosts with other user IDs use it too"
+    )
+
+
 def _create_as_coordinator(parent: int, stream_id: str, coordinator: Path) -> None:
     with suppress(OSError):  # fails unless the directory is empty
         os.rmdir(stream_id, dir_fd=parent)
