@@ -115,7 +115,7 @@ def _run_node(folder: Path, number: int, addresses: Addresses) -> Iterator[None]
     command = ["env", "-i", "PATH=/usr/sbin:/usr/bin"]
     command += ["unshare", "--mount", "--pid", "--cgroup", "--uts", "--ipc", "--fork", "--kill-child", "--mount-proc"]
     command += [Path(__file__).with_name("boot-node"), build_node_system(), PROGRAM_DIRECTORY.parent]
-    command += [folder.name, addresses.node.format(number)]
+    command += [folder.name, addresses.node.format(number), addresses.pods.format(number)]
     group = ControlGroup(has_controllers=True)
     try:
         with run_background_process(folder / "log", *group.wrap_command(command)):
