@@ -11,7 +11,7 @@ import psutil
 
 from benchmarks.client import send_requests
 from benchmarks.signed import Signer
-from keystead.primitives.certificates import create_self_signed
+from keystead.primitives.server_certificates import create_server_certificate
 from tests.acceptance.service import Service, running_keystead
 
 SERVICES_BY_LABEL: Final = {
@@ -32,7 +32,9 @@ def create_certificate() -> Iterator[list[Path]]:
     """Yield the files of a self-signed TLS certificate and its key, which exist for the duration of the block."""
     with TemporaryDirectory(prefix="certificate-") as folder:
         files = [Path(folder) / name for name in ("certificate", "key")]
-        for file, content in zip(files, create_self_signed(["localhost"], time.time_ns() // 1_000_000), strict=True):
+        for file, content in zip(
+            files, create_server_certificate(["localhost"], time.time_ns() // 1_000_000), strict=True
+        ):
             file.write_bytes(content)
         yield files
 

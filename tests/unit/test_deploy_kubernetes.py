@@ -101,7 +101,7 @@ def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:
     assert configured["audit.pub"] == "the archiver's operator_key.pub"
     assert b64decode(found["Secret", "keystead-archiver"]["data"]["operator_key"]) == b"the archiver's operator_key"
     for name in CERTIFICATES:
-        assert found["Secret", name]["data"].keys() == {"tls.crt", "tls.key"}
+        assert found["Secret", name]["data"].keys() == {"ca.crt", "tls.crt", "tls.key"}
 
 
 def make_kubernetes_objects(folder: Path, roles: Iterable[str]) -> list[dict[str, Any]]:

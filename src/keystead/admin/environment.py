@@ -37,7 +37,9 @@ def show_environment(data: Path, *, as_json: bool) -> int:
 def _warn_if_distrusted(server: endpoint.Endpoint, bundle: Path) -> None:
     warning = f"warning: your {_CA_BUNDLE_VARIABLE} is kept, but {bundle} does not trust {server.url}"
     if server.ca_bundle:
-        if not _read_certificates(Path(server.ca_bundle)) <= _read_certificates(bundle):
+        needed, trusted = _read_certificates(Path(server.ca_bundle)), _read_certificates(bundle)
+        # A part of the trust file is enough, if it is the part for the front end.
+        if not needed <= trusted and (needed.isdisjoint(trusted) or _is_certificate_rejected(server, bundle)):
             terminal.print_message(warning, f"append {server.ca_bundle} to it, or unset the variable and repeat this")
     elif server.url.startswith("https:") and _is_certificate_rejected(server, bundle):
         terminal.print_message(warning, "append the certificate of the authority that signed Keystead's")

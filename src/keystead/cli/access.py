@@ -32,7 +32,7 @@ CaBundleOption = Annotated[
     typer.Option(
         metavar="FILE",
         help="PEM file with the private certificate authority of this host's certificate.",
-        show_default="the host's certificate, if it is self-signed",
+        show_default="the host's trust file",
     ),
 ]
 ReadAsOption = Annotated[

@@ -41,11 +41,19 @@ TlsCert = Annotated[Path | None, typer.Option(help="Certificate chain, PEM.")]
 TlsKey = Annotated[
     Path | None, typer.Option(help="Private key of the certificate, PEM, which the front end's user can read.")
 ]
+PublicName = Annotated[
+    str,
+    typer.Option(
+        metavar="NAME",
+        show_default=False,
+        help="The name that clients use, if the certificate has several or a wildcard.",
+    ),
+]
 TlsName = Annotated[
     list[str] | None,
     typer.Option(
         metavar="NAME",
-        help="Create a self-signed certificate for this host name or address; may be repeated.",
+        help="Generate certificates for this host name or address; may be repeated.",
         show_default="none",
     ),
 ]
@@ -131,12 +139,12 @@ KmipTlsName = Annotated[
     list[str] | None,
     typer.Option(
         metavar="NAME",
-        help="Host name or address for the KMIP service's new self-signed certificate; may be repeated.",
+        help="Host name or address for the KMIP service's new certificate; may be repeated.",
         show_default="those of the front end",
     ),
 ]
 KmipTlsCert = Annotated[
-    Path | None, typer.Option(help="Certificate chain of the KMIP service, PEM.", show_default="a self-signed one")
+    Path | None, typer.Option(help="Certificate chain of the KMIP service, PEM.", show_default="a generated one")
 ]
 KmipTlsKey = Annotated[
     Path | None, typer.Option(help="Private key of the KMIP service, PEM, readable only by its user.")
@@ -238,6 +246,7 @@ def change_endpoint(  # noqa: PLR0913, options of a command
     tls_name: TlsName = None,
     tls_cert: TlsCert = None,
     tls_key: TlsKey = None,
+    public_name: PublicName = "",
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
     root: RootOption = Path("/"),
@@ -252,6 +261,7 @@ def change_endpoint(  # noqa: PLR0913, options of a command
         tls_names=tuple(tls_name or ()),
         tls_cert=tls_cert,
         tls_key=tls_key,
+        public_name=public_name,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
     )
@@ -316,6 +326,7 @@ def up(  # noqa: PLR0913, options of a command
     ] = None,
     tls_cert: TlsCert = None,
     tls_key: Annotated[Path | None, typer.Option(help="Private key of the certificate, PEM.")] = None,
+    public_name: PublicName = "",
     attestation_root: Annotated[
         list[Path] | None,
         typer.Option(
@@ -418,6 +429,7 @@ def up(  # noqa: PLR0913, options of a command
         account_id=account_id,
         tls_cert=tls_cert,
         tls_key=tls_key,
+        public_name=public_name,
         request_quotas=tuple(request_quota or ()),
         most_keys=most_keys,
         attestation_roots=tuple(attestation_root or ()),
@@ -481,6 +493,7 @@ def init(  # noqa: PLR0913, options of a command
     port: Port = DEFAULT_PORT,
     tls_cert: TlsCert = None,
     tls_key: TlsKey = None,
+    public_name: PublicName = "",
     tls_name: TlsName = None,
     audit_archive: AuditArchives = None,
     audit_keep: AuditKeep = DEFAULT_AUDIT_RETENTION_DAYS,
@@ -550,6 +563,7 @@ def init(  # noqa: PLR0913, options of a command
         port=port,
         tls_cert=tls_cert,
         tls_key=tls_key,
+        public_name=public_name,
         tls_names=tuple(tls_name or ()),
         devices=tuple(device or ()),
         audit_archives=tuple(audit_archive or ()),
@@ -587,6 +601,7 @@ def join(  # noqa: PLR0913, options of a command
     port: Port = DEFAULT_PORT,
     tls_cert: TlsCert = None,
     tls_key: TlsKey = None,
+    public_name: PublicName = "",
     tls_name: TlsName = None,
     audit_archive: AuditArchives = None,
     audit_keep: AuditKeep = DEFAULT_AUDIT_RETENTION_DAYS,
@@ -640,6 +655,7 @@ def join(  # noqa: PLR0913, options of a command
         port=port,
         tls_cert=tls_cert,
         tls_key=tls_key,
+        public_name=public_name,
         tls_names=tuple(tls_name or ()),
         devices=tuple(device or ()),
         audit_archives=tuple(audit_archive or ()),

@@ -4,7 +4,8 @@ import asyncio
 import os
 import shlex
 import ssl
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -52,7 +53,7 @@ class Endpoint(msgspec.Struct, frozen=True):
     identity: str = ""
     """URL of the identity service; empty if there is none."""
     ca_bundle: str = ""
-    """The self-signed certificate that clients of ``url`` must trust; empty for any other certificate."""
+    """The file that clients must trust; empty if the certificate is from an authority that Keystead does not know."""
 
 
 class RootCredentials(msgspec.Struct, frozen=True):
@@ -141,29 +142,59 @@ def derive_from_configuration(recorded: Endpoint, directory: Path) -> Endpoint:
     """Return the endpoints that the files in a configuration directory describe; raises OperatorError."""
     root = directory.parents[1]
     front_end = toml_io.load(directory / f"{FRONT_END_SERVICE}.toml", schema.CryptographyConfiguration)
-    storage = identity = ca_bundle = ""
-    if (file := directory / f"{STORAGE_SERVICE}.toml").exists():
-        storage = _derive_url(toml_io.load(file, schema.StorageConfiguration), recorded.storage, root)
-    if (file := directory / f"{IDENTITY_SERVICE}.toml").exists():
-        identity = _derive_url(toml_io.load(file, schema.IdentityConfiguration), recorded.identity, root)
-    if front_end.tls_cert == str(production.CERTIFICATE_FILE):
-        ca_bundle = str(directory / production.CERTIFICATE_FILE.name)
-    elif front_end.tls_cert is not None:
-        ca_bundle = choose_ca_bundle(root / front_end.tls_cert.lstrip("/"))
     url = _derive_url(front_end, recorded.url, root)
+    storage = identity = ""
+    if (file := directory / f"{STORAGE_SERVICE}.toml").exists():
+        storage = _derive_url(toml_io.load(file, schema.StorageConfiguration), recorded.storage or url, root)
+    if (file := directory / f"{IDENTITY_SERVICE}.toml").exists():
+        identity = _derive_url(toml_io.load(file, schema.IdentityConfiguration), recorded.identity or url, root)
+    ca_bundle = _choose_trust_file(directory, root / front_end.tls_cert.lstrip("/")) if front_end.tls_cert else ""
     return msgspec.structs.replace(
         recorded, url=url, host=front_end.host, storage=storage, identity=identity, ca_bundle=ca_bundle
     )
 
 
+def read_public_name(data: Path) -> str:
+    """Return the name by which clients reach the front end; empty if it is not recorded or cannot be read."""
+    try:
+        return urlsplit(read_endpoint_file(data).url).hostname or ""
+    except (OSError, OperatorError):
+        return ""
+
+
+def _choose_trust_file(directory: Path, certificate: Path) -> str:
+    """Return the installation's trust file if it covers the front end's certificate, or else that certificate."""
+    from keystead.primitives.server_certificates import select_anchors  # noqa: PLC0415 - slow to import
+
+    trust = directory / production.TRUST_FILE.name
+    with suppress(OSError):
+        if select_anchors(read_certificate_file(trust), read_certificate_file(certificate)):
+            return str(trust)
+    if certificate == directory / production.CERTIFICATE_FILE.name:
+        return str(certificate)
+    return choose_ca_bundle(certificate)
+
+
+def warn_of_uncertain_name(host: str, names: Sequence[str], public_name: str) -> None:
+    """Warn if a certificate has a wildcard, and the operator has not said which of its names clients use."""
+    wildcards = [name for name in names if name.startswith("*")]
+    chosen = listener.choose_public_host_name(host, names, public_name)
+    is_certain = listener.is_name_covered(chosen, names) and (chosen == public_name or f"*.{chosen}" not in names)
+    if wildcards and not is_certain:
+        print_message(
+            f"warning: the certificate is for {wildcards[0]}, so {chosen} may be the wrong name for profiles",
+            "give the name that clients use with --public-name",
+        )
+
+
 def choose_ca_bundle(certificate: Path | None) -> str:
-    """Return the path of a server's certificate if it is self-signed and readable, else an empty string."""
+    """Return the path of a server's certificate if it is self-signed or generated, else an empty string."""
     if certificate is None:
         return ""
-    from keystead.primitives.certificates import is_self_signed  # noqa: PLC0415 - slow to import
+    from keystead.primitives.server_certificates import find_anchor  # noqa: PLC0415 - slow to import
 
     try:
-        return str(certificate) if is_self_signed(read_certificate_file(certificate)) else ""
+        return str(certificate) if find_anchor(read_certificate_file(certificate)) else ""
     except OSError:
         return ""
 
@@ -184,17 +215,16 @@ def _derive_url(
     root: Path,
 ) -> str:
     names: tuple[str, ...] = ()
+    recorded_name = urlsplit(recorded_url).hostname or ""  # clients already use it
     if server.tls_cert is not None:
         from keystead.primitives.certificates import read_subject_names  # noqa: PLC0415 - slow to import
 
-        recorded_name = urlsplit(recorded_url).hostname or ""
         try:
             names = read_subject_names(read_certificate_file(root / server.tls_cert.lstrip("/")))
         except (OSError, FormatError):  # such as in a container that does not have the file
             names = (recorded_name,) if recorded_name else ()
-        if recorded_name in names:  # clients already use it
-            names = (recorded_name,)
-    return listener.format_url(listener.choose_public_host_name(server.host, names), server.port, server.tls_cert)
+    name = listener.choose_public_host_name(server.host, names, recorded_name)
+    return listener.format_url(name, server.port, server.tls_cert)
 
 
 def read_credentials(data: Path) -> RootCredentials | None:

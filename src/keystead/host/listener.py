@@ -40,11 +40,17 @@ def require_tls_unless_loopback(host: str, *, tls: bool) -> None:
         )
 
 
-def choose_public_host_name(host: str, names: Sequence[str]) -> str:
-    """Return the host name for client URLs, preferring one of the certificate's ``names``."""
-    usable = [name for name in names if not name.startswith("*")]
-    if usable:
-        return host if host in usable else usable[0]
+def is_name_covered(name: str, names: Sequence[str]) -> bool:
+    """Return whether a certificate for ``names`` is valid for a host. A wildcard stands for exactly one label."""
+    label, _, parent = name.lower().partition(".")
+    return label not in {"", "*"} and any(listed.lower() in {name.lower(), f"*.{parent}"} for listed in names)
+
+
+def choose_public_host_name(host: str, names: Sequence[str], preferred: str = "", fallback: str = "") -> str:
+    """Return the host name for client URLs: if possible, one for which a certificate for ``names`` is valid."""
+    for name in (preferred, host, *names, fallback, socket.gethostname()):
+        if is_name_covered(name, names):
+            return name
     try:
         is_wildcard_address = ipaddress.ip_address(host).is_unspecified
     except ValueError:

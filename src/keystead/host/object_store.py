@@ -37,7 +37,7 @@ from keystead.host.seaweedfs_executable import SeaweedFsBuild, inspect_build, re
 from keystead.host.seaweedfs_volumes import trim_interrupted_writes
 from keystead.host.synchronous_files import are_writes_synchronous, enable_synchronous_writes
 from keystead.host.system import HostDisk
-from keystead.primitives.certificates import create_self_signed
+from keystead.primitives.server_certificates import create_server_certificate
 
 LOG_FILE: Final = LOG_DIRECTORY / f"{OBJECT_STORE_DIRECTORY.name}.log"
 FILER_SOCKET: Final = OBJECT_STORE_DIRECTORY / "filer.sock"
@@ -201,7 +201,7 @@ def prepare_object_store(build: SeaweedFsBuild, ports: Sequence[int], now: int, 
     stored files cannot be changed.
     """
     disk = HostDisk(OBJECT_STORE_DIRECTORY)
-    certificate, key = create_self_signed([_LOOPBACK_ADDRESS], now)
+    certificate, key = create_server_certificate([_LOOPBACK_ADDRESS], now)
     disk.write(_CERTIFICATE_FILE, certificate)
     disk.write(_PRIVATE_KEY_FILE, key)
     disk.write(_S3_USERS_FILE, _render_s3_users_config(disk, randomness))

@@ -1,7 +1,7 @@
-"""X.509 certificates (RFC 5280): read names and expiry, create self-signed ones, and verify attestation chains."""
+"""X.509 certificates (RFC 5280): read names and expiry, and verify attestation chains."""
 
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from ipaddress import ip_address
 from typing import Final, NewType
 
@@ -16,28 +16,23 @@ from cryptography.hazmat.primitives.asymmetric.ec import (
     generate_private_key,
 )
 from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
-from cryptography.hazmat.primitives.hashes import SHA256, SHA384
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.hashes import SHA384
+from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509 import (
-    AuthorityKeyIdentifier,
     BasicConstraints,
     Certificate,
-    CertificateBuilder,
     DNSName,
     ExtensionNotFound,
     GeneralName,
     IPAddress,
     KeyUsage,
     Name,
-    NameAttribute,
     SubjectAlternativeName,
-    SubjectKeyIdentifier,
     load_der_x509_certificate,
     load_pem_x509_certificate,
     load_pem_x509_certificates,
-    random_serial_number,
 )
-from cryptography.x509.oid import NameOID, PublicKeyAlgorithmOID, SignatureAlgorithmOID
+from cryptography.x509.oid import PublicKeyAlgorithmOID, SignatureAlgorithmOID
 from cryptography.x509.verification import Criticality, ExtensionPolicy, Policy, PolicyBuilder, Store, VerificationError
 
 from keystead.errors import FormatError, SignatureError
@@ -69,21 +64,8 @@ TrustRoots = NewType("TrustRoots", Store)
 """The root certificates that attestation documents must lead to."""
 ES384_SIGNATURE_BYTES: Final = 96
 """Size of an ES384 signature (RFC 9053, section 2.1): two numbers of 48 bytes."""
-_SELF_SIGNED_VALIDITY: Final = timedelta(days=3650)
-"""The validity period of a self-signed certificate, which clients pin."""
 _RSA_PUBLIC_EXPONENT: Final = 65_537
 _RSA_KEY_BITS: Final = 3_072
-_KEY_USAGE_FLAGS: Final = (
-    "digital_signature",
-    "content_commitment",
-    "key_encipherment",
-    "data_encipherment",
-    "key_agreement",
-    "key_cert_sign",
-    "crl_sign",
-    "encipher_only",
-    "decipher_only",
-)
 
 
 def read_subject_names(pem: bytes) -> tuple[str, ...]:
@@ -101,16 +83,6 @@ def read_subject_names(pem: bytes) -> tuple[str, ...]:
     return (*subject.get_values_for_type(DNSName), *map(str, subject.get_values_for_type(IPAddress)))
 
 
-def is_self_signed(pem: bytes) -> bool:
-    """Whether the first PEM certificate names itself as its issuer; False if there is none. Verifies nothing."""
-    try:
-        certificate = load_pem_x509_certificate(pem)
-        issuer, subject = certificate.issuer, certificate.subject
-    except ValueError:
-        return False
-    return issuer == subject
-
-
 def generate_tls_key(*, uses_rsa: bool) -> rsa.RSAPrivateKey | EllipticCurvePrivateKey:
     """Return a new private key for a certificate: RSA with 3,072 bits, or else P-256."""
     if uses_rsa:
@@ -121,30 +93,6 @@ def generate_tls_key(*, uses_rsa: bool) -> rsa.RSAPrivateKey | EllipticCurvePriv
 def has_rsa_key(pem: bytes) -> bool:
     """Whether the first of these valid PEM certificates is for an RSA key."""
     return load_pem_x509_certificate(pem).public_key_algorithm_oid == PublicKeyAlgorithmOID.RSAES_PKCS1_v1_5
-
-
-def create_self_signed(hosts: Sequence[str], now: int, *, uses_rsa: bool = False) -> tuple[bytes, bytes]:
-    """Create a self-signed server certificate for ``hosts``. Return the certificate and its private key in PEM.
-
-    Clients must trust this certificate directly. ``now`` is in milliseconds since the epoch.
-    """
-    key = generate_tls_key(uses_rsa=uses_rsa)
-    begin = datetime.fromtimestamp(now / 1000, UTC)
-    name = Name([NameAttribute(NameOID.COMMON_NAME, hosts[0])])
-    identifier = SubjectKeyIdentifier.from_public_key(key.public_key())
-    usage = {item: item in {"digital_signature", "key_cert_sign"} for item in _KEY_USAGE_FLAGS}
-    usage["key_encipherment"] = uses_rsa
-    certificate = (
-        CertificateBuilder(name, name, key.public_key(), random_serial_number(), begin, begin + _SELF_SIGNED_VALIDITY)
-        .add_extension(SubjectAlternativeName([to_general_name(host) for host in hosts]), critical=False)
-        .add_extension(BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(KeyUsage(**usage), critical=True)
-        .add_extension(identifier, critical=False)
-        .add_extension(AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), critical=False)
-        .sign(key, SHA256())
-    )
-    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    return certificate.public_bytes(Encoding.PEM), private
 
 
 def to_general_name(host: str) -> GeneralName:

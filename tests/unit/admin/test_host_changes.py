@@ -89,7 +89,7 @@ def test_tls_added_later_gives_the_same_host(services: str) -> None:
             load_tls_context(*(f"{later.root}{configuration[name]}" for name in ("tls_cert", "tls_key")))
     environment = build_client_environment(later.state)
     assert environment["AWS_ENDPOINT_URL_KMS"] == "https://keys.example:443"
-    assert environment["AWS_CA_BUNDLE"] == str(later.root / "etc/keystead/tls.pem")
+    assert environment["AWS_CA_BUNDLE"] == str(later.root / "etc/keystead/trust.pem")
 
 
 def test_every_service_that_moves_to_another_address_is_named(capsys: Capture) -> None:
@@ -248,6 +248,7 @@ def test_a_repeated_init_names_every_option_that_differs(capsys: Capture) -> Non
     )
     lines = (
         f"{PUBLIC} --events --cores 3 --issuer-host i.example --audit-archive /archive --audit-keep 1 {STORAGE}",
+        f"{PUBLIC} --public-name keys.example",
         "--operator-key ben --quorum 2 --account-id 111122223333 --name a --address a:1 --modules 3 --no-strict",
         f"--identity --identity-name a --kmip --kmip-port 1 {certificates} --device hsm.toml --device hsm.toml",
         "--kmip --kmip-tls-name a --database postgresql://k@db/k --database-password-file access-key --credentials c",

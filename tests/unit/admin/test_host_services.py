@@ -118,7 +118,7 @@ def test_the_request_admits_the_key_under_the_name_of_the_host(
     assert operator.public_key == OperatorPublicKey.from_line((folder / "operator_key.pub").read_text())
     assert {stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()} == {0o600}
     shares_tls_key = (folder / "tls.key").read_bytes() == (folder.parent / "cryptography/tls.key").read_bytes()
-    assert shares_tls_key == (service == "storage")
+    assert not shares_tls_key
 
 
 @pytest.mark.parametrize("service", OPTIONS)
@@ -202,7 +202,7 @@ def test_a_host_without_the_kmip_service_has_no_trace_of_it() -> None:
     root = make_host("host", "--identity", "--events")
     for path, content in read_all(root).items():
         assert "kmip" not in str(path)
-        assert b"kmip" not in content or path.name in {"passwd", "group", "setup.json"}, path
+        assert b"kmip" not in content or path.name in {"passwd", "group", "setup.json", "certificates.json"}, path
 
 
 def test_kubernetes_gets_a_certificate_for_the_name_of_the_kmip_service() -> None:

@@ -437,7 +437,7 @@ def test_a_storage_service_is_set_up_on_request(root: Path, tmp_path: Path) -> N
     state = root / "var" / "lib" / "keystead"
     for file in (found.operator_key, found.object_store_credentials, found.tls_key or ""):
         assert read_file_mode(state / Path(file).relative_to("/var/lib/keystead")) == 0o600
-    ReloadableCertificate(str(root / "etc" / "keystead" / "tls.pem"), str(state / "storage" / "tls.key"))
+    ReloadableCertificate(str(root / "etc" / "keystead" / "storage.pem"), str(state / "storage" / "tls.key"))
     reached = json.loads((state / "run" / "endpoint.json").read_text())
     assert reached["storage"] == "https://keys.example:7680"
 

@@ -14,8 +14,9 @@ from keystead.cli.app import run_cli
 from keystead.host.config import pods
 from keystead.host.service_names import locate_key_of_other_host
 from keystead.host.terminal import ExitStatus
-from keystead.primitives.certificates import create_self_signed, read_subject_names
+from keystead.primitives.certificates import read_subject_names
 from keystead.primitives.openssh import OperatorKey
+from keystead.primitives.server_certificates import create_server_certificate
 from tests.hosts import pages
 from tests.unit.test_deploy_kubernetes import INSTALLATION, POD_SERVICES, SETTINGS
 
@@ -106,7 +107,7 @@ def test_a_pod_creates_no_rsa_certificate_that_it_would_lose(monkeypatch, capsys
     configuration = create_installation(WITH_KMIP)[CONFIGURATION]["data"]["kmip.toml"]
     for directory in ("tls", "run", "state/kmip"):
         Path(directory).mkdir(parents=True)
-    (tls / "tls.crt").write_bytes(create_self_signed(["keystead-kmip"], 0)[0])
+    (tls / "tls.crt").write_bytes(create_server_certificate(["keystead-kmip"], 0)[0])
     Path("run/kmip.toml").write_text(
         configuration.replace("/etc/keystead-tls", str(tls)).replace("/var/lib/keystead", "state")
     )

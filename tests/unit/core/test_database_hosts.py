@@ -16,7 +16,8 @@ from keystead.core.database_hosts import (
 )
 from keystead.core.protocols.introductions import DATABASE_SERVER_COMMON_NAME, POSTGRESQL_USER_NAME
 from keystead.errors import NotPermitted, Refusal
-from keystead.primitives import certificates, pinned_certificates
+from keystead.primitives import pinned_certificates
+from keystead.primitives.server_certificates import create_server_certificate
 from tests.simulators.database_hosts import SimulatedHost, make_domain_state
 
 A, B, C = map(SimulatedHost, ("host-a", "host-b", "host-c"))
@@ -68,7 +69,7 @@ FORGERIES: dict[str, Callable[[], bytes]] = {
         server_certificate=make_certificate(DATABASE_SERVER_COMMON_NAME) * 2
     ),
     "with an authority": lambda: B.make_signed_introduction(
-        server_certificate=certificates.create_self_signed([DATABASE_SERVER_COMMON_NAME], 0)[0]
+        server_certificate=create_server_certificate([DATABASE_SERVER_COMMON_NAME], 0)[0]
     ),
     "with no certificate": lambda: B.make_signed_introduction(server_certificate=b"stops every etcd"),
 }

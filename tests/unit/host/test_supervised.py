@@ -30,6 +30,7 @@ PLAN_WITH_EVERY_OPTION = replace(
     cores=7,
     tls_cert=Path("tls.pem"),
     tls_key=Path("tls.key"),
+    public_name="keys.example",
     request_quotas=("all=1",),
     most_keys=1,
     attestation_roots=(Path("root.pem"),),

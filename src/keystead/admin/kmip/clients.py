@@ -35,6 +35,7 @@ from keystead.primitives.client_certificates import (
     has_root_in_chain,
     read_client_certificate,
 )
+from keystead.primitives.server_certificates import find_anchor
 from keystead.services.authentication.credentials import CredentialStore
 
 CERTIFICATE_FILE: Final = "client.pem"
@@ -85,8 +86,9 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
     now, server = HostClock().now(), describe_server(data)
     certificate, chain, contents = _prepare_certificate(name, options, now)
     if server.certificate:
-        authority = server.certificate + read_rsa_certificate(data)
-        _reject_server_certificate(authority, certificate)
+        rsa_chain = read_rsa_certificate(data)
+        authority = server.trusted + (find_anchor(rsa_chain) or rsa_chain)
+        _reject_server_certificate(authority + server.certificate + rsa_chain, certificate)
         contents[CA_CERTIFICATE_FILE] = authority
         contents[BUNDLE_FILE] = authority + chain
     # The files come first, because root acts as the service's user while the store is locked.

@@ -20,9 +20,9 @@ from keystead.host.config import pods, production, schema, toml_io
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.primitives.certificates import create_self_signed
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
+from keystead.primitives.server_certificates import create_server_certificate
 
 _SERVICE: Final = service_names.KMIP_SERVICE
 _HOST: Final = pods.format_host_name(_SERVICE)
@@ -124,7 +124,7 @@ def _build_objects(
         {**texts, **_build_configuration_files(texts)},
         secrets[_SERVICE],
         secrets[_HOST],
-        create_self_signed(tls_names, HostClock().now()),
+        create_server_certificate(tls_names, HostClock().now()),
     )
 
 

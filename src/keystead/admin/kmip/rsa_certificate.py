@@ -12,12 +12,13 @@ from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.primitives.certificates import create_self_signed, extract_certificates, has_rsa_key, read_subject_names
+from keystead.primitives.certificates import extract_certificates, has_rsa_key, read_subject_names
+from keystead.primitives.server_certificates import create_server_certificate, find_anchor
 from keystead.services.kmip.rsa_certificate import locate_rsa_certificate
 
 
 def add_rsa_certificate(data: Path, *, as_json: bool) -> int:
-    """Give the service a self-signed RSA certificate unless it has one, and print it; raises OperatorError."""
+    """Give the service an RSA certificate unless it has one, and print its authority; raises OperatorError."""
     server = describe_server(data)
     if server.host is None:
         raise NotFoundError("there is no KMIP service whose certificate can be read here", "run this on its host")
@@ -31,10 +32,11 @@ def add_rsa_certificate(data: Path, *, as_json: bool) -> int:
                 "put an RSA certificate into the Secret keystead-kmip, as docs/how-to/kmip.md describes",
             )
         names = read_subject_names(server.certificate) or (server.host,)
-        certificate, key = create_self_signed(names, HostClock().now(), uses_rsa=True)
+        certificate, key = create_server_certificate(names, HostClock().now(), uses_rsa=True)
         path = _locate_file(data)
         with act_as_owner(path.parent):
             files.write_secret(path, certificate + key)
+    certificate = find_anchor(certificate) or certificate
     if as_json:
         print_json({"certificate": certificate.decode()})
     else:

@@ -9,9 +9,11 @@ from keystead.host import service_names
 from keystead.host.config import production, schema
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import RUN_DIRECTORY
+from keystead.host.endpoint import read_public_name
 from keystead.host.listener import choose_public_host_name
 from keystead.host.small_files import read_certificate_file
 from keystead.primitives.certificates import extract_certificates, read_subject_names
+from keystead.primitives.server_certificates import find_anchor, merge_certificates
 
 
 class ServerDescription(msgspec.Struct, frozen=True):
@@ -21,6 +23,8 @@ class ServerDescription(msgspec.Struct, frozen=True):
     host: str | None = None
     certificate: bytes = b""
     """The certificate chain, PEM."""
+    trusted: bytes = b""
+    """What clients must trust to reach this host or any other, PEM."""
 
 
 def describe_server(data: Path) -> ServerDescription:
@@ -30,10 +34,16 @@ def describe_server(data: Path) -> ServerDescription:
     if not path.exists():
         return ServerDescription()
     configuration = load(path, schema.KmipConfiguration)
+    file = data / configuration.tls_cert
+    if configured is not None and file.parent == production.CONFIGURATION_DIRECTORY:
+        file = configured / file.name
     try:
         # An operator may keep the private key in the same file, and that must not reach a client.
-        certificate = extract_certificates(read_certificate_file(data / configuration.tls_cert))
+        certificate = extract_certificates(read_certificate_file(file))
     except (OSError, FormatError):  # in Kubernetes, only the service's own pods have it
         return ServerDescription(configuration.port)
-    host = choose_public_host_name(configuration.host, read_subject_names(certificate))
-    return ServerDescription(configuration.port, host, certificate)
+    host = choose_public_host_name(configuration.host, read_subject_names(certificate), fallback=read_public_name(data))
+    trusted = find_anchor(certificate) or certificate
+    if configured is not None and (file := configured / production.KMIP_TRUST_FILE.name).exists():
+        trusted = merge_certificates(trusted, read_certificate_file(file))
+    return ServerDescription(configuration.port, host, certificate, trusted)

@@ -27,8 +27,8 @@ from keystead.host.data_directory import (
     check_account_and_regions,
     list_region_directories,
 )
-from keystead.host.endpoint import warn_of_unreadable_ca_bundle
-from keystead.host.listener import bind_listener, choose_public_host_name, require_tls_unless_loopback
+from keystead.host.endpoint import warn_of_uncertain_name, warn_of_unreadable_ca_bundle
+from keystead.host.listener import bind_listener, choose_public_host_name, is_name_covered, require_tls_unless_loopback
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
@@ -210,9 +210,11 @@ def build_plan(
     _check_files(options)
     names = () if options.tls_cert is None else read_certificate_names(options.tls_cert)
     warn_of_unreadable_ca_bundle(options.tls_cert)
+    check_public_name(options.public_name, names)
+    warn_of_uncertain_name(options.host, names, options.public_name)
     checked = {
         **{
-            name: _resolve_tls_paths_and_names(server, options.host, names)
+            name: _resolve_tls_paths_and_names(server, options, names)
             for name, server in select_tls_servers(options).items()
         },
         "port": port,
@@ -225,7 +227,7 @@ def build_plan(
     return StartupPlan(
         **options.to_settings_dict() | checked,
         data=str(directory.path),
-        known_as=choose_public_host_name(options.host, names),
+        known_as=choose_public_host_name(options.host, names, options.public_name),
         listener=listener,
         regions=regions,
         account_id=account,
@@ -240,19 +242,32 @@ def build_plan(
 
 
 def _resolve_tls_paths_and_names(
-    server: TlsServerSettings, host: str, front_end_names: Sequence[str]
+    server: TlsServerSettings, settings: HostSettings, front_end_names: Sequence[str]
 ) -> TlsServerSettings:
     return replace(
         server,
         tls_cert=_resolve_optional_file(server.tls_cert),
         tls_key=_resolve_optional_file(server.tls_key),
-        tls_names=choose_certificate_names(server, host, front_end_names),
+        tls_names=choose_certificate_names(server, settings, front_end_names),
     )
 
 
-def choose_certificate_names(server: TlsServerSettings, host: str, front_end_names: Sequence[str]) -> tuple[str, ...]:
-    """Return the names for a TLS server's self-signed certificate. The first one becomes its subject."""
-    known_as = choose_public_host_name(host, front_end_names)
+def check_public_name(name: str, names: Sequence[str]) -> None:
+    """Raise UsageError if clients that use this name would reject a certificate for ``names``."""
+    if name and not (re.fullmatch(r"[\w.-]+|[0-9A-Fa-f:.]+", name, re.ASCII) and is_name_covered(name, names)):
+        raise UsageError(
+            f"the front end has no certificate that is valid for {name!r}",
+            f"give a --public-name that matches {' or '.join(names)}"
+            if names
+            else "give it one, or omit --public-name",
+        )
+
+
+def choose_certificate_names(
+    server: TlsServerSettings, settings: HostSettings, front_end_names: Sequence[str]
+) -> tuple[str, ...]:
+    """Return the names for a TLS server's generated certificate. The first one becomes its subject."""
+    known_as = choose_public_host_name(settings.host, front_end_names, settings.public_name)
     return server.tls_names or tuple(dict.fromkeys((known_as, *(front_end_names or ("localhost", "127.0.0.1")))))
 
 

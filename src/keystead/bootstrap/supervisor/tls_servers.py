@@ -16,20 +16,20 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import try_print_message
 from keystead.identifiers import DomainId
 from keystead.persistence.domain.domain_directory import DomainDirectory
-from keystead.primitives.certificates import create_self_signed
+from keystead.primitives.server_certificates import create_server_certificate
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork
 
 
 def ensure_server_certificate(directory: Path, names: Sequence[str]) -> bytes:
-    """Return the self-signed certificate in the service's directory, and create it if it is missing.
+    """Return the generated certificate in the service's directory, and create it if it is missing.
 
     Clients pin it, so it is stored where backups include it, and is never replaced automatically.
     """
     disk = HostDisk(directory)
     certificate = disk.read(TLS_CERTIFICATE_FILE)
     if certificate is None:
-        certificate, key = create_self_signed(names, HostClock().now())
+        certificate, key = create_server_certificate(names, HostClock().now())
         disk.write(TLS_KEY_FILE, key)
         disk.write(TLS_CERTIFICATE_FILE, certificate)  # last: it marks the pair as complete
     return certificate

@@ -40,7 +40,9 @@ DOMAIN_ID_FILE_OF_HSM_SERVICE: Final = "domain"
 CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "tls.pem"
 CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.FRONT_END_SERVICE / "tls.key"
 STORAGE_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.STORAGE_SERVICE / CERTIFICATE_KEY_FILE.name
-"""A copy of the front end's TLS key for the storage service, which may not read the front end's files."""
+TRUST_FILE: Final = CONFIGURATION_DIRECTORY / "trust.pem"
+"""What clients must trust to reach every service of every host."""
+KMIP_TRUST_FILE: Final = CONFIGURATION_DIRECTORY / "kmip-trust.pem"
 IDENTITY_CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "identity.pem"
 IDENTITY_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.IDENTITY_SERVICE / CERTIFICATE_KEY_FILE.name
 """A separate key, so that a compromised front end cannot impersonate the identity service."""
@@ -156,7 +158,9 @@ def format_monitoring_address(service_name: str) -> str:
 
 
 def locate_public_certificate(service_name: str) -> Path:
-    """Return the file with a service's own self-signed certificate, which every user may read."""
+    """Return the file with a service's generated certificate chain, which every user may read."""
+    if service_name == service_names.FRONT_END_SERVICE:
+        return CERTIFICATE_FILE
     return CONFIGURATION_DIRECTORY / f"{service_name}.pem"
 
 
@@ -354,7 +358,9 @@ def _choose_root_slot(module: str, choices: ProductionSettings) -> Literal["file
 
 
 def _derive_storage_service_settings(choices: ProductionSettings) -> ProductionSettings:
-    """Return the settings for the storage service, which has its own port and its own copy of the TLS key."""
+    """Return the settings for the storage service, which has its own port and cannot read the front end's files."""
+    if choices.tls_cert == CERTIFICATE_FILE:
+        choices = replace(choices, tls_cert=locate_public_certificate(service_names.STORAGE_SERVICE))
     key = STORAGE_CERTIFICATE_KEY_FILE if choices.tls_key == CERTIFICATE_KEY_FILE else choices.tls_key
     return replace(choices, port=STORAGE_PORT, tls_key=key)
 

@@ -20,7 +20,7 @@ from keystead.host.cores import ALL_CORES
 
 TLS_CERTIFICATE_FILE: Final = "tls.pem"
 TLS_KEY_FILE: Final = "tls.key"
-"""A self-signed certificate and its key have these names in a service's directory."""
+"""A generated certificate and its key have these names in a service's directory."""
 
 
 class TlsServerSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,10 +28,10 @@ class TlsServerSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     port: int
     tls_cert: Path | None = None
-    """The operator's certificate chain, PEM; None for a self-signed certificate."""
+    """The operator's certificate chain, PEM; None for a generated certificate."""
     tls_key: Path | None = None
     tls_names: tuple[str, ...] = ()
-    """Host names for a new self-signed certificate; if empty, those of the front end."""
+    """Host names for a new certificate; if empty, those of the front end."""
     listener: int | None = None
     """File descriptor of the listening socket, if the service inherits it."""
 
@@ -53,6 +53,8 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Certificate chain, PEM."""
     tls_key: Path | None = None
     """Private key of the certificate, PEM."""
+    public_name: str = ""
+    """The name in the URLs for clients; if empty, one is taken from the certificate."""
     request_quotas: tuple[str, ...] = ()
     """Request quotas, each written as ``NAME=RATE``."""
     most_keys: int = MAX_KEYS_PER_ACCOUNT
@@ -105,7 +107,7 @@ class LayoutPaths(msgspec.Struct, frozen=True, kw_only=True):
     archiver_key: Path
     """Public key of the archiver, for the modules."""
     certificate: Callable[[str], Path]
-    """Returns the file from which a service and commands read the service's own self-signed certificate."""
+    """Returns the file from which a service and commands read the service's own generated certificate."""
     storage_key: Path
     """Operator key of the storage service."""
     object_store_credentials: Path

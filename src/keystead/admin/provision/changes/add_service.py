@@ -21,6 +21,7 @@ from keystead.admin.provision.database import database_users
 from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.layouts.deployment_targets import SystemdTarget
 from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.setup.certificate_choice import provide_pair
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
@@ -31,6 +32,7 @@ from keystead.core.domain.state import DomainState, Operator, derive_operator_id
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host import endpoint, service_names
+from keystead.host.certificate_store import HTTPS_SERVICES, publish_trust
 from keystead.host.config import added_service, production, schema
 from keystead.host.config.service_table import SERVICES, HostSettings
 from keystead.host.config.toml_io import load
@@ -103,6 +105,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         SystemdTarget().finish_setup(options, settings)
         for name, configuration in desired.items():
             service_files.write_configuration(host.root, name, host.configurations.get(name), configuration)
+        publish_trust(host.root)
         endpoint.write_endpoint_file(host.state, endpoint.read_endpoint_file(host.state))  # for a rollback
         if is_running:
             service_restarts.start_service(service_name, dependents)
@@ -195,6 +198,7 @@ def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOpt
         database_password=None,
         host=front_end.host,
         port=front_end.port,
+        public_name=endpoint.read_public_name(host.state),
         tls_cert=None if is_generated else certificate,
         tls_key=None if is_generated else key,
         tls_names=tuple(up.read_certificate_names(prepend_root_directory(host.root, production.CERTIFICATE_FILE)))
@@ -297,12 +301,13 @@ def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions)
     if options.object_store is not None:
         access_key = files.read_document(options.object_store.credentials)
         service_files.write_private_file(host.root, service_name, production.OBJECT_STORE_CREDENTIALS_FILE, access_key)
-        if tls_key := _find_private_tls_key(host):
+        if not options.tls_names and (tls_key := _find_private_tls_key(host)):
             _copy_if_missing(host, tls_key, service_name, production.STORAGE_CERTIFICATE_KEY_FILE.name)
     if names := options.plan_server_certificates().get(service_name):
         service_files.ensure_tls_server_certificate(host.root, service_name, names)
-    if options.identity and options.tls_names and options.identity_tls_cert is None:
-        service_files.ensure_identity_certificate(host.root, options.tls_names)
+    is_new_https_service = service_name in HTTPS_SERVICES and service_name not in host.configurations
+    if is_new_https_service and options.tls_names and options.identity_tls_cert is None:
+        service_files.install_pair(host.root, service_name, provide_pair(host.root, service_name, options.tls_names))
     if service_name not in OPERATOR_PERMISSION_BY_SERVICE and not SERVICES[service_name].publishes_key:
         return None
     public_key = service_files.ensure_operator_key(host.root, service_name)

@@ -6,29 +6,31 @@ Everything is checked before the first file is written, and a command that was i
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.domain import files
 from keystead.admin.provision import existing_host, up
 from keystead.admin.provision.changes import service_files, service_restarts
 from keystead.admin.provision.setup import certificate_checks
+from keystead.admin.provision.setup.certificate_choice import plan_pairs
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.status.health import query_health
-from keystead.errors import OperatorError, UsageError
-from keystead.host import endpoint, listener
+from keystead.errors import ForbiddenError, UsageError
+from keystead.host import certificate_store, endpoint, listener
 from keystead.host.advice import format_command
+from keystead.host.certificate_store import HTTPS_SERVICES, uses_generated_files
 from keystead.host.config import production
 from keystead.host.config.service_table import TLS_KEY_FILE
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
-from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.primitives.certificates import create_self_signed, read_expiry
+from keystead.primitives.certificates import read_expiry, read_subject_names
+from keystead.primitives.server_certificates import KeyPair, select_anchors
 
 _RENEWAL_PERIOD_SECONDS: Final = 90 * 86_400
-"""A self-signed certificate that has the requested names is replaced only this close to its expiry."""
+"""A generated certificate that has the requested names is replaced only this close to its expiry."""
 
 
 class EndpointOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,6 +38,7 @@ class EndpointOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     host: str | None = None
     port: int | None = None
+    public_name: str = ""
     tls_names: tuple[str, ...] = ()
     tls_cert: Path | None = None
     tls_key: Path | None = None
@@ -51,7 +54,7 @@ def change_endpoint(root: Path, options: EndpointOptions, *, as_json: bool) -> i
         lock.lock()
         try:
             former_url = endpoint.read_endpoint_file(state).url
-            _apply_options(root, options)
+            _apply_options(root, state, options)
             if (url := endpoint.read_endpoint_file(state).url) != former_url:
                 print_message(f"clients must now use {url}", f"replace {former_url} in their AWS profiles")
             # An older version reads this file after a rollback.
@@ -67,7 +70,7 @@ def change_endpoint(root: Path, options: EndpointOptions, *, as_json: bool) -> i
     return ExitStatus.DONE
 
 
-def _apply_options(root: Path, options: EndpointOptions) -> None:
+def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
     current = existing_host.read_configurations(root)
     _check_options(root, options, current)
     names = options.tls_names
@@ -75,19 +78,22 @@ def _apply_options(root: Path, options: EndpointOptions) -> None:
         names = up.read_certificate_names(prepend_root_directory(root, options.tls_cert))
     desired = _plan_configurations(current, options, names)
     _check_configurations(root, current, desired)
+    chain = certificate_store.read_chains(root).get(FRONT_END_SERVICE)
+    up.check_public_name(options.public_name, names or (read_subject_names(chain) if chain else ()))
+    public_name = options.public_name or endpoint.read_public_name(state)
+    endpoint.warn_of_uncertain_name(desired[FRONT_END_SERVICE].host, names, public_name)
 
-    if options.tls_names:
-        holders = [name for name in desired if desired[name].tls_cert == str(production.CERTIFICATE_FILE)]
-        _ensure_self_signed_certificate(root, production.CERTIFICATE_FILE, holders, names)
-    identity = desired.get(IDENTITY_SERVICE)
-    if names and identity is not None and identity.tls_cert == str(production.IDENTITY_CERTIFICATE_FILE):
-        _ensure_self_signed_certificate(root, production.IDENTITY_CERTIFICATE_FILE, [IDENTITY_SERVICE], names)
+    if names:
+        _ensure_certificates(root, desired, names)
     for name, configuration in desired.items():
         if configuration != current[name]:
             service_files.write_configuration(root, name, current[name], configuration)
         if configuration.host != current[name].host:
             print_message(f"the {name} service now listens on {configuration.host} instead of {current[name].host}")
-    _restart_services(root, list(desired))
+    certificate_store.publish_trust(root)
+    if options.public_name:
+        _record_public_name(state, options.public_name)
+    restart_services(root, list(desired))
 
 
 def _check_options(root: Path, options: EndpointOptions, current: Mapping[str, Any]) -> None:
@@ -123,29 +129,36 @@ def _plan_configurations(current: Mapping[str, Any], options: EndpointOptions, n
             desired[name] = replace(current[name], host=front_end.host) if follows else current[name]
 
     storage = desired.get(STORAGE_SERVICE)
-    if storage is not None and (names or options.tls_cert) and storage.tls_cert == before.tls_cert:
-        key = production.STORAGE_CERTIFICATE_KEY_FILE if options.tls_names else options.tls_key
-        storage = _set_certificate(storage, front_end.tls_cert, key)
-        if storage.domain_name not in names:
-            storage = replace(storage, domain_name=listener.choose_public_host_name(storage.host, names))
-        desired[STORAGE_SERVICE] = storage
+    if storage is not None and (storage.tls_cert == before.tls_cert or uses_generated_files(STORAGE_SERVICE, storage)):
+        desired[STORAGE_SERVICE] = _plan_storage_service(storage, options, names)
     if IDENTITY_SERVICE in desired:
         desired[IDENTITY_SERVICE] = _plan_identity_service(desired[IDENTITY_SERVICE], options, names)
     # The front end comes last. Until its file is written, a repeated command sees which services followed it.
     return desired | {FRONT_END_SERVICE: front_end}
 
 
+def _plan_storage_service(storage: Any, options: EndpointOptions, names: Sequence[str]) -> Any:  # noqa: ANN401 - as read
+    if options.tls_names:
+        certificate = production.locate_public_certificate(STORAGE_SERVICE)
+        storage = _set_certificate(storage, certificate, production.STORAGE_CERTIFICATE_KEY_FILE)
+    elif options.tls_cert is not None:
+        storage = _set_certificate(storage, options.tls_cert, options.tls_key)
+    name = options.public_name or storage.domain_name
+    return replace(storage, domain_name=listener.choose_public_host_name(storage.host, names, name) if names else name)
+
+
 def _plan_identity_service(identity: Any, options: EndpointOptions, names: Sequence[str]) -> Any:  # noqa: ANN401 - as read
     if options.identity_tls_cert is not None:
         return _set_certificate(identity, options.identity_tls_cert, options.identity_tls_key)
-    if not names or identity.tls_cert not in {None, str(production.IDENTITY_CERTIFICATE_FILE)}:
+    name = options.public_name
+    if names and identity.tls_cert in {None, str(production.IDENTITY_CERTIFICATE_FILE)}:
+        identity = _set_certificate(
+            identity, production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
+        )
+        name = listener.choose_public_host_name(identity.host, names, name)
+    if not name or not identity.names:  # without a list, it accepts every name
         return identity
-    identity = _set_certificate(
-        identity, production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
-    )
-    if not identity.names:  # it accepts every name
-        return identity
-    url = listener.format_url(listener.choose_public_host_name(identity.host, names), identity.port, None)
+    url = listener.format_url(name, identity.port, None)
     return replace(identity, names=list(dict.fromkeys((*identity.names, url.removeprefix("http://")))))
 
 
@@ -181,35 +194,45 @@ def _check_configurations(root: Path, current: Mapping[str, Any], desired: Mappi
         listener.bind_listener(front_end.host, 0 if is_own_port else front_end.port).close()
 
 
-def _ensure_self_signed_certificate(root: Path, path: Path, services: Sequence[str], names: Sequence[str]) -> None:
-    """Give the services a certificate for these names. One that fits is kept, because clients already trust it."""
-    if _is_certificate_usable(root, path, services, names):
-        return
-    certificate, key = create_self_signed(names, HostClock().now())
+def _ensure_certificates(root: Path, desired: Mapping[str, Any], names: Sequence[str]) -> None:
+    """Generate certificates for these names. Those that fit are kept, because clients already trust them."""
+    now = HostClock().now()
+    current = certificate_store.read_certificates(root)
+    services = [name for name in HTTPS_SERVICES if name in desired and uses_generated_files(name, desired[name])]
+    installed = {name: pair for name in services if (pair := certificate_store.read_installed_pair(root, name))}
+    known = {**current.pairs, **installed}
+    pairs = {name: pair for name, pair in known.items() if name == KMIP_SERVICE or _is_fitting(pair, names, now)}
     for service in services:
-        service_files.write_private_file(root, service, TLS_KEY_FILE, key)
-    service_files.write_public_file(root, path, certificate)
-    print_message(f"{path} is a new certificate: give it to every client, which must trust it")
+        pairs |= plan_pairs(pairs, service, names, now)
+    changed = [service for service in services if pairs[service] != installed.get(service)]
+    if not changed:
+        return
+    if current.upcoming:
+        raise ForbiddenError(
+            "this host has new certificates that it does not present yet",
+            f"first run: {format_command('host', 'trust', 'switch')}",
+        )
+    certificate_store.adopt_certificates(root, replace(current, pairs=pairs))
+    for service in changed:
+        service_files.install_pair(root, service, pairs[service])
+    if not all(select_anchors(current.trust.everything, pairs[service].chain) for service in changed):
+        print_message(f"this host has a new certificate: give {production.TRUST_FILE} to every client")
 
 
-def _is_certificate_usable(root: Path, path: Path, services: Sequence[str], names: Sequence[str]) -> bool:
-    certificate = prepend_root_directory(root, path)
-    state = prepend_root_directory(root, production.STATE_DIRECTORY)
-    try:
-        for service in services:
-            key = state / service / TLS_KEY_FILE
-            files.read_file_owned_by_service(key)  # refuses a link, which OpenSSL would follow
-            listener.load_tls_context(str(certificate), str(key))
-        has_names = set(up.read_certificate_names(certificate)) == set(names)
-    except (OperatorError, OSError):
-        return False
-    return (
-        has_names
-        and read_expiry(read_certificate_file(certificate)) - HostClock().now() / 1000 > _RENEWAL_PERIOD_SECONDS
-    )
+def _is_fitting(pair: KeyPair, names: Sequence[str], now: int) -> bool:
+    has_same_names = pair.has_names(names) and len(set(pair.names)) == len(set(names))
+    return has_same_names and read_expiry(pair.chain) - now / 1000 > _RENEWAL_PERIOD_SECONDS
 
 
-def _restart_services(root: Path, services: Sequence[str]) -> None:
+def _record_public_name(state: Path, name: str) -> None:
+    """Record the name for all services. Each URL is derived again when it is read, with this name if that fits."""
+    current = endpoint.read_endpoint_file(state)
+    url = listener.format_url(name, urlsplit(current.url).port or 0, production.CERTIFICATE_FILE)
+    endpoint.write_endpoint_file(state, replace(current, url=url, storage="", identity=""))
+
+
+def restart_services(root: Path, services: Sequence[str]) -> None:
+    """Restart the services of a running host, or say which containers to restart."""
     if existing_host.is_in_containers(root):
         print_message(f"next: restart these containers: {', '.join(services)}")
     elif root == Path("/") and service_restarts.is_host_running():

@@ -9,6 +9,7 @@ import msgspec
 from keystead.admin.domain import files
 from keystead.admin.provision.existing_host import is_in_containers
 from keystead.admin.provision.layouts.deployment_targets import CONFIG_FILE_HEADER_COMMENT, DEPLOYMENT_TARGETS
+from keystead.admin.provision.setup.certificate_choice import provide_pair
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError
@@ -16,11 +17,11 @@ from keystead.host import open_directories, service_names
 from keystead.host.config import production, toml_io
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 from keystead.host.config.toml_edits import edit_text
-from keystead.host.system import HostClock, HostDisk
+from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
-from keystead.primitives.certificates import create_self_signed
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
+from keystead.primitives.server_certificates import KeyPair
 
 
 def write_private_file(root: Path, service: str, name: str, content: bytes) -> None:
@@ -68,24 +69,23 @@ def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
     return key.public_key
 
 
-def ensure_identity_certificate(root: Path, names: tuple[str, ...]) -> None:
-    """Create a self-signed certificate for the identity service, unless it has one."""
-    if prepend_root_directory(root, production.IDENTITY_CERTIFICATE_FILE).exists():
-        return
-    certificate, key = create_self_signed(names, HostClock().now())
-    write_private_file(root, service_names.IDENTITY_SERVICE, production.IDENTITY_CERTIFICATE_KEY_FILE.name, key)
-    write_public_file(root, production.IDENTITY_CERTIFICATE_FILE, certificate)  # last: it marks the pair as complete
-    print_message(f"clients of the identity service must trust {production.IDENTITY_CERTIFICATE_FILE}")
+def install_pair(root: Path, service: str, pair: KeyPair) -> None:
+    """Write a service's TLS key and certificate. A running service follows once the two match."""
+    write_private_file(root, service, TLS_KEY_FILE, pair.key)
+    if service == service_names.KMIP_SERVICE:
+        write_private_file(root, service, TLS_CERTIFICATE_FILE, pair.chain)
+    write_public_file(root, production.locate_public_certificate(service), pair.chain)
 
 
 def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ...]) -> None:
-    """Create a service's self-signed TLS certificate if it has none, and copy it to a world-readable location."""
+    """Give a service a TLS certificate if it has none, and copy it to a world-readable location."""
     path = prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE)
-    if not path.exists():
-        certificate, key = create_self_signed(names, HostClock().now())
-        write_private_file(root, service, TLS_KEY_FILE, key)
-        write_private_file(root, service, path.name, certificate)  # last: it marks the pair as complete
-    write_public_file(root, production.locate_public_certificate(service), files.read_file_owned_by_service(path))
+    public = production.locate_public_certificate(service)
+    if path.exists():
+        write_public_file(root, public, files.read_file_owned_by_service(path))
+        return
+    was_removed = prepend_root_directory(root, public).exists()  # that is how an operator asks for a new one
+    install_pair(root, service, provide_pair(root, service, names, must_be_new=was_removed))
 
 
 def write_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> None:

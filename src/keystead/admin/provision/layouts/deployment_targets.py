@@ -18,6 +18,7 @@ from keystead.bootstrap.supervisor.first_start import load_or_create_operator_ke
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
 from keystead.host import cores, data_directory, endpoint, service_names, terminal
 from keystead.host.advice import format_command
+from keystead.host.certificate_store import publish_trust
 from keystead.host.config import production, toml_io
 from keystead.host.config.service_table import SERVICES, select_tls_servers
 from keystead.host.data_directory import Installation
@@ -27,8 +28,8 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.output import formatting
 from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.copying import move_to_postgresql
-from keystead.primitives.certificates import create_self_signed
 from keystead.primitives.randomness import SystemRandomness
+from keystead.primitives.server_certificates import Authority, create_server_certificate
 
 KUBERNETES_OBJECTS_FILE: Final = "keystead.json"
 _URL_PARAMETERS_WITH_FILE_PATHS: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
@@ -118,13 +119,14 @@ class _SingleHostTarget(DeploymentTarget):
             service for service in operators if install_files.ensure_operator_key(service, incoming, options.root)
         ]
         if options.tls_names:
-            install_files.ensure_self_signed_certificates(options.tls_names, incoming, options.root)
+            install_files.ensure_https_certificates(options.tls_names, incoming, options.root)
         for service, names in options.plan_server_certificates().items():
             install_files.ensure_tls_server_certificate(service, names, incoming, options.root)
         if options.audit_archives:
             install_files.ensure_archiver_key(incoming, options.root)
         install_files.install_state_files(incoming, modules, options.root, self.read_accounts(options.root))
         _write_configurations(options, settings)
+        publish_trust(options.root)
         self.finish_setup(options, settings)
         endpoints = _build_endpoints(options, settings)
         install_files.link_data_directory(state, modules, endpoints)
@@ -298,16 +300,20 @@ class KubernetesTarget(DeploymentTarget):
                 service_names.AUDIT_ARCHIVER_SERVICE,
                 SystemRandomness(),
             )
-        secret_names = [
-            kubernetes.TLS_SECRET_NAME,
-            *([kubernetes.IDENTITY_TLS_SECRET_NAME] if options.identity else []),
-        ]
         now = HostClock().now()
-        certificates = (
-            {name: create_self_signed(options.tls_names, now) for name in secret_names} if options.tls_names else {}
-        )
+        certificates = {}
+        if options.tls_names:
+            authority = Authority.generate(now)
+            for name in (
+                kubernetes.TLS_SECRET_NAME,
+                *([kubernetes.IDENTITY_TLS_SECRET_NAME] if options.identity else []),
+            ):
+                pair = authority.issue(options.tls_names, now)
+                certificates[name] = (pair.chain, pair.key)
         for service, names in options.plan_server_certificates().items():
-            certificates[kubernetes.TLS_SERVER_SECRET_NAME.format(service=service)] = create_self_signed(names, now)
+            certificates[kubernetes.TLS_SERVER_SECRET_NAME.format(service=service)] = create_server_certificate(
+                names, now
+            )
         content = msgspec.json.format(
             msgspec.json.encode(kubernetes.build_objects(incoming, settings, installation, certificates))
         )
@@ -315,7 +321,7 @@ class KubernetesTarget(DeploymentTarget):
         HostDisk(options.state_directory).write(
             str(data_directory.INSTALLATION_FILE), toml_io.dump(installation).encode()
         )
-        host = options.tls_names[0] if options.tls_names else "keystead"
+        host = settings.known_as if options.tls_names else "keystead"
         written = options.root / KUBERNETES_OBJECTS_FILE
         next_commands = [
             # Without --server-side, kubectl copies each object into an annotation, which is limited to 256 KiB.

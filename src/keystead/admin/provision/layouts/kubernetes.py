@@ -12,6 +12,7 @@ from keystead.errors import NotFoundError
 from keystead.host import service_names
 from keystead.host.config import pods, production, toml_io
 from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, Installation
+from keystead.primitives.server_certificates import find_anchor
 
 SETTINGS_CONFIG_MAP_NAME: Final = "keystead-configuration"
 DOMAIN_CONFIG_MAP_NAME: Final = "keystead-domain"
@@ -125,7 +126,10 @@ def build_objects_of_added_service(
 
 def _build_tls_secret(name: str, certificate: tuple[bytes, bytes]) -> dict[str, Any]:
     public, private = map(_encode_base64, certificate)
-    return _build_secret(name, {"tls.crt": public, "tls.key": private}, "kubernetes.io/tls")
+    data = {"tls.crt": public, "tls.key": private}
+    if anchor := find_anchor(certificate[0]):
+        data["ca.crt"] = _encode_base64(anchor)
+    return _build_secret(name, data, "kubernetes.io/tls")
 
 
 def _has_host_key(incoming: Path, service: str) -> bool:

@@ -23,7 +23,7 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
     database: str | None
     database_password: Path | None
     tls_names: tuple[str, ...] = ()
-    """Host names for a new self-signed certificate."""
+    """Host names for a new certificate."""
     devices: tuple[Path, ...] = ()
     """For each security module, the file that describes its hardware security module; empty without HSMs."""
     object_store: storage_setup.ObjectStoreAccess | None = None
@@ -31,7 +31,7 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
     identity: bool = False
     """Whether the host has an identity service."""
     identity_tls_cert: Path | None = None
-    """The identity service's certificate chain, PEM; None for a self-signed one (``tls_names``) or plain HTTP."""
+    """The identity service's certificate chain, PEM; None for a generated one (``tls_names``) or plain HTTP."""
     identity_tls_key: Path | None = None
     quorum: int | None = None
     """Number of operators who must sign a change of a new domain."""
@@ -51,7 +51,7 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
         return self.database_password is not None or self.has_own_database
 
     def plan_server_certificates(self) -> dict[str, tuple[str, ...]]:
-        """Map each service that needs a self-signed TLS certificate to the host names to put in it."""
+        """Map each service that needs a generated TLS certificate to the host names to put in it."""
         planned = {}
         for service, server in select_tls_servers(self).items():
             if server.tls_cert is None:
@@ -60,7 +60,7 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
                     names = up.read_certificate_names(install_files.prepend_root_directory(self.root, self.tls_cert))
                 # Other containers and pods reach the service by this name.
                 alias = () if self.layout == production.DeploymentLayout.SYSTEMD else (pods.format_host_name(service),)
-                chosen = up.choose_certificate_names(server, self.host, names)
+                chosen = up.choose_certificate_names(server, self, names)
                 planned[service] = tuple(dict.fromkeys((*chosen, *alias)))
         return planned
 

@@ -9,14 +9,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.provision.setup import certificate_choice
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
-from keystead.bootstrap.supervisor.tls_servers import ensure_server_certificate
 from keystead.errors import ForbiddenError, FormatError
 from keystead.host import data_directory, endpoint, open_directories, safe_paths, service_names
+from keystead.host.certificate_store import HTTPS_SERVICES
 from keystead.host.config import production
-from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, TLS_CERTIFICATE_FILE
-from keystead.host.system import HostClock, HostDisk
-from keystead.primitives.certificates import create_self_signed
+from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, TLS_CERTIFICATE_FILE, TLS_KEY_FILE
+from keystead.host.system import HostDisk
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 
@@ -122,34 +122,33 @@ def _read_installed_file(name: str, target: int) -> bytes | None:
         return None
 
 
-def ensure_self_signed_certificates(names: Sequence[str], incoming: Path, root: Path) -> None:
-    """Create the missing TLS certificates of client-facing services. Private keys are written first."""
-    shared = (production.CERTIFICATE_KEY_FILE, production.STORAGE_CERTIFICATE_KEY_FILE)
-    key_paths_by_certificate = {
-        production.CERTIFICATE_FILE: shared,
-        production.IDENTITY_CERTIFICATE_FILE: (production.IDENTITY_CERTIFICATE_KEY_FILE,),
-    }
-    for path, key_paths in key_paths_by_certificate.items():
-        certificate = prepend_root_directory(root, path)
-        directories = [incoming / key_path.parent.name for key_path in key_paths]
-        if certificate.exists() or not any(directory.is_dir() for directory in directories):
-            continue
-        public, private = create_self_signed(names, HostClock().now())
-        for directory in directories:
-            if directory.is_dir():
-                HostDisk(directory).write(production.CERTIFICATE_KEY_FILE.name, private)
-        HostDisk(certificate.parent, public=True).write(certificate.name, public)
+def ensure_https_certificates(names: Sequence[str], incoming: Path, root: Path) -> None:
+    """Give each service for AWS clients its generated certificate, unless an interrupted command has done so."""
+    certificate_choice.recover_pairs(root, incoming, names)
+    for service in HTTPS_SERVICES:
+        certificate = prepend_root_directory(root, production.locate_public_certificate(service))
+        is_installed = prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_KEY_FILE).exists()
+        if (incoming / service).is_dir() and not (is_installed and certificate.exists()):
+            pair = certificate_choice.provide_pair(root, service, names)
+            HostDisk(incoming / service).write(TLS_KEY_FILE, pair.key)
+            HostDisk(certificate.parent, public=True).write(certificate.name, pair.chain)
 
 
 def ensure_tls_server_certificate(service: str, names: Sequence[str], incoming: Path, root: Path) -> None:
-    """Create a service's self-signed TLS certificate if it is missing, and copy it to where clients can read it.
+    """Create a service's TLS certificate if it is missing, and copy it to where clients can read it.
 
     A certificate from a restored backup is kept, because clients already trust it.
     """
     if prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE).exists():
         return  # an interrupted command has published and moved it
     public = prepend_root_directory(root, production.locate_public_certificate(service))
-    certificate = ensure_server_certificate(incoming / service, names)
+    disk = HostDisk(incoming / service)
+    certificate = disk.read(TLS_CERTIFICATE_FILE)
+    if certificate is None:
+        pair = certificate_choice.provide_pair(root, service, names)
+        certificate = pair.chain
+        disk.write(TLS_KEY_FILE, pair.key)
+        disk.write(TLS_CERTIFICATE_FILE, certificate)  # last: it marks the pair as complete
     HostDisk(public.parent, public=True).write(public.name, certificate)
 
 

@@ -33,6 +33,7 @@ from keystead.host import data_directory, endpoint, listener, safe_paths, servic
 from keystead.host.config import pods, production, schema
 from keystead.host.config.service_table import TlsServerSettings, list_database_clients, select_tls_servers
 from keystead.host.data_directory import DataDirectory, Installation
+from keystead.host.endpoint import warn_of_uncertain_name
 from keystead.host.plan import StartupPlan
 from keystead.host.restore_marker import remove_restore_marker
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
@@ -290,6 +291,12 @@ def _check_certificate(options: HostOptions) -> None:
     """Raise OperatorError unless the front end's TLS options are valid for its listen address."""
     certificate_checks.check_tls_options(options.tls_cert, options.tls_key, options.tls_names, options.root)
     listener.require_tls_unless_loopback(options.host, tls=options.tls_cert is not None or bool(options.tls_names))
+    names = options.tls_names
+    if options.tls_cert is not None:
+        names = up.read_certificate_names(install_files.prepend_root_directory(options.root, options.tls_cert))
+    if "--public-name" in options.given:  # an inherited name only counts if it fits
+        up.check_public_name(options.public_name, names)
+    warn_of_uncertain_name(options.host, names, options.public_name)
 
 
 def _check_identity_certificate(options: HostOptions) -> None:
@@ -323,7 +330,7 @@ def _check_tls_server(name: str, server: TlsServerSettings, options: HostOptions
             raise UsageError(
                 f"the {name} service must not share the front end's TLS key: "
                 "a compromised front end could impersonate the service",
-                f"specify a certificate with another key, or omit --{name}-tls-cert for a self-signed one",
+                f"specify a certificate with another key, or omit --{name}-tls-cert for a generated one",
             )
         certificate_checks.check_certificate_files(server.tls_cert, server.tls_key, options.root)
 
@@ -414,7 +421,7 @@ def _build_production_settings(
         devices=devices,
         database=installation.repository,
         has_database_credentials=options.has_database_credentials,
-        known_as=listener.choose_public_host_name(options.host, names),
+        known_as=listener.choose_public_host_name(options.host, names, options.public_name),
         object_store=None if options.object_store is None else options.object_store.url,
         identity=choose_identity_service_certificate(options) if options.identity else None,
         metrics_host=DEPLOYMENT_TARGETS[options.layout].metrics_host,
@@ -422,13 +429,15 @@ def _build_production_settings(
 
 
 def choose_identity_service_certificate(options: HostOptions) -> production.IdentityServiceSettings:
-    """Return the identity service's certificate: the operator's, a self-signed one for ``tls_names``, or none."""
+    """Return the identity service's certificate: the operator's, a generated one for ``tls_names``, or none."""
     certificate, key, names = options.identity_tls_cert, options.identity_tls_key, options.tls_names
     if certificate is not None:
         names = up.read_certificate_names(install_files.prepend_root_directory(options.root, certificate))
     elif names:
         certificate, key = production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
-    return production.IdentityServiceSettings(listener.choose_public_host_name(options.host, names), certificate, key)
+    return production.IdentityServiceSettings(
+        listener.choose_public_host_name(options.host, names, options.public_name), certificate, key
+    )
 
 
 def _prepare_hsm_devices(

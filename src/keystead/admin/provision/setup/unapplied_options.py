@@ -24,6 +24,7 @@ from keystead.host.config import production
 from keystead.host.config.schema import HardwareSecurityModule
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE
 from keystead.host.data_directory import Installation
+from keystead.host.endpoint import read_public_name
 from keystead.host.setup_record import read_setup_record
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
@@ -97,6 +98,7 @@ def _compare_endpoint(options: HostOptions, configurations: Mapping[str, Any]) -
     values: dict[str, Sequence[object]] = {
         "--host": [options.host],
         "--port": [options.port],
+        "--public-name": [options.public_name],
         "--tls-name": options.tls_names,
         "--tls-cert": [options.tls_cert],
         "--tls-key": [options.tls_key],
@@ -108,6 +110,7 @@ def _compare_endpoint(options: HostOptions, configurations: Mapping[str, Any]) -
     has_names = set(options.tls_names) == _read_names(options.root, front_end.tls_cert)
     yield Comparison("--host", options.host == front_end.host, changing)
     yield Comparison("--port", options.port == front_end.port, changing)
+    yield Comparison("--public-name", options.public_name == read_public_name(options.state_directory), changing)
     yield Comparison("--tls-name", has_names, changing)
     yield Comparison("--tls-cert", str(options.tls_cert) == front_end.tls_cert, changing)
     yield Comparison("--tls-key", str(options.tls_key) == front_end.tls_key, changing)

@@ -24,6 +24,7 @@ from keystead.admin.status.health import query_health
 from keystead.core.format_level import VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
 from keystead.host import service_names
+from keystead.host.certificate_store import publish_trust
 from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.endpoint import fetch_component_health, read_endpoint_file
@@ -106,6 +107,7 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
     installed = _restore_previous_units() if back else _install_new_units()
     if not back:
         database_users.issue_missing_certificates()
+        publish_trust(Path("/"))
     progress = _read_progress()  # these units may have stopped since
     ordered = sort_units_for_upgrade(_list_running_units() | progress.keys())
     new = systemd_units.render_units().keys() - installed.keys()
