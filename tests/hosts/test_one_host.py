@@ -91,13 +91,10 @@ def test_the_data_of_a_trial_goes_into_production_and_then_to_postgresql(site: S
     old = Ciphertext(site)
 
     site.start_database()
-    founding, *moving = pages.read_commands("systemd.md", "PostgreSQL")
-    site.type_command(host, "\n".join(moving))
-    printed = site.type_command(host, f"{founding}{PUBLIC_LISTEN_OPTIONS} --name host-a --address host-a.example:7601")
-    site.type_command(host, find_printed_command(printed, "systemctl"))
-    site.add_serving_host(host)
+    site.type_command(host, pages.read_commands("systemd.md", "PostgreSQL")[-1])
     old.require_decrypted()
-    approve(site, host, find_printed_command(printed, "keystead domain request"), OPERATOR_KEYS)
+    link = "/var/lib/keystead/link/operator_key.pub"
+    approve(site, host, f"keystead domain request add-operator host-a {link} --permission link", OPERATOR_KEYS)
     site.type_command(host, "keystead host invite invitation.json")
     assert "next:" not in wait_for_status(host, "db.example")
 

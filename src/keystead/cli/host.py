@@ -208,6 +208,24 @@ def accept_new_host(
     raise typer.Exit(accept_join_request(root, application, fingerprint, as_json=as_json))
 
 
+@app.command("grow")
+def grow_single_host(
+    *,
+    name: Annotated[str, typer.Option(help="The name of this host in the domain, such as host-a.")],
+    address: Annotated[str, typer.Option(metavar="HOST:PORT", help="Where other hosts reach this one, on port 7601.")],
+    database: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="An empty PostgreSQL database of yours.", show_default="the built-in cluster"),
+    ] = None,
+    database_password_file: PasswordFile = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Move a running host from SQLite to PostgreSQL, so that other hosts can join. Requests fail for some seconds."""
+    from keystead.admin.provision.database.grow import grow_host
+
+    raise typer.Exit(grow_host(name, address, database, database_password_file, as_json=as_json))
+
+
 @app.command("password")
 def update_database_password(
     file: Annotated[Path, typer.Argument(help="File with the new password of the database.")],

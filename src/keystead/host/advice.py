@@ -18,7 +18,7 @@ from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 # Which options a command takes, by its first words. A test compares these lists with the parser.
 _COMMANDS_WITHOUT_INSTALLATION: Final = (
     *("access import", "backup keygen", "backup verify", "client-model", "health", "help", "host emergency"),
-    *("identify", "join", "kmip add-to-kubernetes", "login", "operator keygen", "operator sign"),
+    *("host grow", "identify", "join", "kmip add-to-kubernetes", "login", "operator keygen", "operator sign"),
     *("objects check-store", "objects decrypt", "objects rewrap", "serve", "upgrade host", "version"),
 )
 _CLIENT_COMMANDS: Final = (

@@ -34,6 +34,8 @@ LOG_DIRECTORY: Final = Path("logs")
 DOMAIN_DIRECTORY: Final = Path("domain")
 RECOVERY_COPY_DIRECTORY: Final = Path("before-recovery")
 """Holds the copies of the database that ``keystead repository recover`` saves."""
+GROWTH_DIRECTORY: Final = Path("run/growing")
+"""Exists while ``keystead host grow`` is unfinished. Until the switch, the host's database server is that command's."""
 SQLITE_FILE: Final = Path("repository.sqlite")
 CREDENTIALS_FILE: Final = Path("credentials")
 REGIONS_DIRECTORY: Final = Path("regions")

@@ -42,6 +42,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "join": (("none.json", "--name", "host-b", "--address", "host-b:7601"), ExitStatus.NOT_FOUND),
     "host invite": (("new.json", "--address", "host-a:7601", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host accept": (("none.json", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host grow": (("--name", "host-a", "--address", "localhost"), ExitStatus.FAILED),
     "host password": (("none", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host emergency on": (("--expires", "8d"), ExitStatus.USAGE),
     "host emergency off": ((), ExitStatus.NOT_FOUND),

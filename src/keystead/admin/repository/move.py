@@ -34,7 +34,7 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
     if is_production_directory(directory.path):
         raise ForbiddenError(
             f"{data} is a production host, where each service configures its own database",
-            "see docs/how-to/systemd.md, section PostgreSQL",
+            "move its keys with keystead host grow: see docs/how-to/systemd.md#postgresql",
         )
     lock = directory.lock()
     try:

@@ -132,7 +132,7 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
             "systemctl", "enable", "--now", *map(_format_name_of_copying_unit, OWNERS_OF_ENCRYPTED_FILES.values())
         )
     else:
-        _remove_units_that_copy_stores()
+        remove_units_that_copy_stores()
     _restart_coordinator()
 
 
@@ -145,14 +145,15 @@ def enable_backup_writer() -> None:
 
 def uninstall_units() -> None:
     """Undo ``install_units``; raises OperatorError."""
-    _remove_units_that_copy_stores()
+    remove_units_that_copy_stores()
     _remove_unit(_WRITER_PATH_UNIT)
     if _DROP_IN_FILE.exists():
         _DROP_IN_FILE.unlink()
         _restart_coordinator()
 
 
-def _remove_units_that_copy_stores() -> None:
+def remove_units_that_copy_stores() -> None:
+    """Remove the units that a host with a shared database does not need; raises OperatorError."""
     for unit in map(_format_name_of_copying_unit, OWNERS_OF_ENCRYPTED_FILES.values()):
         _remove_unit(unit)
 

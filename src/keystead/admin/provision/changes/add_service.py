@@ -165,11 +165,11 @@ def _read_host_configuration(root: Path) -> _ExistingHost:
         )
     configurations = existing_host.read_configurations(root)
     domain = read_domain(DomainDocumentLocation(data=state)).state
-    name = _find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR_SERVICE), "name", "")
+    name = find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR_SERVICE), "name", "")
     return _ExistingHost(root, state, name, configurations, domain, endpoint.read_endpoint_file(state))
 
 
-def _find_host_name(state: Path, domain: DomainState) -> str:
+def find_host_name(state: Path, domain: DomainState) -> str:
     """Return this host's name in the domain, or an empty string if the domain does not list the host.
 
     The name is found through the public key of the ``link`` service, which connects this host to the others.

@@ -89,7 +89,13 @@ def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ..
 
 
 def write_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> None:
-    """Write a service's configuration. In an existing file, only the lines of changed fields are replaced."""
+    """Write a service's configuration."""
+    text = render_configuration(root, service, current, desired)
+    write_public_file(root, production.CONFIGURATION_DIRECTORY / f"{service}.toml", text.encode())
+
+
+def render_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> str:
+    """Return the text of a configuration. Of an existing file, only the lines of changed fields are replaced."""
     path = production.CONFIGURATION_DIRECTORY / f"{service}.toml"
     text = None
     if current is not None:
@@ -98,4 +104,4 @@ def write_configuration(root: Path, service: str, current: msgspec.Struct | None
         if text is None:
             write_public_file(root, files.append_suffix(path, ".former"), previous)
             print_message(f"{path} is rewritten with the same settings; {path.name}.former keeps your comments")
-    write_public_file(root, path, (text or f"{CONFIG_FILE_HEADER_COMMENT}{toml_io.dump(desired)}").encode())
+    return text or f"{CONFIG_FILE_HEADER_COMMENT}{toml_io.dump(desired)}"

@@ -1,10 +1,11 @@
-"""Sets up this host's server of the built-in PostgreSQL cluster, for ``keystead init`` and ``keystead join``.
+"""Sets up this host's server of the built-in PostgreSQL cluster, for ``init``, ``join`` and ``host grow``.
 
 Only keys and certificates are created here. The database agent does the rest, and no secret leaves the host.
 """
 
 import asyncio
 import shutil
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -30,12 +31,13 @@ from keystead.errors import (
     UnreachableError,
     UsageError,
 )
-from keystead.host import builtin_database, service_names
+from keystead.host import builtin_database, open_directories, service_names
 from keystead.host.config import production, schema, toml_io
 from keystead.host.config.service_table import list_database_clients
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.identifiers import DomainId
-from keystead.persistence.engines import postgresql
+from keystead.persistence.domain.domain_directory import read_data_format_level
+from keystead.persistence.engines import postgresql, service_users
 from keystead.primitives import pinned_certificates
 from keystead.services.database import etcd, files, patroni
 from keystead.services.database.json_client import LOOPBACK
@@ -51,6 +53,9 @@ DATABASE_AGENT_CONFIG_FILE: Final = production.CONFIGURATION_DIRECTORY / f"{serv
 """Only hosts with a database server have this file."""
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long a new database may take to accept connections."""
+_EMPTY_SERVER_BYTES: Final = 512 * 1024 * 1024
+"""What etcd and PostgreSQL allocate, and the free space below which the agent reports a full disk."""
+_MIN_FORMAT_LEVEL_FOR_SERVICE_USERS: Final = 4
 _POSTGRESQL_VERSIONS_DIRECTORY: Final = Path("/usr/lib/postgresql")
 _STAGING_DIRECTORY: Final = "own-database"
 """Staging directory for the server's files, in the data directory. It stays, empty, after they are moved."""
@@ -73,7 +78,7 @@ def check_prerequisites(options: HostOptions) -> None:
             "omit --layout and --root, or specify an external database with --database",
         )
     if options.database_password is not None:
-        raise UsageError("--own-database uses certificates, not passwords", "omit --database-password-file")
+        raise UsageError("the built-in cluster uses certificates, not passwords", "omit --database-password-file")
     if not options.address:
         raise UsageError(
             "--own-database needs an address at which other hosts reach this one", "give --name and --address"
@@ -87,51 +92,95 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
 
     On the first host, also start the server and wait until it accepts connections.
     """
-    prepared = incoming / _STAGING_DIRECTORY
+    prepared, clients = incoming / _STAGING_DIRECTORY, list_database_clients(options)
+    if not prepared.exists():
+        require_no_server()
     if not (builtin_database.STATE_DIRECTORY / files.OWN_ADDRESS_AND_CERTIFICATES_FILE).exists():
-        _create_server_files(incoming, DomainId(bytes.fromhex(domain)), options, is_first=is_first)
-        database_users.discard_certificates()
-        # No change of owner is needed: systemd gives the directory to the unit's user.
-        (prepared / service_names.DATABASE_AGENT_SERVICE).rename(builtin_database.STATE_DIRECTORY)
-        fsync_directory(builtin_database.STATE_DIRECTORY.parent)
-    elif not prepared.exists():
+        create_server(incoming, prepared, domain, options, clients, is_first=is_first)
+    configure_server(incoming, clients, is_first=is_first)
+
+
+def require_no_server() -> None:
+    """Raise ForbiddenError if this host has the files of a database server."""
+    if any(builtin_database.STATE_DIRECTORY.glob("*")):
         raise ForbiddenError(
             f"{builtin_database.STATE_DIRECTORY} has the database of an earlier installation",
             f"stop the old database's systemd units, then move {builtin_database.STATE_DIRECTORY} and "
             f"{builtin_database.PUBLIC_DIRECTORY} elsewhere",
         )
+
+
+def require_space_for_copy(source: Path) -> None:
+    """Raise ForbiddenError if a new server with the content of a SQLite file could fill the disk."""
+    needed = _EMPTY_SERVER_BYTES + 3 * source.stat().st_size  # tables, indexes and the write-ahead log
+    free = shutil.disk_usage(production.STATE_DIRECTORY).free
+    if free < needed:
+        raise ForbiddenError(
+            f"the new database needs {needed >> 20} MiB, but {production.STATE_DIRECTORY} has {free >> 20} MiB free",
+            "free some space, and run the command again",
+        )
+
+
+def discard_server() -> None:
+    """Stop and delete a server that no service has ever used."""
+    DATABASE_AGENT_CONFIG_FILE.unlink(missing_ok=True)
+    systemd_units.run_command("systemctl", "stop", *DATABASE_SYSTEMD_UNITS)
+    for directory in filter(Path.exists, (builtin_database.STATE_DIRECTORY, builtin_database.PUBLIC_DIRECTORY)):
+        shutil.rmtree(directory)
+
+
+def wait_for_service_users(url: str) -> None:
+    """Wait until the agent has given each service its own user, because it then ends all other sessions."""
+    if read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY)) >= _MIN_FORMAT_LEVEL_FOR_SERVICE_USERS:
+        asyncio.run(_wait_until_usable(url, service_users.SERVICE_USERS_ENABLED_FILE))
+
+
+def configure_server(data: Path, clients: Collection[str], *, is_first: bool) -> None:
+    """Configure a server that ``create_server`` has made. On the first host, also start it and wait for it."""
     for folder in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY, builtin_database.PUBLIC_DIRECTORY):
         folder.mkdir(exist_ok=True)
         folder.chmod(0o755)  # the agent starts before the other files are placed
     shutil.chown(builtin_database.PUBLIC_DIRECTORY, DATABASE_SERVER_COMMON_NAME)
-    database_users.issue_missing_certificates(list_database_clients(options))
+    database_users.issue_missing_certificates(clients)
     if not DATABASE_AGENT_CONFIG_FILE.exists():
         systemd_units.write_public_file(DATABASE_AGENT_CONFIG_FILE, toml_io.dump(_build_agent_configuration()))
     if is_first:
         systemd_units.reload_systemd()
         systemd_units.run_command("systemctl", "start", *DATABASE_SYSTEMD_UNITS)
-        asyncio.run(_wait_until_usable(builtin_database.build_client_url(incoming / service_names.COORDINATOR_SERVICE)))
+        asyncio.run(_wait_until_usable(builtin_database.build_client_url(data / service_names.COORDINATOR_SERVICE)))
 
 
-def _create_server_files(incoming: Path, domain: DomainId, options: HostOptions, *, is_first: bool) -> None:
+def create_server(
+    data: Path, staging: Path, domain: str, options: HostOptions, clients: Collection[str], *, is_first: bool
+) -> None:
+    """Create the server's directory, and a certificate in the directory of each of the ``clients`` in ``data``."""
     coordinator = service_config.load_operator_identity(
-        str(incoming / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE))
+        str(data / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE))
     )
     address, organization = _parse_server_address(options), coordinator.operator.hex()
     server, server_key = pinned_certificates.generate(organization, DATABASE_SERVER_COMMON_NAME, (address, LOOPBACK))
     client, client_key = pinned_certificates.generate(organization, POSTGRESQL_USER_NAME)
-    for service in list_database_clients(options):
-        HostDisk(incoming / service).write(builtin_database.CLIENT_CERTIFICATE_FILE, client + client_key)
-    disk = HostDisk(incoming / _STAGING_DIRECTORY / service_names.DATABASE_AGENT_SERVICE)
+    for service in clients:
+        with open_directories.open_or_create_directory(data / service) as directory:
+            open_directories.write_owner_only_file(
+                directory, builtin_database.CLIENT_CERTIFICATE_FILE, client + client_key
+            )
+    fsync_directory(data)
+    disk = HostDisk(staging / service_names.DATABASE_AGENT_SERVICE)
     disk.write(files.SERVER_CERTIFICATE_FILE, server)
     disk.write(files.SERVER_PRIVATE_KEY_FILE, server_key)
     if is_first:
         disk.write(files.FORCE_NEW_CLUSTER_MARKER_FILE, b"")
-    introduction = DatabaseHostAnnouncement(domain, coordinator.operator, options.name, address, server, client)
+    domain_id = DomainId(bytes.fromhex(domain))
+    introduction = DatabaseHostAnnouncement(domain_id, coordinator.operator, options.name, address, server, client)
     disk.write(
         files.OWN_ADDRESS_AND_CERTIFICATES_FILE,
         DATABASE_HOST_ANNOUNCEMENT_CODEC.encode(introduction, coordinator.key.sign_ed25519),
     )
+    database_users.discard_certificates()
+    # No change of owner is needed: systemd gives the directory to the unit's user.
+    (staging / service_names.DATABASE_AGENT_SERVICE).rename(builtin_database.STATE_DIRECTORY)
+    fsync_directory(builtin_database.STATE_DIRECTORY.parent)
 
 
 def _build_agent_configuration() -> schema.DatabaseConfiguration:
@@ -182,9 +231,12 @@ def _find_postgresql_programs() -> Path:
     return max(found, key=lambda path: int(path.parent.name))
 
 
-async def _wait_until_usable(url: str) -> None:
+async def _wait_until_usable(url: str, file: str = files.SERVER_ADDRESSES_FILE) -> None:
+    """Wait until the agent has published a file, and the server accepts a connection."""
     try:
         async with asyncio.timeout(STARTUP_TIMEOUT_SECONDS):
+            while not (builtin_database.PUBLIC_DIRECTORY / file).exists():  # noqa: ASYNC110 - another process writes it
+                await asyncio.sleep(0.2)
             while True:
                 with suppress(OperatorError, RepositoryUnavailable):  # the user may not exist yet
                     await (await postgresql.connect(url)).close()
@@ -193,5 +245,5 @@ async def _wait_until_usable(url: str) -> None:
     except TimeoutError:
         raise UnreachableError(
             f"the database has not started within {STARTUP_TIMEOUT_SECONDS:.0f} seconds",
-            "read journalctl -u 'keystead-database*', and run the command again",
+            "check that --address is this host, read journalctl -u 'keystead-database*', and run the command again",
         ) from None

@@ -38,7 +38,7 @@ _NETWORK_DROP_IN_PATH: Final = "/etc/systemd/system/keystead-{name}.service.d/ne
 CONFIG_FILE_HEADER_COMMENT: Final = (
     "# Written by keystead. docs/reference/configuration.md has all fields, and their defaults.\n"
 )
-_NETWORK_DROP_IN: Final = """\
+NETWORK_DROP_IN: Final = """\
 # The unit has no network, but the database is reached over it.
 [Service]
 PrivateNetwork=no
@@ -207,7 +207,7 @@ class SystemdTarget(_SingleHostTarget):
         """Write the drop-in files that give units access to the database and the archives."""
         if settings.database is not None and _is_remote_database(settings.database):
             for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
-                _write_drop_in(options.root, _NETWORK_DROP_IN_PATH.format(name=service), _NETWORK_DROP_IN)
+                _write_drop_in(options.root, _NETWORK_DROP_IN_PATH.format(name=service), NETWORK_DROP_IN)
         archive_directories.prepare_directories(options.audit_archives, options.root)
         directories = " ".join(
             _quote_for_systemd(destination) for destination in options.audit_archives if "://" not in destination

@@ -138,6 +138,16 @@ def _require_systemd_host() -> None:
         )
 
 
+def require_units_run_this_program() -> None:
+    """Raise OperatorError unless the host has units, and ``keystead upgrade host`` has given them this program."""
+    _require_systemd_host()
+    installed, own = _find_program(_read_installed_units()), _find_program(systemd_units.render_units())
+    if PROGRESS_FILE.exists() or (installed and Path(installed).resolve() != Path(own).resolve()):
+        raise ForbiddenError(
+            f"not all services of this host run {own} yet", f"first run {format_command('upgrade', 'host')}"
+        )
+
+
 def _list_running_units() -> set[str]:
     listing = systemd_units.run_command(
         "systemctl", "list-units", "--plain", "--no-legend", "--state=active", "keystead-*"
