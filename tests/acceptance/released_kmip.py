@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from keystead.core.kmip import ttlv
 from keystead.core.kmip.constants import Reason, Tag
 from keystead.core.kmip.messages import Version
+from keystead.primitives.server_certificates import select_anchors
 from tests.acceptance.kmip_client import KmipClient
 from tests.kmip_messages import make_batch_item
 
@@ -18,19 +19,21 @@ def replay_kmip_request(service, client_directory, fields):
     """Return the response's payload or the reason of the failure, in the form in which they were recorded."""
     directory = Path(client_directory)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # The server's certificate will expire, so it is compared with the pinned one instead of being validated.
+    # The server's certificate will expire, so only its signature is checked.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     context.load_cert_chain(directory / "client.pem", directory / "client.key")
     if "ciphers" in fields:
         context.maximum_version = ssl.TLSVersion.TLSv1_2
         context.set_ciphers(fields["ciphers"])
-    pinned = ssl.PEM_cert_to_DER_cert((directory / fields.get("pinned", "ca.pem")).read_text())
+    pinned = (directory / fields.get("pinned", "ca.pem")).read_bytes()
     port = tomllib.loads((service.data / "run" / "kmip.toml").read_text())["port"]
     item = make_batch_item(fields["code"], *decode_fields(bytes.fromhex(fields["payload"])))
     try:
         with KmipClient(SimpleNamespace(host="127.0.0.1", port=port), Version(1, fields["minor"]), context) as client:
-            assert client.socket.getpeercert(binary_form=True) == pinned
+            assert select_anchors(
+                pinned, ssl.DER_cert_to_PEM_cert(client.socket.getpeercert(binary_form=True)).encode()
+            )
             (result,) = client.send(item)
     except (ssl.SSLError, ConnectionError):
         return NOT_ADMITTED

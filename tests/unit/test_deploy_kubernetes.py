@@ -14,7 +14,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from keystead.admin.provision.layouts.kubernetes import build_objects
+from keystead.admin.provision.layouts.kubernetes import build_objects, issue_https_certificates
 from keystead.errors import NotFoundError
 from keystead.host.config.pods import (
     ARCHIVER_KEY_FILE,
@@ -44,6 +44,7 @@ from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import Installation
 from keystead.host.service_names import locate_key_of_other_host
+from keystead.primitives.server_certificates import KeyPair, create_server_certificate, find_anchor
 
 ROOT = Path(__file__).parents[2]
 CHART = ROOT / "deploy" / "helm" / "keystead"
@@ -66,7 +67,9 @@ SETTINGS = ProductionSettings(
 )
 INSTALLATION = Installation(account_id="111122223333", region=SETTINGS.region, domain=SETTINGS.domain)
 SETTINGS_WITH_ARCHIVE = replace(SETTINGS, audit_archives=("s3://trails/keystead",))
-CERTIFICATES = dict.fromkeys(("keystead-tls", "keystead-identity-tls", "keystead-kmip-tls"), (b"certificate", b"key"))
+CERTIFICATES = dict.fromkeys(
+    ("keystead-tls", "keystead-identity-tls", "keystead-kmip-tls"), create_server_certificate(["keystead"], 0)
+)
 POD_SERVICES = list_pod_services(tuple(MODULES), SETTINGS)
 
 
@@ -102,6 +105,14 @@ def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:
     assert b64decode(found["Secret", "keystead-archiver"]["data"]["operator_key"]) == b"the archiver's operator_key"
     for name in CERTIFICATES:
         assert found["Secret", name]["data"].keys() == {"ca.crt", "tls.crt", "tls.key"}
+
+
+def test_an_identity_service_that_is_added_later_is_already_trusted() -> None:
+    issued = issue_https_certificates(["keystead.kms.svc"], 0, has_identity=False)
+    front_end, identity = KeyPair(*issued["keystead-tls"]), KeyPair(*issued["keystead-identity-tls"])
+    assert identity.has_names(["keystead-identity.kms.svc"])
+    assert identity.key != front_end.key
+    assert find_anchor(identity.chain) == find_anchor(front_end.chain) != b""
 
 
 def make_kubernetes_objects(folder: Path, roles: Iterable[str]) -> list[dict[str, Any]]:

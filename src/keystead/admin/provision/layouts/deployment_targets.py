@@ -29,7 +29,7 @@ from keystead.output import formatting
 from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.copying import move_to_postgresql
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.server_certificates import Authority, create_server_certificate
+from keystead.primitives.server_certificates import create_server_certificate
 
 KUBERNETES_OBJECTS_FILE: Final = "keystead.json"
 _URL_PARAMETERS_WITH_FILE_PATHS: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
@@ -301,15 +301,7 @@ class KubernetesTarget(DeploymentTarget):
                 SystemRandomness(),
             )
         now = HostClock().now()
-        certificates = {}
-        if options.tls_names:
-            authority = Authority.generate(now)
-            for name in (
-                kubernetes.TLS_SECRET_NAME,
-                *([kubernetes.IDENTITY_TLS_SECRET_NAME] if options.identity else []),
-            ):
-                pair = authority.issue(options.tls_names, now)
-                certificates[name] = (pair.chain, pair.key)
+        certificates = kubernetes.issue_https_certificates(options.tls_names, now, has_identity=options.identity)
         for service, names in options.plan_server_certificates().items():
             certificates[kubernetes.TLS_SERVER_SECRET_NAME.format(service=service)] = create_server_certificate(
                 names, now

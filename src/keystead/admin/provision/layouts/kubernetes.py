@@ -1,8 +1,9 @@
 """Builds the Secrets and ConfigMaps with the files of a new domain, which the chart in ``deploy/helm`` mounts."""
 
 import json
+import re
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,7 +13,7 @@ from keystead.errors import NotFoundError
 from keystead.host import service_names
 from keystead.host.config import pods, production, toml_io
 from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, Installation
-from keystead.primitives.server_certificates import find_anchor
+from keystead.primitives.server_certificates import Authority, find_anchor
 
 SETTINGS_CONFIG_MAP_NAME: Final = "keystead-configuration"
 DOMAIN_CONFIG_MAP_NAME: Final = "keystead-domain"
@@ -98,6 +99,23 @@ def build_objects(
         items.append(_build_secret(ARCHIVER_SECRET_NAME, _read_files_as_base64(archiver)))
     items += [_build_tls_secret(name, certificate) for name, certificate in certificates.items()]
     return {"apiVersion": "v1", "kind": "List", "items": items}
+
+
+def issue_https_certificates(names: Sequence[str], now: int, *, has_identity: bool) -> dict[str, tuple[bytes, bytes]]:
+    """Return chains and keys from one authority, by the name of their Secret; none without names.
+
+    An authority signs only once. So an identity service that may be added later gets its certificate now, provided
+    that one of the names reveals the namespace.
+    """
+    if not names:
+        return {}
+    host = pods.format_host_name(service_names.IDENTITY_SERVICE)
+    in_cluster = [name.replace("keystead", host, 1) for name in names if re.match(r"keystead\.[^.]+\.svc\b", name)]
+    authority = Authority.generate(now)
+    pairs = {TLS_SECRET_NAME: authority.issue(names, now)}
+    if has_identity or in_cluster:
+        pairs[IDENTITY_TLS_SECRET_NAME] = authority.issue(tuple(dict.fromkeys((*names, *in_cluster, host))), now)
+    return {secret: (pair.chain, pair.key) for secret, pair in pairs.items()}
 
 
 def build_objects_of_added_service(
