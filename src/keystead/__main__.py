@@ -40,6 +40,10 @@ def _run_on_linux() -> int:
             from keystead.bootstrap.backup_proof import run  # noqa: PLC0415
 
             return run()
+        case ["pod-agent"]:
+            from keystead.admin.cluster.agent import serve  # noqa: PLC0415
+
+            return serve(_run_cli)
         case ["health", "--config", config, *option] if option in ([], ["--live"], ["--newest-domain"]):
             # Service managers run this every few seconds, and loading the full CLI takes longer than the check itself.
             from keystead.admin.status.health import show_health  # noqa: PLC0415
@@ -55,13 +59,17 @@ def _run_on_linux() -> int:
 
             reopen_closed_standard_streams()
             try_print_message("starting")
+    return _run_cli(sys.argv[1:])
+
+
+def _run_cli(arguments: list[str]) -> int:
     gc.disable()
     from keystead.cli.app import run_cli  # noqa: PLC0415
 
     # Loaded modules are never garbage, so no collection needs to scan them.
     gc.freeze()
     gc.enable()
-    return run_cli(sys.argv[1:])
+    return run_cli(arguments)
 
 
 if __name__ == "__main__":

@@ -43,10 +43,10 @@ from keystead.cli.options import (
     JsonOption,
     is_data_directory_named,
 )
-from keystead.cli.selection import read_selection
+from keystead.cli.selection import read_selection, split_cluster_options
 from keystead.errors import OperatorError, UsageError
 from keystead.host import manual
-from keystead.host.advice import Selection, complete_commands, select_installation
+from keystead.host.advice import Selection, complete_commands, select_cluster, select_installation
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message, stream_lines
@@ -64,6 +64,14 @@ app = typer.Typer(
 def handle_global_options(
     *,
     version: Annotated[bool, typer.Option("--version", help="Print the version and exit.", is_eager=True)] = False,
+    namespace: Annotated[  # noqa: ARG001 - for the help: run_cli has taken it
+        str | None,
+        typer.Option("--namespace", metavar="NAME", help="Use the installation in this Kubernetes namespace."),
+    ] = None,
+    context: Annotated[  # noqa: ARG001
+        str | None,
+        typer.Option("--context", metavar="NAME", help="The context of kubectl.", show_default="the current one"),
+    ] = None,
 ) -> None:
     """Handle the options that work without a command."""
     if version:
@@ -287,10 +295,21 @@ def _arrange_help(root: TyperGroup) -> None:
 
 def run_cli(arguments: list[str]) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
+    cluster, arguments = split_cluster_options(arguments)
+    with select_cluster(tuple(word for option in cluster.items() for word in option)):
+        return _run_command(arguments, cluster)
+
+
+def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
     selection = Selection()
     try:
         commands = build_cli(*arguments[:1])
         warn_about_ignored_options(commands, arguments)
+        if cluster:
+            from keystead.cli.cluster import run_on_cluster
+
+            run_on_cluster(commands, cluster, arguments)
+            return 0
         selection = read_selection(commands, arguments)
         with select_installation(selection):
             commands(arguments)

@@ -7,6 +7,7 @@ from typing import Annotated, Final
 import typer
 
 from keystead.errors import UsageError
+from keystead.host.advice import is_cluster_selected
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.directory_stamp import require_stamp
@@ -31,6 +32,8 @@ def _require_named_or_own(context: typer.Context, data: Path) -> Path:
 
 def resolve_data_directory(context: typer.Context, data: Path) -> Path:
     """Fall back to the production data directory if none was specified and the default one does not exist."""
+    if is_cluster_selected():
+        return data
     _require_named_or_own(context, data)
     is_explicit = is_data_directory_named(context)
     # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from keystead.cli.app import build_cli, run_cli
+from keystead.cli.selection import split_cluster_options
 from keystead.host.terminal import ExitStatus, print_message, use_utf8_and_line_feeds
 
 CLIENT_COMMANDS: Final = (
@@ -18,7 +19,8 @@ def run_client_cli(arguments: list[str]) -> int:
     """Run a command unless it needs Linux, and return its exit status."""
     if sys.platform == "win32":
         use_utf8_and_line_feeds()
-    if command := _find_server_command([argument for argument in arguments if argument != "--"]):
+    words = [argument for argument in arguments if argument != "--"]
+    if command := "--namespace" if split_cluster_options(words)[0] else _find_server_command(words):
         print_message(
             f"keystead {command} needs Linux",
             f"run it on the Keystead host; this computer can run: {', '.join(CLIENT_COMMANDS)}",

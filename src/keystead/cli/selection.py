@@ -16,6 +16,15 @@ from keystead.host.directory_stamp import has_valid_stamp
 _STATE_BELOW_ROOT: Final = Path(*STATE_DIRECTORY.parts[1:])
 
 
+def split_cluster_options(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+    """Return the options in front of a command that select a Kubernetes namespace, and the other arguments."""
+    options, remaining = {}, list(arguments)
+    while remaining and remaining[0].partition("=")[0] in {"--namespace", "--context"}:
+        name, sign, value = remaining.pop(0).partition("=")
+        options[name] = value if sign or not remaining else remaining.pop(0)
+    return options, remaining
+
+
 def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: ANN401 - typer keeps the type private
     """Return the selection of a command line. The parser reports invalid ones later."""
     options: dict[str, str] = {}

@@ -3,9 +3,11 @@
 import json
 import time
 import weakref
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from http import HTTPStatus
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 import msgspec
 from botocore import exceptions
@@ -60,8 +62,10 @@ class KmsClient:
         signature_version: str,
         ca_bundle: str | None,
         user_agent: str,
+        post: Callable[[dict[str, str], bytes], tuple[int, bytes]] | None = None,
     ) -> None:
-        """Raise ForbiddenError if the endpoint needs TLS and has none."""
+        """Raise ForbiddenError if the endpoint needs TLS and has none. ``post`` replaces the connection to it."""
+        self._post = post
         self.endpoint, self.region = require_secure_url(endpoint), region
         self._credentials, self._user_agent = credentials, user_agent
         self._signer = AUTH_TYPE_MAPS[signature_version]
@@ -146,7 +150,11 @@ class KmsClient:
 
     def _send(self, service: str, headers: dict[str, str], body: bytes) -> HttpResponse:
         request = AWSRequest("POST", self.endpoint, headers | {"User-Agent": self._user_agent}, body)
+        if self._post is not None:
+            request.headers["Host"] = urlsplit(self.endpoint).netloc
         self._signer(self._get_current_credentials(), service, self.region).add_auth(request)
+        if self._post is not None:
+            return HttpResponse(*self._post(dict(request.headers.items()), body))
         try:
             response = self._http.send(request.prepare())
         except exceptions.SSLError as error:

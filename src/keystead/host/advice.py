@@ -59,6 +59,27 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _SELECTION: Final[ContextVar[Selection]] = ContextVar("selection")
+_CLUSTER_OPTIONS: Final[ContextVar[tuple[str, ...]]] = ContextVar("cluster", default=())
+
+
+@contextmanager
+def select_cluster(options: tuple[str, ...]) -> Iterator[None]:
+    """Make the commands of a ``with`` block act on the Kubernetes namespace that these options name."""
+    token = _CLUSTER_OPTIONS.set(options)
+    try:
+        yield
+    finally:
+        _CLUSTER_OPTIONS.reset(token)
+
+
+def is_cluster_selected() -> bool:
+    """Return whether the running command has the option ``--namespace``."""
+    return bool(_CLUSTER_OPTIONS.get())
+
+
+def format_kubectl_command(*words: str) -> str:
+    """Return a ``kubectl`` command line for the selected namespace."""
+    return shlex.join(("kubectl", *_CLUSTER_OPTIONS.get(), *words))
 
 
 @contextmanager
@@ -84,6 +105,9 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
 
     It acts on the selected installation, unless ``data`` or ``root`` names another one.
     """
+    if cluster := _CLUSTER_OPTIONS.get():
+        is_elsewhere = is_among(" ".join(map(str, words)), (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS))
+        return format_remote_command(*words) if is_elsewhere else format_remote_command(*cluster, *words)
     options = _choose_options(" ".join(map(str, words)), _SELECTION.get(Selection()), data, root)
     index = len(_COMMAND_WITH_LEADING_OPTIONS)
     if words[:index] != _COMMAND_WITH_LEADING_OPTIONS:
@@ -102,21 +126,22 @@ def complete_commands(text: str) -> str:
 
 
 def _choose_options(command: str, selection: Selection, data: Path | None, root: Path | None) -> Sequence[object]:
-    if _is_among(command, _COMMANDS_WITHOUT_INSTALLATION):
+    if is_among(command, _COMMANDS_WITHOUT_INSTALLATION):
         return ()
-    if _is_among(command, _CLIENT_COMMANDS):
+    if is_among(command, _CLIENT_COMMANDS):
         return selection.client_options
-    if _is_among(command, _HOST_COMMANDS):
+    if is_among(command, _HOST_COMMANDS):
         root = root or selection.root
         return () if root == Path("/") else ("--root", root)
-    if data is None and selection.document_options and _is_among(command, _COMMANDS_THAT_READ_DOCUMENTS):
+    if data is None and selection.document_options and is_among(command, _COMMANDS_THAT_READ_DOCUMENTS):
         return selection.document_options
-    selected = selection.main_data if _is_among(command, _COMMANDS_FOR_ALL_REGIONS) else selection.data
+    selected = selection.main_data if is_among(command, _COMMANDS_FOR_ALL_REGIONS) else selection.data
     # A user who has named the default directory may have to, for example because $KEYSTEAD_DATA names another one.
     if selected is None and data in {None, DEFAULT_DATA_DIRECTORY}:
         return ()
     return ("--data", data or selected)
 
 
-def _is_among(command: str, beginnings: Sequence[str]) -> bool:
+def is_among(command: str, beginnings: Sequence[str]) -> bool:
+    """Return whether a command begins with the words of one of these."""
     return any(f"{command} ".startswith(f"{beginning} ") for beginning in beginnings)

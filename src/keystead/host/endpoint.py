@@ -33,6 +33,7 @@ SHARED_USER_ISOLATION: Final = "one user (development)"
 """The isolation between services under ``keystead up``. This string is stored, and appears in JSON output."""
 SEPARATE_USERS_ISOLATION: Final = "one user for each role"
 """The isolation between services under systemd or in containers. Also stored, and in JSON output."""
+POD_ISOLATION: Final = "one pod for each service"
 DOMAIN_MEMBERSHIP_HEALTH_COMPONENT: Final = "listed"
 """The entry in the identity service's health response that says whether the domain has authorized its key."""
 RESPONSE_TIMEOUT_SECONDS: Final = 8.0
@@ -334,7 +335,7 @@ async def wait_for_identity_service(host: str, port: int, *, tls: bool) -> bool:
 async def is_healthy(host: str, port: int, *, tls: bool) -> bool:
     """Return whether ``GET /healthz`` returns 200."""
     return (
-        await fetch_raw_response(host, port, "/healthz", _create_unverified_tls_context() if tls else None)
+        await fetch_raw_response(host, port, "/healthz", create_loopback_tls_context() if tls else None)
     ).startswith(b"HTTP/1.1 200 ")
 
 
@@ -344,7 +345,7 @@ async def fetch_component_health(host: str, port: int, *, tls: bool) -> Mapping[
     This path is used because it is the only one that front ends of version 0.1.0 support, and they may still be running
     during an upgrade.
     """
-    raw_response = await fetch_raw_response(host, port, "/healthz", _create_unverified_tls_context() if tls else None)
+    raw_response = await fetch_raw_response(host, port, "/healthz", create_loopback_tls_context() if tls else None)
     try:
         return msgspec.json.decode(raw_response.partition(b"\r\n\r\n")[2], type=dict[str, bool])
     except msgspec.DecodeError:
@@ -365,9 +366,8 @@ async def fetch_raw_response(host: str, port: int, path: str, context: ssl.SSLCo
         return b""
 
 
-def _create_unverified_tls_context() -> ssl.SSLContext:
-    # The certificate is for the public host name, not for loopback. Nothing secret is sent: this only asks whether the
-    # process behind our own socket is ready.
+def create_loopback_tls_context() -> ssl.SSLContext:
+    """Return a context for this host's own socket, whose certificate is for the public host name and is not checked."""
     context = ssl.create_default_context()
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

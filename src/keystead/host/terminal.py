@@ -26,6 +26,7 @@ from keystead import errors
 from keystead.core.printable import escape_unprintable
 from keystead.host.manual import list_reading_hints
 
+CONFIRMATION_PROMPT: Final = " Type yes: "
 _STDOUT_DESCRIPTOR: Final = 1
 _STDERR_DESCRIPTOR: Final = 2
 _TERMINAL_DEVICE_PATH: Final = Path("CONOUT$" if sys.platform == "win32" else "/dev/tty")
@@ -36,6 +37,12 @@ _MAX_PIPE_MESSAGE_BYTES: Final = 4096
 def print_message(line: str, *details: str) -> None:
     """Write a message to standard error."""
     sys.stderr.write(_format_message(line, *details))
+    sys.stderr.flush()
+
+
+def print_message_line(line: str) -> None:
+    """Write a line of another process's message to standard error."""
+    sys.stderr.write(_format_lines((line,)))
     sys.stderr.flush()
 
 
@@ -95,7 +102,7 @@ def confirm(question: str) -> bool | None:
     """Ask the user to type yes; return None if standard input is not a terminal."""
     if not sys.stdin.isatty():
         return None
-    sys.stderr.write(f"{escape_unprintable(question)} Type yes: ")
+    sys.stderr.write(f"{escape_unprintable(question)}{CONFIRMATION_PROMPT}")
     sys.stderr.flush()
     return sys.stdin.readline().strip() == "yes"
 

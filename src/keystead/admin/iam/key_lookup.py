@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from keystead import errors
+from keystead.admin.cluster.endpoints import CLUSTER_VIEW
 from keystead.admin.iam.principals import PrincipalAttachments, TemporaryCredentialsOptions, issue_session
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.client.kms_client import KmsClient, build_credentials
@@ -40,7 +41,8 @@ class KeyLookup:
         self._data = options.data
         self._account = account
         self._reader = options.read_as
-        self.endpoint = read_endpoint_file(options.data)
+        self._cluster = CLUSTER_VIEW.get()
+        self.endpoint = read_endpoint_file(options.data) if self._cluster is None else self._cluster.endpoint
         self.region = options.region or self.endpoint.region
         self.ca_bundle = str(options.ca_bundle or self.endpoint.ca_bundle)
 
@@ -69,6 +71,7 @@ class KeyLookup:
             signature_version="v4",
             ca_bundle=self.ca_bundle or None,
             user_agent="keystead-access",
+            post=None if self._cluster is None else self._cluster.post,
         )
 
     def build_arn(self, key: str) -> str | None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from keystead.admin.domain import files
 from keystead.admin.kmip.server import describe_server
-from keystead.errors import ForbiddenError, FormatError, NotFoundError
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema
 from keystead.host.config.toml_io import load
@@ -49,7 +49,7 @@ def read_rsa_certificate(data: Path) -> bytes:
     """Return the second certificate of a host that has a KMIP service, PEM; empty if there is none to read."""
     try:
         return extract_certificates(_locate_file(data).read_bytes())
-    except (OSError, FormatError):
+    except (OSError, FormatError, OperatorError):
         return b""
 
 

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import msgspec
 
+from keystead.admin.cluster.endpoints import CLUSTER_VIEW
 from keystead.errors import FormatError
 from keystead.host import service_names
 from keystead.host.config import production, schema
@@ -29,6 +30,11 @@ class ServerDescription(msgspec.Struct, frozen=True):
 
 def describe_server(data: Path) -> ServerDescription:
     """Return the KMIP service's host name, port and certificate, as far as its configuration gives them."""
+    if (cluster := CLUSTER_VIEW.get()) is not None:
+        server = cluster.servers.get(service_names.KMIP_SERVICE)
+        if server is None:
+            return ServerDescription()
+        return ServerDescription(server.port, server.host, server.authority or server.chain)
     configured = production.find_configuration_directory(data)
     path = (configured or data / RUN_DIRECTORY) / f"{service_names.KMIP_SERVICE}.toml"
     if not path.exists():

@@ -157,14 +157,17 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     erasures: ErasuresReport | None = None
 
 
-async def collect_facts(data: Path) -> HostFacts:
-    """Examine a data directory and its services; raises OperatorError if Keystead has never been started there."""
-    endpoint = read_endpoint_file(data)
+async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: ServiceFacts | None = None) -> HostFacts:
+    """Examine a data directory and its services; raises OperatorError if Keystead has never been started there.
+
+    On Kubernetes, the caller supplies the endpoint, and what the services in the pods have said.
+    """
+    endpoint = endpoint or read_endpoint_file(data)
     backup_command = format_backup_command(data)
     recovery_key_warnings = coverage.find_recovery_key_warnings(data)
     with chdir(data):  # the addresses of sockets are relative
         directory = Path.cwd()
-        services = await _query_services(endpoint)
+        services = await (_query_services(endpoint) if pods is None else _add_coordinator(pods))
         is_running = services.components or services.domain
         unit_problems, unit_warnings = await service_checks.check_systemd_services() if is_running else ([], [])
         repository = data_directory.locate_repository(Path())
@@ -206,13 +209,20 @@ async def collect_facts(data: Path) -> HostFacts:
         )
 
 
+async def _add_coordinator(services: ServiceFacts) -> ServiceFacts:
+    domain = await _query_domain_status()
+    rotation = None if domain is None else await _query_rotation_status()
+    levels = await query_format_levels()
+    return msgspec.structs.replace(services, domain=domain, rotation=rotation, format_levels=levels)
+
+
 async def _query_services(endpoint: Endpoint) -> ServiceFacts:
     domain = await _query_domain_status()
     components = await _query_components(endpoint, endpoint.url)
     reports = await asyncio.gather(*map(_query_processes, _QUERIED_SERVICES))
     processes = dict(zip(_QUERIED_SERVICES, reports, strict=True))
     first = {service: processes[service][service] for service in processes}
-    connected = _read_values(first[service_names.HOST_LINK_SERVICE], metrics.HOST_CONNECTED_METRIC.name)
+    connected = read_values(first[service_names.HOST_LINK_SERVICE], metrics.HOST_CONNECTED_METRIC.name)
     hosts = [HostReport(name, bool(value)) for name, value in connected.items()]
     url = urlsplit(endpoint.url)
     return ServiceFacts(
@@ -245,7 +255,8 @@ async def _query_first_process(service: str) -> MonitoringReport | None:
     return reports[service]
 
 
-def _read_values(report: MonitoringReport | None, metric: str) -> dict[str, int]:
+def read_values(report: MonitoringReport | None, metric: str) -> dict[str, int]:
+    """Return the values of a metric by its first label."""
     samples = () if report is None else report.samples
     return {sample.labels[0]: int(sample.value) for sample in samples if sample.metric == metric}
 
@@ -256,13 +267,13 @@ async def _count_unarchived_files(archiver: MonitoringReport | None) -> dict[str
     One reading cannot tell: a single missing file may be on its way, or may be all that a quiet host wrote in a week.
     """
     metric = metrics.UNARCHIVED_AUDIT_FILES_METRIC.name
-    lagging = {name: count for name, count in _read_values(archiver, metric).items() if count}
+    lagging = {name: count for name, count in read_values(archiver, metric).items() if count}
     for _ in range(_MAX_ARCHIVER_POLLS):
         if not lagging or archiver is None:
             break
         await asyncio.sleep(_ARCHIVER_POLL_SECONDS)
         archiver = await _query_first_process(service_names.AUDIT_ARCHIVER_SERVICE)
-        counts = lagging | _read_values(archiver, metric)
+        counts = lagging | read_values(archiver, metric)
         lagging = {name: counts[name] for name in lagging if counts[name]}
     return lagging
 

@@ -6,11 +6,14 @@ from pathlib import Path
 
 import msgspec
 
+from keystead.admin.cluster.kubectl import get_selected_cluster
+from keystead.admin.cluster.status import fetch_status
 from keystead.admin.status import (
     judging,
     printing,
 )
 from keystead.admin.status.facts import HostFacts, collect_facts
+from keystead.admin.status.report import StatusReport
 from keystead.host import data_directory, terminal
 from keystead.output.formatting import format_command
 
@@ -20,11 +23,8 @@ def show_status(data: Path, *, check: bool = False, as_json: bool) -> int:
 
     Returns UNREACHABLE if keys cannot be used, FAILED if ``check`` finds any other problem, and else DONE.
     """
-    facts = asyncio.run(collect_facts(data))
-    report = judging.build_report(facts)
-    if check:
-        failures = [*judging.list_failed_checks(facts), *_check_further_regions(facts)]
-        report = msgspec.structs.replace(report, failed_checks=failures)
+    cluster = get_selected_cluster()
+    report = _examine_host(data, check=check) if cluster is None else fetch_status(cluster, check=check)
     if as_json:
         terminal.print_json(report)
     elif report.failed_checks is not None:
@@ -34,6 +34,15 @@ def show_status(data: Path, *, check: bool = False, as_json: bool) -> int:
     if not report.healthy:
         return terminal.ExitStatus.UNREACHABLE
     return terminal.ExitStatus.FAILED if report.failed_checks else terminal.ExitStatus.DONE
+
+
+def _examine_host(data: Path, *, check: bool) -> StatusReport:
+    facts = asyncio.run(collect_facts(data))
+    report = judging.build_report(facts)
+    if not check:
+        return report
+    failures = [*judging.list_failed_checks(facts), *_check_further_regions(facts)]
+    return msgspec.structs.replace(report, failed_checks=failures)
 
 
 def _check_further_regions(facts: HostFacts) -> Iterator[str]:

@@ -12,6 +12,7 @@ from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, Rot
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryError
 from keystead.host import service_names
+from keystead.host.advice import format_kubectl_command, is_cluster_selected
 from keystead.host.data_directory import LOG_DIRECTORY
 from keystead.host.endpoint import SHARED_USER_ISOLATION
 from keystead.output.formatting import format_command
@@ -68,7 +69,7 @@ def find_problems(
         log = _suggest_reading_log(service_names.FRONT_END_SERVICE, data, has_supervisor=has_supervisor)
         yield Problem("the service runs, but does not answer in time", _OVERLOAD_ADVICE + log)
         return
-    if not components and domain is None:
+    if not components and domain is None and not is_cluster_selected():
         start = (
             format_command("up", data=data)
             if has_supervisor
@@ -180,6 +181,8 @@ def _find_host_problems(disconnected_hosts: Collection[str], data: Path) -> Iter
 
 
 def _suggest_reading_log(service: str, data: Path, *, has_supervisor: bool) -> str:
+    if is_cluster_selected():
+        return format_kubectl_command("describe", "pods", "--selector", f"keystead/role={service}")
     return (
         f"read {data / LOG_DIRECTORY / service}.log"
         if has_supervisor

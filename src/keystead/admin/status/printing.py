@@ -10,9 +10,7 @@ from keystead.admin.status import database_servers, journal_reach
 from keystead.admin.status.erasures import describe_erasures
 from keystead.admin.status.report import StatusReport
 from keystead.host import data_directory, manual, terminal
-from keystead.host.endpoint import (
-    SEPARATE_USERS_ISOLATION,
-)
+from keystead.host.endpoint import SHARED_USER_ISOLATION
 from keystead.host.system import HostClock
 from keystead.output.formatting import create_console, create_table, format_command
 
@@ -79,7 +77,7 @@ def _describe_service(report: StatusReport) -> str:
 def _print_isolation(isolation: str) -> None:
     console = create_console()
     console.print(f"isolation: {isolation}")
-    if isolation != SEPARATE_USERS_ISOLATION:
+    if isolation == SHARED_USER_ISOLATION:
         console.print("           to move to production: keystead help production")
 
 

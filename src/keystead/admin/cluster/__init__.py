@@ -1,0 +1,1 @@
+"""Runs operator commands against an installation on Kubernetes, through ``kubectl``."""

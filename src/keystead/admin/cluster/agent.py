@@ -1,0 +1,59 @@
+"""``keystead pod-agent``: answers an operator's command on the standard streams of ``kubectl exec``.
+
+It can do nothing that ``kubectl exec`` does not already allow. It shares its service's memory limit, so it loads only
+the code that a request needs.
+"""
+
+# ruff: noqa: PLC0415
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from msgspec import convert
+
+from keystead.admin.cluster import pod_facts
+from keystead.admin.cluster.pipe import Pipe, PipeClosedError
+from keystead.errors import OperatorError
+from keystead.host.config.production import STATE_DIRECTORY
+from keystead.host.terminal import ExitStatus, print_message
+
+
+def serve(run_cli: Callable[[list[str]], int]) -> int:
+    """Answer requests until the input ends."""
+    os.umask(0o077)
+    pipe = Pipe(os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb"))
+    data = Path(os.environ.get("KEYSTEAD_DATA", STATE_DIRECTORY))
+    try:
+        with suppress(PipeClosedError):
+            while True:
+                _answer(pipe, data, pipe.receive(dict[str, Any]), run_cli)
+    except OperatorError as error:
+        print_message(error.problem, error.next_step)
+        return ExitStatus.FAILED
+    return ExitStatus.DONE
+
+
+def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[list[str]], int]) -> None:
+    match request["type"]:
+        case "FactsRequest":
+            pipe.send(pod_facts.collect_pod_facts(request["role"]))
+        case "PostRequest":
+            pipe.send(pod_facts.post_to_front_end(request["headers"], request["body"]))
+        case "StatusRequest":
+            from keystead.admin.cluster.status import StatusRequest, complete_status
+
+            pipe.send(complete_status(data, convert(request, StatusRequest)))
+        case "MirrorRequest":
+            from keystead.admin.cluster.mirror import serve_mirror
+
+            serve_mirror(pipe, data)
+        case "CommandRequest":
+            from keystead.admin.cluster.pod_command import run_command
+            from keystead.admin.cluster.remote_command import CommandRequest
+
+            pipe.send(run_command(pipe, data, convert(request, CommandRequest), run_cli))
+        case unknown:
+            raise OperatorError(f"this pod does not know {unknown}", "use the pod's version of Keystead")

@@ -1,0 +1,61 @@
+"""Messages between a command on an operator's computer and its agent in a pod, over ``kubectl exec``."""
+
+import threading
+from typing import IO, Any, Final, TypeVar, cast
+
+import msgspec
+
+from keystead.errors import PeerUnavailable
+
+T = TypeVar("T")
+
+AGENT_COMMAND: Final = "pod-agent"
+_LENGTH_BYTES: Final = 4
+_MAX_MESSAGE_BYTES: Final = 256 * 1024 * 1024
+
+
+class PipeClosedError(PeerUnavailable):
+    """The other end has ended, or has sent something unexpected."""
+
+
+class Message(msgspec.Struct, frozen=True, tag=True):
+    """A message, which carries the name of its class."""
+
+
+class Pipe:
+    """One end of a connection. Several threads may send. Methods raise PipeClosedError."""
+
+    def __init__(self, source: IO[bytes], sink: IO[bytes]) -> None:
+        self._source = source
+        self._sink = sink
+        self._sending = threading.Lock()
+        self.has_failed = False
+
+    def send(self, message: object) -> None:
+        """Send a message."""
+        encoded = msgspec.msgpack.encode(message)
+        try:
+            with self._sending:
+                self._sink.write(len(encoded).to_bytes(_LENGTH_BYTES) + encoded)
+                self._sink.flush()
+        except (OSError, ValueError):
+            self.has_failed = True
+            raise PipeClosedError("the connection was closed") from None
+
+    def receive(self, kind: type[T], max_bytes: int = _MAX_MESSAGE_BYTES) -> T:
+        """Wait for a message of this type."""
+        return cast("T", self.receive_any(kind, max_bytes))
+
+    def receive_any(self, kinds: object, max_bytes: int = _MAX_MESSAGE_BYTES) -> Any:  # noqa: ANN401 - a union is no type
+        """Wait for a message of one of the types in a union."""
+        try:
+            length = int.from_bytes(self._source.read(_LENGTH_BYTES))
+            return msgspec.msgpack.decode(self._source.read(min(length, max_bytes)), type=kinds)
+        except (OSError, ValueError, msgspec.DecodeError):
+            self.has_failed = True
+            raise PipeClosedError("no valid answer arrived") from None
+
+    def call(self, request: object, kind: type[T]) -> T:
+        """Send a request, and return its response."""
+        self.send(request)
+        return self.receive(kind)

@@ -1,0 +1,161 @@
+"""Runs a command in a pod as if it ran on the operator's computer: with its files, its terminal and its output."""
+
+import os
+import sys
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from keystead.admin.cluster.endpoints import Server, read_servers
+from keystead.admin.cluster.kubectl import Cluster
+from keystead.admin.cluster.pipe import Message, Pipe
+from keystead.admin.domain.files import read_document
+from keystead.client.output_file import create_output_file
+from keystead.core.text import to_utf8
+from keystead.errors import ForbiddenError
+from keystead.host import service_names, terminal
+
+_PRIVATE_KEY_MARKERS: Final = (b"PRIVATE KEY", b"AGE-SECRET-KEY-")
+_CA_SUFFIX: Final = ".ca.pem"
+_DEFAULT_OUTPUT_SUFFIXES: Final = (".profile", f".profile{_CA_SUFFIX}", ".request")
+_CLIENT_FILE_SUFFIXES: Final = (".pem", ".key")
+
+
+class CommandRequest(Message, frozen=True):
+    """A command line, and the part of the operator's computer that it refers to."""
+
+    cluster: Cluster
+    arguments: list[str]
+    paths: list[str]
+    """The arguments that name files."""
+    directory: str
+    files: dict[str, bytes | None]
+    """By absolute path. None stands for a directory."""
+    has_terminal: bool
+    servers: dict[str, Server]
+
+
+class Line(Message, frozen=True):
+    """A line of output."""
+
+    text: str
+    is_message: bool
+
+
+class Question(Message, frozen=True):
+    """A request for the user's confirmation."""
+
+    text: str
+
+
+class PostRequest(Message, frozen=True):
+    """A signed request for a front end."""
+
+    headers: dict[str, str]
+    body: bytes
+
+
+class Result(Message, frozen=True):
+    """The exit status, and the files that the command wrote."""
+
+    status: int
+    files: dict[str, bytes]
+
+
+_Event: TypeAlias = Line | Question | PostRequest | Result
+
+
+def run_in_pod(cluster: Cluster, role: str, arguments: Sequence[str], paths: Collection[str], output: str) -> int:
+    """Run a command beside a service, and return its exit status; raises OperatorError.
+
+    ``paths`` are the arguments that name files, and ``output`` is the one of them that may be written.
+    """
+    output_path = _make_absolute(output) if output else None
+    files = _read_files([_make_absolute(path) for path in paths], output_path)
+    pod = cluster.find_pod(role)
+    servers = read_servers(cluster) if role == service_names.AUTHENTICATION_SERVICE else {}
+    request = CommandRequest(cluster, [*arguments], [*paths], str(Path.cwd()), files, sys.stdin.isatty(), servers)
+    with cluster.connect(pod.name, role) as pipe:
+        pipe.send(request)
+        result = _follow_command(cluster, pipe)
+    save_files(result.files, output_path)
+    return result.status
+
+
+def _follow_command(cluster: Cluster, pipe: Pipe) -> Result:
+    front_end = None
+    with ExitStack() as stack:
+        while True:
+            message: _Event = pipe.receive_any(_Event)
+            match message:
+                case Line(text, is_message=True):
+                    terminal.print_message_line(text)
+                case Line(text):
+                    terminal.print_lines(text)
+                case Question(text):
+                    pipe.send(bool(terminal.confirm(text)))
+                case PostRequest() as request:
+                    if front_end is None:
+                        pod = cluster.find_pod(service_names.FRONT_END_SERVICE)
+                        front_end = stack.enter_context(cluster.connect(pod.name, pod.role))
+                    require_lookup(request)
+                    pipe.send(front_end.call(request, tuple[int, bytes]))
+                case Result() as result:
+                    return result
+
+
+def require_lookup(request: PostRequest) -> None:
+    """Raise ForbiddenError for a request that would use or change a key."""
+    # A compromised authentication service can sign as anyone, and lacks only a way to a front end.
+    targets = [value for name, value in request.headers.items() if name.lower() == "x-amz-target"]
+    if not all(target.partition(".")[2].startswith(("Describe", "List", "GetKeyPolicy")) for target in targets):
+        raise ForbiddenError("the pod tried to do more than look up keys", "find out whether it is compromised")
+
+
+def _make_absolute(path: str) -> Path:
+    return Path(os.path.normpath(Path(path).absolute()))
+
+
+def _read_files(paths: Sequence[Path], output: Path | None) -> dict[str, bytes | None]:
+    """Return the named files, and an empty one for each file that the command must not overwrite."""
+    taken = [path for suffix in _DEFAULT_OUTPUT_SUFFIXES for path in Path.cwd().glob(f"*{suffix}")]
+    if output is not None and output.is_dir():
+        taken += [path for path in output.iterdir() if path.suffix in _CLIENT_FILE_SUFFIXES]
+    files: dict[str, bytes | None] = dict.fromkeys(map(str, taken), b"")
+    for path in paths:
+        if path.parent.is_dir():
+            files[str(path.parent)] = None
+        if path.exists():
+            files[str(path)] = None if path.is_dir() else _read_public_file(path)
+    return files
+
+
+def _read_public_file(path: Path) -> bytes:
+    content = read_document(path)
+    if any(marker in to_utf8(content) for marker in _PRIVATE_KEY_MARKERS):
+        raise ForbiddenError(f"{path} has a private key, which must not enter the cluster", "name a file without it")
+    return content
+
+
+def save_files(files: Mapping[str, bytes], output: Path | None) -> None:
+    """Write the files of a command; raises OperatorError."""
+    for name, content in files.items():
+        path = _make_absolute(name)
+        _require_expected_file(path, output)
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        overwrite = path == output or (path.name.endswith(_CA_SUFFIX) and name.removesuffix(_CA_SUFFIX) in files)
+        with create_output_file(path, overwrite=overwrite, advice="choose another file with --output") as file:
+            file.write(content)
+
+
+def _require_expected_file(path: Path, output: Path | None) -> None:
+    # A compromised pod must not plant a file that another program on this computer runs, such as ~/.profile.
+    if output is None:
+        is_visible = not path.name.startswith(".")
+        is_expected = is_visible and path.parent == Path.cwd() and path.name.endswith(_DEFAULT_OUTPUT_SUFFIXES)
+    else:
+        is_client_file = path.parent == output and path.suffix in _CLIENT_FILE_SUFFIXES
+        is_expected = is_client_file or path in {output, Path(f"{output}{_CA_SUFFIX}")}
+    if not is_expected:
+        raise ForbiddenError(f"the pod tried to write {path}", "find out whether it is compromised")

@@ -1,0 +1,125 @@
+"""``keystead --namespace NAME status``: gathers the facts of all pods, and judges them like those of one host."""
+
+import asyncio
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from keystead.admin.cluster.endpoints import Server, build_endpoint, read_servers
+from keystead.admin.cluster.kubectl import Cluster, Pod
+from keystead.admin.cluster.pipe import Message
+from keystead.admin.cluster.pod_facts import FactsRequest, PodFacts
+from keystead.admin.status import facts, judging
+from keystead.admin.status.next_steps import Problem
+from keystead.admin.status.report import StatusReport
+from keystead.backup.full.create import require_installation
+from keystead.core import metrics
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import RepositoryUnavailable, UnreachableError
+from keystead.host import service_names
+from keystead.host.advice import select_cluster
+from keystead.host.config import production
+from keystead.host.system import HostClock
+
+
+class StatusRequest(Message, frozen=True):
+    """Asks the coordinator's pod, which can read the database and the backups, to complete the status."""
+
+    cluster: Cluster
+    servers: dict[str, Server]
+    pods: list[tuple[Pod, PodFacts]]
+    unarchived_files: dict[str, int]
+    check: bool
+
+
+def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
+    """Return the status of the installation; raises OperatorError."""
+    pods = cluster.list_pods()
+    with ThreadPoolExecutor() as threads:
+        answers = list(zip(pods, threads.map(partial(_fetch_facts, cluster), pods), strict=True))
+    # A file that the first reading lacks may have been on its way.
+    lagging = [pod for pod, found in answers if _count_unarchived_files(pod, found)]
+    counts = [_count_unarchived_files(pod, _fetch_facts(cluster, pod)) for pod in lagging]
+    unarchived = {name: number for count in counts for name, number in count.items()}
+    request = StatusRequest(cluster, read_servers(cluster), answers, unarchived, check)
+    try:
+        coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
+        with cluster.connect(coordinator.name, coordinator.role) as pipe:
+            return pipe.call(request, StatusReport)
+    except UnreachableError as error:
+        if not any(found.reports for _, found in answers) and any(pod.is_ready for pod in pods):
+            raise  # the fault is with kubectl, so nothing is known
+        known = facts.HostFacts(
+            data=Path(),
+            now=HostClock().now(),
+            endpoint=build_endpoint(request.servers, "unknown region"),
+            services=_merge_services(request),
+            database=facts.DatabaseFacts(error=RepositoryUnavailable(error.problem)),
+            backups=facts.BackupFacts(),
+        )
+        return _judge(known, request)
+
+
+def complete_status(data: Path, request: StatusRequest) -> StatusReport:
+    """Add the facts that only the coordinator's pod has."""
+    endpoint = build_endpoint(request.servers, require_installation(data).region)
+    with select_cluster(request.cluster.options):
+        return _judge(asyncio.run(facts.collect_facts(data, endpoint, _merge_services(request))), request)
+
+
+def _fetch_facts(cluster: Cluster, pod: Pod) -> PodFacts:
+    if pod.role in pod.containers:
+        with suppress(UnreachableError), cluster.connect(pod.name, pod.role) as pipe:
+            return pipe.call(FactsRequest(pod.role), PodFacts)
+    return PodFacts()
+
+
+def _count_unarchived_files(pod: Pod, found: PodFacts) -> dict[str, int]:
+    report = found.reports.get(production.ARCHIVER_SOCKET_DIRECTORY)
+    counts = facts.read_values(report, metrics.UNARCHIVED_AUDIT_FILES_METRIC.name)
+    return {f"{destination}, for {pod.name},": count for destination, count in counts.items() if count}
+
+
+def _merge_services(request: StatusRequest) -> facts.ServiceFacts:
+    processes: dict[str, dict[str, MonitoringReport | None]] = {}
+    checks: dict[str, dict[str, bool]] = {}
+    for pod, found in request.pods:
+        # Clients are served as long as one pod of a service works.
+        if sum(found.components.values()) > sum(checks.get(pod.role, {}).values()):
+            checks[pod.role] = found.components
+        for service, report in found.reports.items():
+            if report is not None:  # its problem is reported with the pod
+                reports = processes.setdefault(service, {})
+                reports[pod.name if reports else service] = replace(report, problem="")
+    return facts.ServiceFacts(
+        components=checks.get(service_names.FRONT_END_SERVICE, {}),
+        identity_components=checks.get(service_names.IDENTITY_SERVICE, {}),
+        processes=processes,
+        unarchived_files=request.unarchived_files,
+    )
+
+
+def _judge(known: facts.HostFacts, request: StatusRequest) -> StatusReport:
+    front_ends = len(known.services.list_reports(service_names.FRONT_END_SERVICE))
+    # The number of front ends says nothing about cores here, so it is no reason to recommend more modules.
+    known = replace(known, unit_problems=list(_find_pod_problems(request)), module_count=front_ends)
+    report = judging.build_report(known)
+    return replace(report, failed_checks=judging.list_failed_checks(known)) if request.check else report
+
+
+def _find_pod_problems(request: StatusRequest) -> Iterator[Problem]:
+    for pod, found in request.pods:
+        problems = {name: "does not answer" if one is None else one.problem for name, one in found.reports.items()}
+        if reasons := "; ".join(f"{name}: {problem}" for name, problem in problems.items() if problem):
+            yield Problem(
+                f"in {pod.name}, {reasons}", request.cluster.format_command("logs", pod.name, "--all-containers")
+            )
+        elif not pod.is_ready or not found.reports:
+            what = "does not answer" if pod.is_ready else "is not ready"
+            yield Problem(f"{pod.name} {what}", request.cluster.format_command("describe", "pod", pod.name))
+    for service in sorted(request.servers.keys() - {pod.role for pod, _ in request.pods}):
+        yield Problem(f"the {service} service has no pod", request.cluster.format_command("describe", "deployments"))

@@ -1,0 +1,85 @@
+"""A stand-in for ``kubectl`` that presents the services of ``keystead up`` as pods. Run as a program, this is it."""
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+from base64 import b64encode
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+
+class Namespace:
+    """The objects of a namespace as files, and a root directory for each pod."""
+
+    def __init__(self, directory: Path, data: Path, keystead: Sequence[str]) -> None:
+        self.directory = directory
+        self.data = data
+        self.keystead = keystead
+        self.pods: dict[str, dict[str, Any]] = {}
+        directory.mkdir()
+        program = shlex.join([sys.executable, "-IS", __file__, str(directory), str(data), shlex.join(keystead)])
+        (directory / "kubectl").write_text(f'#!/bin/sh\nexec {program} "$@"\n')
+        (directory / "kubectl").chmod(0o755)
+
+    def add_pod(self, name: str, role: str, service: str) -> Path:
+        """Add a pod with the monitoring socket and the configuration of a service, and return its root."""
+        root = self.directory / name
+        link(root / f"run/keystead/{service}/monitoring", self.data / f"run/{service}.monitoring.sock")
+        containers = [{"name": container, "state": {"running": {}}} for container in (role, "backup")]
+        self.pods[name] = {
+            "metadata": {"name": name, "labels": {"keystead/role": role}},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": containers},
+        }
+        return root
+
+    def put(self, kind: str, name: str, content: Mapping[str, object]) -> None:
+        """Store an object."""
+        (self.directory / f"{kind}.{name}").write_text(json.dumps(content))
+
+    def put_secret(self, name: str, files: Mapping[str, bytes]) -> None:
+        """Store a Secret."""
+        self.put("secret", name, {"data": {file: b64encode(content).decode() for file, content in files.items()}})
+
+    def run(self, *arguments: object, cwd: Path, pending: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
+        """Run a command on the operator's computer, while the ``pending`` pods have no node."""
+        pods = [pod | {"status": {}} if name in pending else pod for name, pod in self.pods.items()]
+        self.put("pods", "--selector", {"items": pods})
+        return subprocess.run(
+            [*self.keystead, "--namespace", "kms", *map(str, arguments)],
+            env={**os.environ, "PATH": f"{self.directory}:{os.environ['PATH']}"},
+            cwd=cwd,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
+
+def link(path: Path, target: Path) -> None:
+    """Make a file or directory appear in a pod, as a mount does."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.symlink_to(target)
+
+
+def _act_as_kubectl(directory: Path, data: str, keystead: str, arguments: list[str]) -> None:
+    match arguments:
+        case ["--namespace", "kms", "get", kind, name, *_]:
+            file = directory / f"{kind}.{name}"
+            sys.stdout.write(file.read_text() if file.exists() else "")
+        case ["--namespace", "kms", "apply", *_]:
+            for item in json.load(sys.stdin)["items"]:
+                (directory / f"{item['kind'].lower()}.{item['metadata']['name']}").write_text(json.dumps(item))
+        case ["--namespace", "kms", "exec", "--stdin", pod, "--container", _, "--", "keystead", *words]:
+            os.chdir("/")
+            environment = {**os.environ, "KEYSTEAD_DATA": data, "KEYSTEAD_POD_ROOT": str(directory / pod)}
+            command = [*shlex.split(keystead), *words]
+            os.execve(command[0], command, environment)  # noqa: S606
+        case _:
+            sys.exit("Error from server (Forbidden)")
+
+
+if __name__ == "__main__":
+    _act_as_kubectl(Path(sys.argv[1]), sys.argv[2], sys.argv[3], sys.argv[4:])

@@ -1,0 +1,123 @@
+"""``keystead --namespace``: operators work from their own computer."""
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.namespace import Namespace
+from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.certificates import create_localhost_certificate
+from tests.forking.programs import get_keystead_command
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("namespace")]
+
+
+@pytest.fixture(scope="module")
+def namespace(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Namespace]:
+    directory = tmp_path_factory.mktemp("ns")
+    certificate, key = create_localhost_certificate(directory)
+    with running_keystead(directory / "data", "--tls-cert", str(certificate), "--tls-key", str(key)) as service:
+        namespace = Namespace(directory / "kms", service.data, get_keystead_command())
+        namespace.add_pod("keystead-module-1", "module", "module-1")
+        namespace.add_pod("keystead-coordinator-0", "coordinator", "coordinator")
+        namespace.add_pod("keystead-authentication-0", "authentication", "authentication")
+        port = urlsplit(service.endpoint).port
+        settings = namespace.add_pod("keystead-front", "cryptography", "cryptography") / "etc/keystead"
+        settings.mkdir(parents=True)
+        text = re.sub(r"(?m)^port = .*", "", (service.data / "run/cryptography.toml").read_text())
+        (settings / "cryptography.toml").write_text(f"port = {port}\n{text}")
+        for name in ("keystead", "keystead-kmip"):
+            namespace.put("service", name, {"spec": {"ports": [{"port": port}]}})
+            namespace.put_secret(f"{name}-tls", {"tls.crt": certificate.read_bytes()})
+        with pytest.MonkeyPatch.context() as environment:
+            environment.setenv("AWS_CA_BUNDLE", str(certificate))
+            assert run_keystead_command("key", "create", "payroll", "--data", str(service.data)).returncode == 0
+        yield namespace
+
+
+def test_status_covers_all_pods(namespace: Namespace, tmp_path: Path) -> None:
+    result = namespace.run("status", "--check", "--json", cwd=tmp_path, pending=["keystead-module-1"])
+    assert result.returncode == ExitStatus.FAILED, result.stderr
+    report = json.loads(result.stdout)
+    assert (report["healthy"], report["keys"], len(report["modules"])) == (True, 1, 2)
+    assert report["failed_checks"][:2] == [
+        "keystead-module-1 is not ready; next: kubectl --namespace kms describe pod keystead-module-1",
+        "the kmip service has no pod; next: kubectl --namespace kms describe deployments",
+    ]
+    assert report["failed_checks"][-1].startswith("there is no backup")
+
+
+def test_status_needs_no_coordinator(namespace: Namespace, tmp_path: Path) -> None:
+    result = namespace.run("status", cwd=tmp_path, pending=["keystead-coordinator-0"])
+    assert result.returncode == ExitStatus.DONE, result.stderr
+    assert "the coordinator does not answer" in result.stdout
+    assert "journalctl" not in result.stdout
+
+
+def test_status_fails_without_a_front_end(namespace: Namespace, tmp_path: Path) -> None:
+    assert namespace.run("status", cwd=tmp_path, pending=["keystead-front"]).returncode == ExitStatus.UNREACHABLE
+
+
+def test_a_granted_profile_arrives_and_works(
+    namespace: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    result = namespace.run("access", "grant", "app", "--key", "payroll", cwd=tmp_path)
+    assert f"AWS_CONFIG_FILE={tmp_path}/app.profile" in result.stderr
+    assert (tmp_path / "app.profile").stat().st_mode & 0o777 == 0o600
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "app.profile"))
+    monkeypatch.delenv("AWS_CA_BUNDLE", raising=False)
+    (tmp_path / "plain").write_text("salaries")
+    files = (str(tmp_path / "plain"), "--output", str(tmp_path / "sealed"))
+    result = run_keystead_command("encrypt", *files, "--key", "payroll", "--profile", "app")
+    assert result.returncode == 0, result.stderr
+    again = namespace.run("access", "grant", "app", "--job", "view", cwd=tmp_path)
+    assert "run: keystead --namespace kms access issue app" in again.stderr
+
+
+def test_a_taken_file_name_creates_no_user(namespace: Namespace, tmp_path: Path) -> None:
+    (tmp_path / "other.profile").write_text("mine")
+    assert namespace.run("access", "grant", "other", "--job", "view", cwd=tmp_path).returncode == ExitStatus.REFUSED
+    assert (tmp_path / "other.profile").read_text() == "mine"
+    assert namespace.run("principal", "show", "user/other", cwd=tmp_path).returncode == ExitStatus.NOT_FOUND
+
+
+def test_a_kmip_client_gets_all_of_its_files(namespace: Namespace, tmp_path: Path) -> None:
+    result = namespace.run("kmip", "add-client", "nas", f"--output={tmp_path}/nas", cwd=tmp_path)
+    assert result.returncode == 0, result.stderr
+    assert {"ca.pem", "client.key", "client.pem"} <= {path.name for path in (tmp_path / "nas").iterdir()}
+
+
+def test_a_change_is_signed_here_and_installed_there(namespace: Namespace, tmp_path: Path) -> None:
+    key = namespace.data / "operator/operator_key"
+    result = namespace.run("domain", "request", "--sign-with", key, "add-domain-key", cwd=tmp_path)
+    assert "is installed at every member" in result.stdout, result.stderr
+
+
+def test_a_request_file_is_installed_with_its_signatures(namespace: Namespace, tmp_path: Path) -> None:
+    key = namespace.data / "operator/operator_key"
+    namespace.run("domain", "request", "--output", "new.request", "add-domain-key", cwd=tmp_path)
+    run_keystead_command("operator", "sign", str(tmp_path / "new.request"), "--key", str(key))
+    result = namespace.run("domain", "install", "new.request", "new.request.sig", cwd=tmp_path)
+    assert "is installed at every member" in result.stdout, result.stderr
+
+
+def test_no_private_key_is_sent_to_a_pod(namespace: Namespace, tmp_path: Path) -> None:
+    result = namespace.run("domain", "install", namespace.data / "operator/operator_key", cwd=tmp_path)
+    assert "must not enter the cluster" in result.stderr
+
+
+@pytest.mark.parametrize("words", ["up", "status --data elsewhere", "--context", "rotation", ""])
+def test_no_command_falls_back_to_this_computer(namespace: Namespace, tmp_path: Path, words: str) -> None:
+    assert namespace.run(*words.split(), cwd=tmp_path).returncode == ExitStatus.USAGE
+    assert not list(tmp_path.iterdir())
+
+
+def test_an_error_of_kubectl_is_shown(namespace: Namespace, tmp_path: Path) -> None:
+    result = namespace.run("--context", "other", "status", cwd=tmp_path)
+    assert result.returncode == ExitStatus.UNREACHABLE
+    assert "Forbidden" in result.stderr
