@@ -11,7 +11,8 @@ from keystead.errors import FormatError, OperatorError
 from keystead.host import service_names
 from keystead.host.endpoint import POD_ISOLATION, Endpoint
 from keystead.host.listener import format_url
-from keystead.primitives.certificates import extract_certificates, is_self_signed, read_subject_names
+from keystead.primitives.certificates import extract_certificates, read_subject_names
+from keystead.primitives.server_certificates import find_anchor
 
 _SERVICE_OBJECTS: Final = {
     service_names.FRONT_END_SERVICE: "keystead",
@@ -63,7 +64,7 @@ def _describe_server(internal_name: str, port: int, files: Mapping[str, bytes]) 
     if not files.get("tls.crt"):
         return Server(internal_name, port, b"", b"")
     chain = extract_certificates(files["tls.crt"])
-    authority = chain if is_self_signed(chain) else b""
+    authority = find_anchor(chain)
     if files.get("ca.crt"):
         authority = extract_certificates(files["ca.crt"])
     # The certificates of one "keystead init" also have the names of each other's Services.
