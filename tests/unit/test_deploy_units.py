@@ -282,6 +282,7 @@ def test_the_groups_admit_exactly_the_services_that_may_connect() -> None:
         "keystead-cryptography": {"cryptography", "metrics"},
         "keystead-storage": {"storage", "metrics"},
         "keystead-identity": {"identity", "metrics"},
+        "keystead-archive": {"audit"},
         "keystead-kmip": {"kmip", "metrics"},
         "keystead-metrics": {"metrics"},
     }
@@ -296,7 +297,7 @@ def test_every_user_and_group_is_declared() -> None:
     named = {name for service in services for key in ("User", "Group") for name in service[key]}
     named |= {name for service in services for name in " ".join(service.get("SupplementaryGroups", [])).split()}
     assert named == declared
-    assert all(identity == "-" for _kind, _name, identity, *_rest in entries)
+    assert [name for _kind, name, identity, *_rest in entries if identity != "-"] == ["keystead-archive"]
 
 
 def load_sample(path: Path) -> tuple[str, dict[str, Any]]:

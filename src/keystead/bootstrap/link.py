@@ -21,7 +21,7 @@ from keystead.core.ports import Listener
 from keystead.core.protocols import links
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import ForbiddenError, OperatorError
-from keystead.host.config import other_hosts
+from keystead.host.config import other_hosts, shared_fields
 from keystead.host.config.schema import LinkConfiguration
 from keystead.host.config.toml_io import dump, load
 from keystead.host.listener import bind_listener
@@ -68,6 +68,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
     listener = bind_listener(configuration.host, configuration.port, "choose another host or port in the configuration")
     readiness = ReadinessTracker(clock)
     server = LinkServer(listener, trust, configuration.offers, documents, readiness, log)
+    server.reports[links.SETTINGS_SERVICE_NAME] = partial(_summarize_settings, config.parent)
     network = UnixNetwork(group_may_connect=configuration.group_may_connect)
     readiness_listeners: list[Listener] = []
     contacts = None
@@ -142,6 +143,10 @@ async def _serve_probes(
     finally:
         server.stop()
         await serving
+
+
+async def _summarize_settings(directory: Path) -> MonitoringReport:
+    return shared_fields.summarize_settings(directory)
 
 
 class PeerHostList:

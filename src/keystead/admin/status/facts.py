@@ -16,6 +16,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import journal_reach, next_steps, readiness, service_checks
+from keystead.admin.status.differing_hosts import compare_with_hosts
 from keystead.admin.status.erasures import ErasuresReport, check_erasures
 from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import HostReport
@@ -150,6 +151,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     unit_problems: list[Problem] = []
     unit_warnings: list[str] = []
     missing_kmip_warnings: list[str] = []
+    differing_hosts: Mapping[str, list[str]] = {}
     recovery_key_warnings: list[str] = []
     full_object_store: Path | None = None
     missing: list[readiness.MissingItem] = []
@@ -200,6 +202,9 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
                 services.get_report(service_names.KMIP_SERVICE),
                 directory,
                 has_other_hosts=bool(services.hosts),
+            ),
+            differing_hosts=await compare_with_hosts(
+                directory, [host.name for host in services.hosts if host.connected]
             ),
             recovery_key_warnings=recovery_key_warnings,
             full_object_store=_find_full_object_store(directory),

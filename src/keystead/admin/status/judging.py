@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from keystead.admin.backup.status import automatic_status
 from keystead.admin.kmip import status as kmip_status
-from keystead.admin.status import database_servers, next_steps, service_warnings
+from keystead.admin.status import database_servers, differing_hosts, next_steps, service_warnings
 from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.facts import HostFacts
 from keystead.admin.status.next_steps import Problem
@@ -119,6 +119,7 @@ def _find_faults(facts: HostFacts) -> Iterator[str]:
         yield f"the disk of {facts.full_object_store} is too full for new objects: free space, or enlarge it"
     yield from service_warnings.find_faults(facts)
     yield from facts.missing_kmip_warnings
+    yield from differing_hosts.describe_differences(facts.differing_hosts)
 
 
 def _find_recommendations(facts: HostFacts) -> Iterator[str]:

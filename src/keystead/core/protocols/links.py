@@ -20,6 +20,8 @@ MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY: Final = 3
 
 CLOCK_SERVICE_NAME: Final = "clock"
 """Name of the service through which a host reports its time (``services.link.readiness``)."""
+SETTINGS_SERVICE_NAME: Final = "settings"
+"""Name of the service through which a host reports digests of its settings (``host.config.shared_fields``)."""
 
 LinkServiceName = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,63}\Z")]
 

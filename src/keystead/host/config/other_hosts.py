@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Name
-from keystead.core.protocols.links import CLOCK_SERVICE_NAME
+from keystead.core.protocols.links import CLOCK_SERVICE_NAME, SETTINGS_SERVICE_NAME
 from keystead.errors import OperatorError
 from keystead.host.config import schema
 from keystead.host.config.toml_io import decode, load
@@ -170,6 +170,7 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
                 KEY_STORE_SERVICE,
                 EVENT_READER_SERVICE,
                 CLOCK_SERVICE_NAME,
+                SETTINGS_SERVICE_NAME,
                 *{DATABASE_AGENT_SERVICE} & configuration.offers.keys(),
             ]
             peers = [schema.LinkPeer(entry.name, entry.address, [*entry.modules, *services]) for entry in others.hosts]

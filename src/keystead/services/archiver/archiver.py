@@ -84,8 +84,9 @@ class ArchivedTrail:
     def read(self, part: int) -> bytes | None:
         """Return an archived audit file, or None if the archive does not have it. Blocks."""
         for trail in reversed(self._trails):
-            if self._archive.has_audit_file(trail, part):
-                return self._archive.read(trail, part)
+            with suppress(PermissionError):  # see _list_own_files
+                if self._archive.has_audit_file(trail, part):
+                    return self._archive.read(trail, part)
         return None
 
     def _store(self, module: bytes, part: int, content: bytes) -> None:
@@ -105,7 +106,7 @@ class ArchivedTrail:
     def _choose_name_for_new_trail(self, module: bytes) -> None:
         """Choose the name of a new trail in the archive."""
         self._trails = _filter_audit_trails_by_module(module, self._archive.list_trails())
-        if self._trails and not self._archive.list_audit_file_numbers(self._trails[-1]):
+        if self._trails and self._list_own_files(self._trails[-1]) == []:
             return  # an interruption left it empty
         self._trails.append(choose_next_trail_name(module, self._trails))
         if len(self._trails) > 1:
@@ -117,6 +118,13 @@ class ArchivedTrail:
                 reason="the module was restored, lost audit files, or had its trail replaced: compare both trails",
             )
 
+    def _list_own_files(self, trail: str, first: int = 0) -> list[int] | None:
+        """Return the numbers of a trail's files; None if an archiver with another user ID wrote it before a restore."""
+        try:
+            return self._archive.list_audit_file_numbers(trail, first)
+        except PermissionError:
+            return None
+
     async def _find_last_archived_file(self, status: archiving.TrailStatus) -> None:
         """Find the last audit file that was archived, so that archiving can resume after it.
 
@@ -125,7 +133,7 @@ class ArchivedTrail:
         """
         trails = _filter_audit_trails_by_module(status.module, await asyncio.to_thread(self._archive.list_trails))
         for count in range(len(trails), 0, -1):
-            parts = await asyncio.to_thread(self._archive.list_audit_file_numbers, trails[count - 1], status.first - 1)
+            parts = await asyncio.to_thread(self._list_own_files, trails[count - 1], status.first - 1)
             if parts and parts[-1] <= status.last:
                 on_disk = await self._source.read(max(parts[-1], status.first))
                 archived = await asyncio.to_thread(self._archive.read, trails[count - 1], parts[-1])

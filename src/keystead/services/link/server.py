@@ -12,7 +12,7 @@ from keystead.services.link.forwarding import TunnelEndpoint, enable_dead_peer_d
 from keystead.services.link.readiness import ReadinessTracker
 from keystead.services.link.trust import PeerHostAuthenticator
 from keystead.transport.acceptor import Acceptor
-from keystead.transport.monitoring import ReportSender
+from keystead.transport.monitoring import ReadReport, ReportSender
 from keystead.transport.unix import parse_socket_path
 
 HANDSHAKE_TIMEOUT_SECONDS: Final = 5.0
@@ -38,7 +38,8 @@ class LinkServer:
         self._trust = trust
         self.offers = offers
         self._documents = documents
-        self._readiness = readiness
+        self.reports: dict[str, ReadReport] = {links.CLOCK_SERVICE_NAME: readiness.build_report}
+        """The built-in services, each of which sends one report."""
         self._log = log
         self._timeout_seconds = timeout_seconds
         self._connecting: set[asyncio.Task[None]] = set()
@@ -88,8 +89,8 @@ class LinkServer:
             task = asyncio.get_running_loop().create_task(self._forward(end, opening.service))
             self._connecting.add(task)
             task.add_done_callback(self._connecting.discard)
-        elif opening.service == links.CLOCK_SERVICE_NAME:
-            end.switch_to_handler(ReportSender(self._readiness.build_report))
+        elif opening.service in self.reports:
+            end.switch_to_handler(ReportSender(self.reports[opening.service]))
         else:
             self._log.log_throttled("warning", "service_not_offered", host=host)  # service names could flood the log
             end.abort()

@@ -1,9 +1,12 @@
 """Makes the directories of an audit archive writable for the archiver, whose user may not exist before the setup."""
 
 import os
+import shlex
+import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.setup.install_files import prepend_root_directory
@@ -11,6 +14,12 @@ from keystead.errors import UsageError
 from keystead.host import safe_paths, service_names, volumes
 from keystead.host.config import production
 from keystead.host.terminal import print_message
+from keystead.services.archiver.archives import filter_valid_trail_names
+
+_SHARED_GROUP: Final = "keystead-archive"
+"""Has the same number on every host, unlike the archiver's user."""
+_SHARED_MODE_BITS: Final = stat.S_IRWXG | stat.S_ISVTX
+"""Every archiver may add trails, and the sticky bit keeps it from renaming those of another."""
 
 
 def check_directories(destinations: Iterable[str], root: Path) -> None:
@@ -21,23 +30,48 @@ def check_directories(destinations: Iterable[str], root: Path) -> None:
 
 
 def prepare_directories(destinations: Iterable[str], root: Path) -> None:
-    """Create each directory, or take over an empty one. A directory that holds other files keeps its owner."""
+    """Create each directory, take over an empty one, or share that of another host's archiver."""
     archiver = production.describe_state_directory(service_names.AUDIT_ARCHIVER_SERVICE)
     for directory in _list_directories(destinations, root):
         if not directory.parent.is_dir() or volumes.find_missing_volume(directory) is not None:
             print_message(f"the audit trails stay on this disk until {archiver.user} can write to {directory}")
             continue
-        user, group = production.read_unix_accounts(root).look_up_ids(archiver.user, archiver.group)
+        accounts = production.read_unix_accounts(root)
+        user, group = accounts.look_up_ids(archiver.user, archiver.group)
+        shared_group = accounts.groups.get(_SHARED_GROUP, group)
         # Another user who controls the path could have root hand over any empty directory.
         if not safe_paths.resolve_safely(directory.parent).risk and not directory.is_symlink():
-            with suppress(PermissionError):  # a share may refuse both steps; the message below says what to do
+            with suppress(OSError):  # a share may refuse each step; the message below says what to do
                 directory.mkdir(mode=0o750, exist_ok=True)
-                if directory.stat().st_uid == 0 and {entry.name for entry in directory.iterdir()} <= {"lost+found"}:
-                    os.chown(directory, user, group)
-        if not directory.is_dir() or directory.stat().st_uid != user:
-            print_message(f"the audit trails stay on this disk unless {archiver.user} can write to {directory}")
+                _grant_access(directory, user, group, shared_group)
+        if not directory.is_dir() or not _is_writable(directory.stat(), user, {group, shared_group}):
+            quoted = shlex.quote(str(directory))
+            print_message(
+                f"the audit trails stay on this disk unless {archiver.user} can write to {directory}",
+                f"on the computer that stores it: chgrp {shared_group} {quoted} && chmod g+rwx,+t {quoted}",
+            )
         elif directory.stat().st_dev == prepend_root_directory(root, production.STATE_DIRECTORY).stat().st_dev:
             print_message(f"warning: the audit archive {directory} is on the same volume as the audit trails")
+
+
+def _grant_access(directory: Path, user: int, group: int, shared_group: int) -> None:
+    status = directory.stat()
+    entries = {entry.name for entry in directory.iterdir()} - {"lost+found"}
+    if status.st_uid == 0 and not entries:
+        os.chown(directory, user, -1 if status.st_gid == shared_group else group)
+        return
+    is_archive = not entries or filter_valid_trail_names(entries)
+    # The owner, and a group that may already write, can be the archivers of hosts that still run.
+    if is_archive and status.st_uid != user and not status.st_mode & stat.S_IWGRP:
+        os.chown(directory, -1, shared_group)
+        directory.chmod(stat.S_IMODE(status.st_mode) | _SHARED_MODE_BITS)
+        print_message(f"{directory} belongs to another user, so the group {_SHARED_GROUP} may now write to it")
+
+
+def _is_writable(status: os.stat_result, user: int, groups: set[int]) -> bool:
+    if status.st_uid == user:
+        return True
+    return bool(status.st_mode & (stat.S_IWGRP if status.st_gid in groups else stat.S_IWOTH))
 
 
 def _list_directories(destinations: Iterable[str], root: Path) -> list[Path]:

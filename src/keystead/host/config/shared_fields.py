@@ -1,0 +1,97 @@
+"""The configuration fields that belong to the installation, and are therefore the same on all of its hosts.
+
+Backups carry these fields, new hosts inherit them, and ``keystead status`` compares them. Every other field belongs to
+one host.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from keystead.core.metrics import Sample
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import OperatorError
+from keystead.host import service_names as names
+from keystead.host.config.service_table import SERVICES
+from keystead.host.config.toml_io import load
+from keystead.primitives.digest import sha256
+
+_RETENTION: Final = ("audit_keep", "audit_share")
+_LISTENER: Final = ("port", "trusted_proxies")
+SHARED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
+    names.SECURITY_MODULE: _RETENTION,
+    names.COORDINATOR_SERVICE: ("notify", "notify_after", "rotation_age", "rotation_operations", "rotation_settle"),
+    names.AUTHENTICATION_SERVICE: (*_RETENTION, "longest_presigned_url", "request_quotas"),
+    names.FRONT_END_SERVICE: (*_LISTENER, "request_quotas", "most_keys"),
+    names.STORAGE_SERVICE: (*_LISTENER, "request_quotas", "object_store", "object_store_region", "domain_name"),
+    names.IDENTITY_SERVICE: (*_LISTENER, "names"),
+    names.KMIP_SERVICE: (
+        *_LISTENER,
+        "request_quotas",
+        "most_keys",
+        "max_objects_per_client",
+        "max_connections_per_client",
+    ),
+    names.JWKS_FETCHER_SERVICE: ("hosts",),
+    names.AUDIT_ARCHIVER_SERVICE: ("destinations",),
+    names.EVENT_READER_SERVICE: ("keep", "share"),
+}
+_TRUST_FILES: Final = ("trust.pem", "kmip-trust.pem")
+_DIGEST_BYTES: Final = 6
+"""A sample holds this many exactly. The digests reveal mistakes, and authenticate nothing."""
+
+
+def load_configurations(directory: Path) -> dict[str, Any]:
+    """Return the configurations that have shared fields. The first module stands for all. Raises OperatorError."""
+    configurations = {}
+    for service in SHARED_FIELDS:
+        pattern = f"{service}-*.toml" if service == names.SECURITY_MODULE else f"{service}.toml"
+        if file := min(directory.glob(pattern), default=None):
+            configurations[service] = load(file, SERVICES[service].schema)
+    return configurations
+
+
+def select_shared_fields(service: str, configuration: msgspec.Struct) -> dict[str, Any]:
+    """Return the shared fields of a configuration."""
+    return {field: getattr(configuration, field) for field in SHARED_FIELDS[service]}
+
+
+def summarize_settings(directory: Path) -> MonitoringReport:
+    """Return a digest of each shared setting in a configuration directory, which needs no privileges."""
+    try:
+        configurations = load_configurations(directory)
+    except OperatorError:
+        return MonitoringReport("a configuration file cannot be read", ())
+    values = {}
+    for service, configuration in configurations.items():
+        for field, value in select_shared_fields(service, configuration).items():
+            if field != "port":  # hosts that share a machine need different ones
+                values[f"{service}.toml", field] = value
+    for name in _TRUST_FILES:
+        with suppress(OSError):
+            values[name, "certificates"] = (directory / name).read_bytes().split()
+    return MonitoringReport("", tuple(Sample("setting", labels, _hash(value)) for labels, value in values.items()))
+
+
+def _hash(value: object) -> float:
+    if isinstance(value, list):
+        value = sorted(set(value))
+    digest = sha256(msgspec.json.encode(value, order="sorted"))
+    return float(int.from_bytes(digest[:_DIGEST_BYTES]))
+
+
+def list_differences(own: MonitoringReport, other: MonitoringReport) -> list[str]:
+    """Describe how the summary of another host differs. Only names that this version knows are quoted."""
+    here, there = ({sample.labels: sample.value for sample in report.samples} for report in (own, other))
+    differences = []
+    for service in SHARED_FIELDS:
+        is_here, is_there = (any(labels[:1] == (f"{service}.toml",) for labels in side) for side in (here, there))
+        if is_here != is_there:
+            differences.append(f"the {service} service runs only {'here' if is_here else 'there'}")
+    for (file, field), digest in here.items():
+        if there.get((file, field), digest) != digest:
+            differences.append(f"{field} in {file}")
+    return differences
