@@ -38,10 +38,8 @@ def test_a_host_gets_more_cores_and_modules_and_is_restored(site: Site) -> None:
 
     host = replace_lost_host(site, host, "keystead.backup")
     restoring, starting = pages.read_commands("backup-files.md", "Restore")
-    assert find_printed_command(site.type_command(host, restoring), "keystead init") == substitute(
-        starting, {"operator_key": "FILE"}
-    )
-    site.type_command(host, starting + PUBLIC_LISTEN_OPTIONS)
+    assert find_printed_command(site.type_command(host, restoring), "keystead init") == starting
+    site.type_command(host, starting)
     site.add_serving_host(host)
     old.require_decrypted()
     wait_for_status(host, "3, 3 of them live")
@@ -71,7 +69,7 @@ def test_a_recovery_member_brings_back_a_host_whose_root_secrets_are_lost(site: 
     starting = find_printed_command(
         site.type_command(host, f"keystead restore{recovering}").rpartition("next:")[2], "keystead init"
     )
-    site.type_command(host, substitute(starting, {"FILE": "operator_key"}) + PUBLIC_LISTEN_OPTIONS)
+    site.type_command(host, substitute(starting, {"FILE": "recovery.key"}))
     site.add_serving_host(host)
     _, request = pages.read_commands("disaster-recovery.md", "Recover")
     approve(site, host, substitute(request, {"--data restored ": ""}), OPERATOR_KEYS)

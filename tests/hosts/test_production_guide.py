@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from tests.acceptance.probes import wait_until
 from tests.hosts import images, pages
 from tests.hosts.machines import Machine
 from tests.hosts.site import Ciphertext, Site
@@ -45,10 +46,16 @@ def test_the_guide_leads_from_nothing_to_a_restored_and_upgraded_host(site: Site
     site.type_command(host, "\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]))
     old.require_decrypted()
 
-    kept = host.read_archive("-C", "/", "mnt/backup", "root/recovery.key")
+    host.run("systemctl restart keystead-module@1")
+    wait_until(lambda: host.run("find /mnt/archive -name '*.log'"))
+    kept = host.read_archive("-C", "/", "mnt/backup", "mnt/archive", "root/recovery.key", "root/payroll-app.profile")
     del site.hosts[host.name]
     host = create_host(site)
-    host.run("tar --extract --directory /", kept)
+    host.run("tar --extract --directory / && chown -R 4321:4321 /mnt/archive", kept)  # another host, other user IDs
     site.type_section(host, PAGE, "After a real disaster")
     site.add_serving_host(host)
     old.require_decrypted()
+    host.run("\n".join(pages.read_commands(PAGE, "5. Give an application a key")[-4:]))
+    site.type_section(host, PAGE, "6. Rehearse a restore")
+    host.run("systemctl restart keystead-module@1")  # which finishes an audit file
+    wait_until(lambda: host.run("find /mnt/archive -name '*.log' -user keystead-audit"))

@@ -476,13 +476,24 @@ def init(  # noqa: PLR0913, options of a command
     context: typer.Context,
     *,
     operator_key: Annotated[
-        list[Path],
+        list[Path] | None,
         typer.Option(
             metavar="FILE",
             help="Key of the operator who governs the domain; created if it does not exist. Keep it on another host. "
-            "Repeat the option for several operators: each is named after the key file.",
+            "Repeat the option for several operators: each is named after the key file. Not needed after a restore.",
         ),
-    ],
+    ] = None,
+    recovery_key: Annotated[
+        list[Path] | None,
+        typer.Option(metavar="FILE", help="After a restore: encrypt new backups to this key; may be repeated."),
+    ] = None,
+    take_over: Annotated[
+        bool,
+        typer.Option(
+            "--take-over",
+            help="After a restore: use the original's backup target, audit archive and object store without asking.",
+        ),
+    ] = False,
     quorum: Annotated[
         int | None,
         typer.Option(
@@ -594,11 +605,13 @@ def init(  # noqa: PLR0913, options of a command
         identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=kmip),
-        quorum=quorum or len(operator_key) // 2 + 1,
+        quorum=quorum or len(operator_key or ()) // 2 + 1,
+        recovery_keys=tuple(file.absolute() for file in recovery_key or ()),
+        takes_over=take_over,
         start=start,
         given=list_given_options(context),
     )
-    raise typer.Exit(initialize_host(options, operator_key, credentials, as_json=as_json))
+    raise typer.Exit(initialize_host(options, operator_key or (), credentials, as_json=as_json))
 
 
 def join(  # noqa: PLR0913, options of a command

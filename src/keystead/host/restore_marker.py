@@ -38,7 +38,9 @@ def mark_restore_begun(data: Path) -> None:
     """Leave the marker, unless there is an installation already."""
     data = data.resolve()
     with suppress(OSError):  # the restore itself reports a directory that it cannot write
-        if (data / INSTALLATION_FILE).exists() or (_is_staging(data) and (data.parent / INSTALLATION_FILE).exists()):
+        if (data / INSTALLATION_FILE).exists() or (
+            is_staging_directory(data) and (data.parent / INSTALLATION_FILE).exists()
+        ):
             return
         data.parent.mkdir(parents=True, exist_ok=True)
         beside, inside = _list_markers(data)
@@ -64,9 +66,10 @@ def require_no_unfinished_restore(data: Path) -> None:
 
 
 def _list_markers(data: Path) -> tuple[Path, Path]:
-    name = MARKER_FILE if _is_staging(data) else f"{data.name}.{MARKER_FILE}"
+    name = MARKER_FILE if is_staging_directory(data) else f"{data.name}.{MARKER_FILE}"
     return data.parent / name, data / MARKER_FILE
 
 
-def _is_staging(data: Path) -> bool:
+def is_staging_directory(data: Path) -> bool:
+    """Return whether ``keystead init`` installs the data in an absolute directory."""
     return data.parts[-len(_STAGING_PATH_PARTS) :] == _STAGING_PATH_PARTS

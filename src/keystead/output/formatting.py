@@ -8,7 +8,6 @@ import io
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from keystead.core.printable import escape_formulas, escape_unprintable
@@ -49,21 +48,6 @@ def parse_duration(text: str) -> int:
     if match is None:
         raise UsageError(f"{text!r} is not a duration", "use a number followed by ms, s, min, h or d, such as 12h")
     return int(match[1]) * _MS_PER_UNIT[match[2]]
-
-
-def format_start_command(data: Path) -> str:
-    """Return the command that starts Keystead on restored data.
-
-    Data in a production host's staging directory needs ``keystead init --start``. Any other needs ``keystead up``.
-    """
-    from keystead.host.config import production  # noqa: PLC0415 - few commands need it
-    from keystead.host.data_directory import find_main_data_directory  # noqa: PLC0415
-
-    if data.absolute() == production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY:
-        return (
-            f"{format_command('init', '--operator-key', 'FILE', '--start')}, with the other options of the former host"
-        )
-    return format_command("up", data=find_main_data_directory(data))
 
 
 def create_console() -> "Console":

@@ -55,7 +55,7 @@ def test_each_service_gets_the_addresses_it_needs_on_other_hosts(
     assert front_end.remote_authentication == AUTHENTICATION  # type: ignore[attr-defined]
     assert front_end.clocks == {"host-b": "unix:/run/link/host-b/clock"}  # type: ignore[attr-defined]
     assert front_end.link == link.front_ends == "unix:/run/link/.front-ends"  # type: ignore[attr-defined]
-    services = ["module-1", "module-2", "coordinator", "authentication", "keystores", "events", "clock"]
+    services = ["module-1", "module-2", "coordinator", "authentication", "keystores", "events", "clock", "settings"]
     assert link.peers == [LinkPeer("host-b", "host-b.example:7601", services)]  # type: ignore[attr-defined]
 
 

@@ -20,6 +20,7 @@ from keystead.admin.backup.restore.replay import (
     read_starting_point,
     replay_changes,
 )
+from keystead.admin.backup.restore.start_advice import format_start_command
 from keystead.admin.backup.restore.survey import DirectorySnapshot
 from keystead.backup.full.archive import Manifest, unpack_archive
 from keystead.backup.full.create import create_backup, find_needed_domain_keys, verify_domain
@@ -45,7 +46,7 @@ from keystead.host.restore_marker import find_work_directory
 from keystead.host.safe_paths import resolve_safely
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.formatting import format_command, format_start_command, format_time
+from keystead.output.formatting import format_command, format_time
 
 BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
 """``strftime`` format for the name of a backup that is written to a directory."""

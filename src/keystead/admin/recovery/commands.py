@@ -11,6 +11,7 @@ from typing import IO, Final
 
 import msgspec
 
+from keystead.admin.backup.restore.start_advice import format_start_command
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.requests import RequestOptions, write_request
@@ -35,7 +36,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, Refusal,
 from keystead.host import data_directory, safe_paths, service_names, system
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import ModuleId
-from keystead.output.formatting import format_command, format_start_command
+from keystead.output.formatting import format_command
 from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives import process_hardening, secret, self_test
 from keystead.primitives.randomness import SystemRandomness

@@ -22,6 +22,7 @@ from keystead.backup.full.archive import (
     write_archive,
 )
 from keystead.backup.full.recovery_keys import WRITER_DIRECTORY
+from keystead.backup.settings.reading import add_settings_to_copy
 from keystead.backup.state import continuous_files, full_files, state_files
 from keystead.core.backup.catalog import Proof
 from keystead.core.domain import domain_token
@@ -359,6 +360,7 @@ def complete_copy(data: Path, copy: Path, database: Path, *, root_slots: bool) -
         (copy / SQLITE_FILE).symlink_to(database)
     _trim_journal(database)
     _copy_files(data, copy, root_slots=root_slots)
+    add_settings_to_copy(data, copy)
     _remove_database_url_from_backup(DataDirectory(copy))
 
 

@@ -31,6 +31,7 @@ from keystead.host.system import HostDisk
 from keystead.persistence.engines import sqlite
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
 from keystead.primitives.digest import sha256
+from keystead.primitives.randomness import SystemRandomness
 
 T = TypeVar("T")
 
@@ -169,6 +170,12 @@ def write_policy(data: Path, policy: BackupPolicy | None) -> None:
             disk.write(full_files.POLICY_FILE, msgspec.json.encode(policy))
         elif disk.read(full_files.POLICY_FILE) is not None:
             disk.remove(full_files.POLICY_FILE)
+
+
+def request_full_backup(data: Path) -> None:
+    """Have the coordinator take a full backup soon, if it takes any. Only full backups contain a host's settings."""
+    if (policy := read_policy(data)) is not None:
+        write_policy(data, msgspec.structs.replace(policy, order=SystemRandomness().generate_bytes(16).hex()))
 
 
 def read_catalog(data: Path) -> full_files.Catalog | None:

@@ -55,8 +55,11 @@ def load_configurations(directory: Path) -> dict[str, Any]:
 
 
 def select_shared_fields(service: str, configuration: msgspec.Struct) -> dict[str, Any]:
-    """Return the shared fields of a configuration."""
-    return {field: getattr(configuration, field) for field in SHARED_FIELDS[service]}
+    """Return the shared fields of a configuration, as values that JSON can hold."""
+    fields = {field: getattr(configuration, field) for field in SHARED_FIELDS[service]}
+    if "request_quotas" in fields:  # JSON has no number for inf
+        fields["request_quotas"] = {name: str(rate) for name, rate in fields["request_quotas"].items()}
+    return fields
 
 
 def summarize_settings(directory: Path) -> MonitoringReport:

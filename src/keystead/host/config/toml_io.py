@@ -41,6 +41,14 @@ def decode(encoded: bytes, path: Path, schema_type: type[Configuration]) -> Conf
         raise OperatorError(f"{path}: {error}", "see docs/reference/configuration.md for the fields") from None
 
 
+def replace_fields(configuration: Configuration, fields: dict[str, Any]) -> Configuration:
+    """Return a configuration with other values; raises OperatorError if its schema rejects one."""
+    try:
+        return msgspec.convert(msgspec.to_builtins(configuration) | fields, type=type(configuration), strict=False)
+    except msgspec.ValidationError as error:
+        raise OperatorError(f"a setting is invalid: {error}", "see docs/reference/configuration.md") from None
+
+
 def _parse_toml(content: bytes) -> dict[str, Any]:
     """Parse TOML in any encoding that ``decode_text`` accepts; raises TOMLDecodeError with the position."""
     try:

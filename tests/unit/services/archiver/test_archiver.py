@@ -12,6 +12,7 @@ from keystead.core.audit.archiving import verify_audit_file
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.errors import TrailBroken
+from keystead.host.service_user import act_as_user
 from keystead.host.system import HostDisk
 from keystead.services.archiver.archiver import (
     POLL_INTERVAL_SECONDS,
@@ -418,3 +419,16 @@ def test_an_audit_file_in_the_place_of_another_is_not_acknowledged(world: World)
     first.write_bytes(second.read_bytes())
     with pytest.raises(TrailBroken, match="audit file 1 is missing or damaged"):
         world.update(world.removal)
+
+
+def test_a_trail_of_another_user_is_left_alone(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A restored host has the same modules, but its archiver may have another user ID."""
+    world.update()
+    monkeypatch.chdir(world.folders[0])
+    (former,) = Path().iterdir()
+    former.chmod(0)
+    Path().chmod(0o777)
+    with act_as_user("nobody"):  # root could read it
+        world.update(ArchivedTrail(DirectoryArchive(Path(), HostDisk), world.module.trail, world.log))
+    former.chmod(0o700)
+    assert read_record_numbers(world.list_archived_files()["trail-2"]) == [1, 2, 3, 4, 5, 6]

@@ -5,20 +5,25 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from keystead.admin.backup import commands
 from keystead.admin.backup.restore import contents, destination, survey
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
 from keystead.admin.backup.restore.region import HostKnowledge, RegionRestore
 from keystead.admin.backup.restore.report import RestoreReport, print_report
+from keystead.admin.backup.restore.start_advice import format_start_command
 from keystead.admin.backup.restore.unpacking import Candidate, Unpacker
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.scratch import Scratch, create_scratch
+from keystead.backup.settings.value import InstallationSettings, read_settings_file, write_settings_file
 from keystead.backup.state.known_keys import record_restoring_key
+from keystead.backup.state.plan import BackupPlan, read_bucket_certificates
 from keystead.errors import ForbiddenError, PeerUnavailable
-from keystead.host.config import production
 from keystead.host.data_directory import REGIONS_DIRECTORY, find_main_data_directory, read_region_installations
+from keystead.host.restore_marker import is_staging_directory
 from keystead.host.terminal import ExitStatus, print_message
-from keystead.output.formatting import format_command, format_start_command
+from keystead.output.formatting import format_command
 from keystead.primitives import age
 from keystead.primitives.process_hardening import disable_memory_dumps
 
@@ -51,10 +56,25 @@ def restore_from_target(
         for directory, result in results.items():
             destination.move_scratch(result.scratch, restored / directory)
             record_restoring_key(restored / directory, identity)
+        is_staged = is_staging_directory(data.absolute())
+        if is_staged and "/" in report.backup:
+            _record_target(restored, options)
     print_message("stored objects are not in a backup; see docs/how-to/store-objects.md")
-    _suggest_new_backups(options, report, data)
-    _suggest_start(dict(zip(results, [report, *report.regions], strict=True)), data)
+    if not is_staged or "/" not in report.backup:
+        _suggest_new_backups(options, report, data)
+    _suggest_start(dict(zip(results, [report, *report.regions], strict=True)), data, options.recovery_key)
     return ExitStatus.DONE
+
+
+def _record_target(restored: Path, options: RestoreOptions) -> None:
+    """Tell ``keystead init`` how to reach the target, if that is where the original stored its backups."""
+    source = options.source
+    target = source.target if "://" in source.target else str(Path(source.target).resolve())
+    settings = read_settings_file(restored) or InstallationSettings()
+    plan = settings.backups or BackupPlan(target)
+    if plan.target.rstrip("/") == target.rstrip("/"):
+        plan = replace(plan, s3=source.s3, ca_certificates=read_bucket_certificates(source.s3))
+        write_settings_file(restored, replace(settings, backups=plan))
 
 
 def list_domains(data: Path) -> dict[str, Path]:
@@ -129,12 +149,12 @@ def _compare_domains(results: Mapping[Path, Candidate], against: Path) -> None:
                 print_message(f"a restore loses {loss}")
 
 
-def _suggest_start(reports: Mapping[Path, RestoreReport], data: Path) -> None:
+def _suggest_start(reports: Mapping[Path, RestoreReport], data: Path, recovery_key: Path) -> None:
     locked = {directory: report.also_needs for directory, report in reports.items() if report.also_needs is not None}
     for directory, needs in locked.items():
         print_message(f"restored, but the modules cannot start without {needs}", _suggest_unlocking(data / directory))
     if not locked:
-        print_message(f"restored; next: {format_start_command(data)}")
+        print_message(f"restored; next: {format_start_command(data, recovery_key)}")
 
 
 def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: Path) -> None:
@@ -145,8 +165,7 @@ def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: P
     words = ["backup", "setup", "--to", options.source.target, "--recovery-key", str(options.recovery_key)]
     if options.source.s3 is not None:
         words += ["--s3-settings", "FILE"]
-    is_staged = data.absolute().parent == production.STATE_DIRECTORY
-    command = format_command(*words, data=production.STATE_DIRECTORY if is_staged else data)
+    command = format_command(*words, data=data)
     print_message(
         f"backups are off on the restored host; once it runs: {command}",
         "if the original host still exists, use another target",

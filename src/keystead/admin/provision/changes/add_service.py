@@ -26,6 +26,7 @@ from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.domain.change_request import AddOperator
 from keystead.core.domain.fingerprints import compute_operator_fingerprint
 from keystead.core.domain.state import DomainState, Operator, derive_operator_id
@@ -35,7 +36,7 @@ from keystead.host import endpoint, service_names
 from keystead.host.certificate_store import HTTPS_SERVICES, publish_trust
 from keystead.host.config import added_service, production, schema
 from keystead.host.config.service_table import SERVICES, HostSettings
-from keystead.host.config.toml_io import load
+from keystead.host.config.toml_io import load, replace_fields
 from keystead.host.data_directory import DataDirectory
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
@@ -52,6 +53,8 @@ class ServiceOptions(HostSettings, frozen=True, kw_only=True):
     object_store: ObjectStoreAccess | None = None
     identity_tls_cert: Path | None = None
     identity_tls_key: Path | None = None
+    fields: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Inherited values for the service's configuration."""
 
     def select_changed_settings(self) -> dict[str, Any]:
         """Return the settings that differ from their defaults, by name."""
@@ -94,7 +97,10 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
     options = _build_host_options(host, service)
     dependents = service_restarts.list_dependent_services(service_name, list(host.configurations))
     with production_host.lock_host(options):
-        production_host.check_certificates_readable(options)
+        # Another service gets a copy of a key in the front end's directory.
+        production_host.check_certificates_readable(
+            replace(options, tls_key=None) if _find_private_tls_key(host) else options
+        )
         settings, desired = _plan_configurations(host, service, options)
         is_running = host.root == Path("/") and service_restarts.is_host_running()
         left_to_operator = _list_modules_to_restart_manually(host, dependents) if is_running else []
@@ -113,6 +119,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
             print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
     if service_name in host.configurations:
         print_message(f"this host already had the {service_name} service, which keeps its configuration")
+    request_full_backup(host.state)
     _report_unapplied_options(host, options)
     if left_to_operator:
         print_message(
@@ -251,6 +258,7 @@ def _plan_configurations(
             region = replace(region, key_stores="", remote_key_stores=[], events="", remote_events=[])
         repository = _plan_database_access(host, service_name)[0]
         desired[service_name] = replace(desired[service_name], regions=[replace(region, repository=repository)])
+    desired[service_name] = replace_fields(desired[service_name], service.fields)
     if service_name in host.configurations:
         _require_unchanged_service_setting(service_name, host.configurations[service_name], desired.pop(service_name))
     return settings, desired

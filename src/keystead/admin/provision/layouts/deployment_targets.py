@@ -3,7 +3,7 @@
 import asyncio
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qs, unquote, urlsplit
@@ -208,18 +208,7 @@ class SystemdTarget(_SingleHostTarget):
         if settings.database is not None and _is_remote_database(settings.database):
             for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
                 _write_drop_in(options.root, _NETWORK_DROP_IN_PATH.format(name=service), NETWORK_DROP_IN)
-        archive_directories.prepare_directories(options.audit_archives, options.root)
-        directories = " ".join(
-            _quote_for_systemd(destination) for destination in options.audit_archives if "://" not in destination
-        )
-        if directories:
-            _write_drop_in(
-                options.root,
-                _ARCHIVER_SYSTEMD_OVERRIDE_PATH,
-                _ARCHIVER_SYSTEMD_OVERRIDE.format(directories=directories),
-            )
-        if options.root == Path("/"):
-            systemd_units.reload_systemd()
+        allow_archives(options.root, options.audit_archives)
 
     def list_start_commands(self, settings: production.ProductionSettings) -> list[str]:
         """Return the commands that start the units."""
@@ -403,6 +392,19 @@ def _write_configurations(options: HostOptions, settings: production.ProductionS
     directory.chmod(0o755)
     for service, content in production.build_configurations(settings).items():
         _write_if_missing(directory / f"{service}.toml", f"{CONFIG_FILE_HEADER_COMMENT}{toml_io.dump(content)}")
+
+
+def allow_archives(root: Path, destinations: Sequence[str], *, replaces: bool = False) -> None:
+    """Let the archiver's user and unit write to the directories among its destinations, and reload systemd."""
+    archive_directories.prepare_directories(destinations, root)
+    if replaces:
+        install_files.prepend_root_directory(root, Path(_ARCHIVER_SYSTEMD_OVERRIDE_PATH)).unlink(missing_ok=True)
+    if directories := " ".join(_quote_for_systemd(path) for path in destinations if "://" not in path):
+        _write_drop_in(
+            root, _ARCHIVER_SYSTEMD_OVERRIDE_PATH, _ARCHIVER_SYSTEMD_OVERRIDE.format(directories=directories)
+        )
+    if root == Path("/"):
+        systemd_units.reload_systemd()
 
 
 def _quote_for_systemd(path: str) -> str:

@@ -37,6 +37,10 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
     """Number of operators who must sign a change of a new domain."""
     start: bool = False
     """Whether to start the services once their files are installed."""
+    recovery_keys: tuple[Path, ...] = ()
+    """The files with the recovery keys that are to open this host's backups."""
+    takes_over: bool = False
+    """Whether a restored host takes the place of its original without asking."""
     given: frozenset[str] = frozenset()
     """The options that the operator gave, such as ``--port``. The others have their defaults."""
 

@@ -8,19 +8,24 @@ import msgspec
 
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
+from keystead.admin.provision.setup import inherit, lost_hosts, production_host, take_over
 from keystead.admin.provision.setup.existing_services import keep_existing_services
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.backup.full.recovery_keys import read_recovery_key
+from keystead.backup.settings.value import InstallationSettings, read_settings_file
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor.first_start import run_first_start
 from keystead.bootstrap.supervisor.main import initialize_data_directory
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.advice import format_command
+from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
+from keystead.host.config.service_table import TLS_KEY_FILE
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.setup_record import read_setup_record, write_setup_record
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 
@@ -63,41 +68,99 @@ def initialize_host(
                 f"{path} would be inside the services' state directory", "choose a file outside of that directory"
             )
 
+    has_pods = DEPLOYMENT_TARGETS[options.layout].has_pods
+    _check_kind_of_host(options, keys)
+    identities = [] if has_pods else list(map(read_recovery_key, options.recovery_keys))
+
     with production_host.lock_host(options) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
             unapplied = report_unapplied_options(options, complete, keys, credentials, is_new=False)
-            _report_that_host_is_already_set_up(complete, options.state_directory, unapplied, as_json=as_json)
-            production_host.warn_about_unencrypted_disks(options)
-            production_host.start_services(options, wait=True)
-            return ExitStatus.DONE
-        production_host.check_certificates_readable(options)
-        if (installation := incoming.read_installation()) is None:
-            require_no_unfinished_restore(incoming.path)
-            require_no_unfinished_restore(options.state_directory)
-            production_host.check_database(options)
-            production_host.prepare_staging_directory(incoming, options)
-            _create_domain(incoming, options, operators)
+            if as_json or not options.takes_over:
+                _report_that_host_is_already_set_up(complete, options.state_directory, unapplied, as_json=as_json)
         else:
-            if len(keys) > 1:
-                _check_operators_are_in_domain(operators, installation.domain, incoming.path, options.state_directory)
-            options = keep_existing_services(incoming.path, options)
-        host = production_host.install_host(incoming, options)
-        _move_operator_key(incoming.path, keys[0])
-        _record_operator_keys(options.state_directory, keys)
-        root_user = endpoint.read_credentials(incoming.path)
-        if root_user is not None and credentials is not None:
-            _write_credentials(credentials, root_user)
-        _print_report(_build_report(host, keys, root_user, credentials), as_json=as_json)
-        production_host.remove_staging_directory(incoming)
-        report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
+            host = _install_host(incoming, options, operators)
+            if keys:
+                _move_operator_key(incoming.path, keys[0])
+            _record_operator_keys(options.state_directory, keys)
+            root_user = endpoint.read_credentials(incoming.path)
+            if root_user is not None and credentials is not None:
+                _write_credentials(credentials, root_user)
+            _print_report(_build_report(host, keys, root_user, credentials), as_json=as_json)
+            production_host.remove_staging_directory(incoming)
+            report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
         production_host.warn_about_unencrypted_disks(options)
-    production_host.start_services(options, wait=True)
-    return ExitStatus.DONE
+    return take_over.start_and_take_over(options, identities)
+
+
+def _check_kind_of_host(options: HostOptions, keys: Sequence[Path]) -> None:
+    """Raise OperatorError if the options are those for a restored host, and the data is not."""
+    is_for_restore = options.takes_over or (options.recovery_keys and not DEPLOYMENT_TARGETS[options.layout].has_pods)
+    if keys and not is_for_restore:
+        return
+    incoming = options.state_directory / INSTALL_STAGING_DIRECTORY
+    is_new = not any((path / data_directory.INSTALLATION_FILE).exists() for path in (incoming, incoming.parent))
+    if is_new and is_for_restore:
+        require_no_unfinished_restore(incoming)
+        raise UsageError(
+            f"--recovery-key and --take-over are for a restored host, but {incoming} has no data",
+            "restore into that directory first. For a new installation, omit both options",
+        )
+    has_key = (incoming / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME)).exists()
+    if not keys and (is_new or has_key):
+        raise UsageError("the operator's key needs a file", "name one with --operator-key")
+
+
+def _install_host(
+    incoming: data_directory.DataDirectory, options: HostOptions, operators: Mapping[str, Path]
+) -> ProvisionedHost:
+    """Install the staged data, or else that of a new domain."""
+    production_host.check_certificates_readable(options)
+    if (installation := incoming.read_installation()) is None:
+        require_no_unfinished_restore(incoming.path)
+        require_no_unfinished_restore(options.state_directory)
+        production_host.check_database(options)
+        production_host.prepare_staging_directory(incoming, options)
+        _create_domain(incoming, options, operators)
+        return production_host.install_host(incoming, options)
+    if len(operators) > 1:
+        _check_operators_are_in_domain(operators, installation.domain, incoming.path, options.state_directory)
+    if DEPLOYMENT_TARGETS[options.layout].has_pods:
+        return production_host.install_host(incoming, options)
+    return _install_existing_data(incoming, options, read_settings_file(incoming.path) or InstallationSettings())
+
+
+def _install_existing_data(
+    incoming: data_directory.DataDirectory, options: HostOptions, settings: InstallationSettings
+) -> ProvisionedHost:
+    if settings.services:
+        completed = inherit.inherit_options(options, settings.without_services(*take_over.list_held_services(options)))
+    else:
+        _require_former_name(incoming.path, options)
+        completed = keep_existing_services(incoming.path, options)
+    inherit.prepare_restored_host(options.root, incoming.path, settings)
+    host = production_host.install_host(incoming, completed)
+    settings = inherit.drop_overridden(settings, options)
+    if settings.services:
+        inherit.complete_restored_host(options, settings)
+    take_over.hold_back(settings, options)
+    if settings.services or settings.backups:
+        lost_hosts.advise_removal(options.state_directory)
+    return host
+
+
+def _require_former_name(incoming: Path, options: HostOptions) -> None:
+    """Raise UsageError if the operator relies on settings that the backup lacks, so that no client could connect."""
+    had_tls = (incoming / service_names.FRONT_END_SERVICE / TLS_KEY_FILE).exists()
+    if had_tls and options.given.isdisjoint({"--operator-key", "--host", "--tls-name", "--tls-cert"}):
+        raise UsageError(
+            "this backup has no settings, like those of version 0.5",
+            "add the options of the former host, such as --host 0.0.0.0 --tls-name NAME",
+        )
 
 
 def _index_key_files_by_operator(keys: Sequence[Path], options: HostOptions) -> dict[str, Path]:
     """Map operator names to their key files. If there are several files, the file names become the operator names."""
-    if options.quorum is not None and options.quorum > len(keys):
+    if keys and options.quorum is not None and options.quorum > len(keys):
         raise UsageError(
             f"a quorum of {options.quorum} needs at least that many operators", "repeat --operator-key for each person"
         )
@@ -156,7 +219,7 @@ def _build_report(
         endpoint=host.endpoint,
         configuration=str(host.configuration),
         data=str(host.state),
-        operator_key=str(operator_keys[0]),
+        operator_key=str(operator_keys[0]) if operator_keys else "",
         operator_keys=list(map(str, operator_keys)),
         access_key_id=None if shown is None else shown.access_key_id,
         secret_access_key=None if shown is None else shown.secret_access_key,

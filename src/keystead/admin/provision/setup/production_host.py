@@ -26,6 +26,7 @@ from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGE
 from keystead.admin.provision.setup import certificate_checks, install_files, storage_setup
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.upgrade import manual_install
+from keystead.backup.settings.value import SETTINGS_FILE
 from keystead.bootstrap.runtime import service_config
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UnreachableError, UsageError
@@ -251,6 +252,7 @@ def remove_staging_directory(incoming: DataDirectory) -> None:
 def _delete_used_staging_directory(finished: Path) -> None:
     if finished.is_dir():
         HostDisk(finished).remove(str(data_directory.CREDENTIALS_FILE))
+        HostDisk(finished).remove(SETTINGS_FILE)
         shutil.rmtree(finished)
         fsync_directory(finished.parent)
 

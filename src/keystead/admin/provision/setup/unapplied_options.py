@@ -17,6 +17,7 @@ from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGE
 from keystead.admin.provision.setup import production_host
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.admin.provision.setup.option_table import Choice, list_given_choices
 from keystead.core.domain.quorum import OperatorThreshold
 from keystead.errors import OperatorError
 from keystead.host import service_names as names
@@ -29,8 +30,11 @@ from keystead.host.setup_record import read_setup_record
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 
-OPTIONS_OF_THE_RUN: Final = frozenset({"--layout", "--root", "--start", "--json", "--fingerprint", "--region"})
+OPTIONS_OF_THE_RUN: Final = frozenset(
+    {"--layout", "--root", "--start", "--json", "--fingerprint", "--region", "--recovery-key", "--take-over"}
+)
 """These apply to a complete host too, or are refused if they contradict it."""
+_IDENTITY_TLS_OPTIONS: Final = ("--identity-tls-cert", "--identity-tls-key")
 _MODULES_PAGE: Final = "docs/how-to/add-and-remove-modules.md"
 _OPERATORS_PAGE: Final = "docs/how-to/operators-and-quorums.md"
 
@@ -77,12 +81,14 @@ def report_unapplied_options(
 def compare_options(
     options: HostOptions, installation: Installation, keys: Sequence[Path], credentials: Path | None
 ) -> Iterator[Comparison]:
-    """Compare every option, given or not, except ``OPTIONS_OF_THE_RUN``; raises OperatorError."""
+    """Compare at least the given options, except ``OPTIONS_OF_THE_RUN``; raises OperatorError."""
     configurations = existing_host.read_configurations(options.root)
     if names.FRONT_END_SERVICE not in configurations:
         raise OperatorError("the front end has no configuration file", "restore it")
-    yield from _compare_endpoint(options, configurations)
-    yield from _compare_optional_services(options, configurations)
+    for choice in list_given_choices(options):
+        configuration = configurations.get(choice.service)
+        is_followed = configuration is not None and _is_followed(choice, options, configuration)
+        yield Comparison(choice.option, is_followed, _suggest_change(choice, options, configurations))
     yield from _compare_modules(options, configurations)
     yield from _compare_other_hosts(options, configurations, installation)
     yield from _compare_operators(options, keys)
@@ -93,98 +99,50 @@ def compare_options(
     yield Comparison("--credentials", credentials is None or credentials.exists(), f"for an access key: {creating}")
 
 
-def _compare_endpoint(options: HostOptions, configurations: Mapping[str, Any]) -> Iterator[Comparison]:
-    front_end, identity = configurations[names.FRONT_END_SERVICE], configurations.get(names.IDENTITY_SERVICE)
-    values: dict[str, Sequence[object]] = {
-        "--host": [options.host],
-        "--port": [options.port],
-        "--public-name": [options.public_name],
-        "--tls-name": options.tls_names,
-        "--tls-cert": [options.tls_cert],
-        "--tls-key": [options.tls_key],
-    }
-    if identity is not None:
-        values["--identity-tls-cert"] = [options.identity_tls_cert]
-        values["--identity-tls-key"] = [options.identity_tls_key]
-    changing = f"to apply: {_format_host_command(options, ('endpoint',), values)}"
-    has_names = set(options.tls_names) == _read_names(options.root, front_end.tls_cert)
-    yield Comparison("--host", options.host == front_end.host, changing)
-    yield Comparison("--port", options.port == front_end.port, changing)
-    yield Comparison("--public-name", options.public_name == read_public_name(options.state_directory), changing)
-    yield Comparison("--tls-name", has_names, changing)
-    yield Comparison("--tls-cert", str(options.tls_cert) == front_end.tls_cert, changing)
-    yield Comparison("--tls-key", str(options.tls_key) == front_end.tls_key, changing)
-    if identity is not None:
-        yield Comparison("--identity-tls-cert", str(options.identity_tls_cert) == identity.tls_cert, changing)
-        yield Comparison("--identity-tls-key", str(options.identity_tls_key) == identity.tls_key, changing)
+def _is_followed(choice: Choice, options: HostOptions, configuration: Any) -> bool:  # noqa: ANN401 - of any service
+    words = set(choice.words)
+    match choice.option:
+        case "--public-name":
+            return words == {read_public_name(options.state_directory)}
+        case "--tls-name":
+            return words == _read_names(options.root, configuration.tls_cert)
+        case "--kmip-tls-name":
+            return words <= _read_names(options.root, configuration.tls_cert)
+        case "--object-store-credentials":
+            return _read_file(_locate_store_credentials(options)) == _read_file(Path(*words))
+        case _:
+            return not choice.field or words == set(choice._replace(value=getattr(configuration, choice.field)).words)
 
 
-def _compare_optional_services(options: HostOptions, configurations: Mapping[str, Any]) -> Iterator[Comparison]:
-    store, kmip = options.object_store, options.kmip
-    # For each service: the options of its add-service command, each with its values and its configuration field.
-    services: dict[str, dict[str, tuple[Sequence[object], str]]] = {
-        names.EVENT_READER_SERVICE: {"--events": ((), "")},
-        names.JWKS_FETCHER_SERVICE: {"--issuer-host": (options.issuer_hosts, "hosts")},
-        names.AUDIT_ARCHIVER_SERVICE: {
-            "--audit-archive": (options.audit_archives, "destinations"),
-            "--audit-keep": ([options.audit_keep] if options.audit_archives else (), ""),
-        },
-        names.STORAGE_SERVICE: {
-            "--object-store": ([store and store.url], "object_store"),
-            "--object-store-credentials": ([store and store.credentials], ""),
-        },
-        names.IDENTITY_SERVICE: {
-            "--identity": ((), ""),
-            "--identity-tls-cert": ([options.identity_tls_cert], ""),
-            "--identity-tls-key": ([options.identity_tls_key], ""),
-        },
-        names.KMIP_SERVICE: {
-            "--kmip": ((), ""),
-            "--kmip-port": ([kmip and kmip.port], "port"),
-            "--kmip-tls-name": (kmip.tls_names if kmip else (), ""),
-            "--kmip-tls-cert": ([kmip and kmip.tls_cert], "tls_cert"),
-            "--kmip-tls-key": ([kmip and kmip.tls_key], "tls_key"),
-        },
-    }
-    for service, table in services.items():
-        if service not in configurations:
-            adding = _format_host_command(options, ("add-service", service), {key: table[key][0] for key in table})
-            is_systemd = DEPLOYMENT_TARGETS[options.layout].has_units
-            advice = f"to apply: {adding}" if is_systemd else "to add a service, see docs/how-to/containers.md"
-            yield from (Comparison(option, is_followed=False, how_to_change=advice) for option in table)
-            continue
-        for option, (values, field) in table.items():
-            if field:
-                current = getattr(configurations[service], field)
-                is_followed = set(map(str, values)) == set(
-                    map(str, current if isinstance(current, list) else [current])
-                )
-                yield Comparison(option, is_followed, _suggest_editing(field, service))
-    yield from _compare_files_of_services(options, configurations)
-
-
-def _compare_files_of_services(options: HostOptions, configurations: Mapping[str, Any]) -> Iterator[Comparison]:
-    accepted = getattr(configurations.get(names.IDENTITY_SERVICE), "names", ())
-    editing = _suggest_editing("names", names.IDENTITY_SERVICE)
-    yield Comparison("--identity-name", set(options.identity_names) == set(accepted), editing)
-    if options.object_store is not None and names.STORAGE_SERVICE in configurations:
-        stored = options.state_directory / names.STORAGE_SERVICE / production.OBJECT_STORE_CREDENTIALS_FILE
-        is_stored = _read_file(stored) == _read_file(options.object_store.credentials)
-        copying = f"to apply: copy the file's content into {stored}, and restart the storage service"
-        yield Comparison("--object-store-credentials", is_stored, copying)
-    if options.kmip is not None and (kmip := configurations.get(names.KMIP_SERVICE)) is not None:
+def _suggest_change(choice: Choice, options: HostOptions, configurations: Mapping[str, Any]) -> str:
+    choices = list_given_choices(options)
+    if choice.service not in configurations and choice.option != "--identity-name":  # add-service lacks that option
+        related = [other for other in choices if other.service == choice.service and other.option != "--identity-name"]
+        adding = f"to apply: {_format_host_command(options, ('add-service', choice.service), related)}"
+        is_systemd = DEPLOYMENT_TARGETS[options.layout].has_units
+        return adding if is_systemd else "to add a service, see docs/how-to/containers.md"
+    of_endpoint = [other for other in choices if other.service == names.FRONT_END_SERVICE]
+    if names.IDENTITY_SERVICE in configurations:
+        of_endpoint += [other for other in choices if other.option in _IDENTITY_TLS_OPTIONS]
+    if choice in of_endpoint:
+        return f"to apply: {_format_host_command(options, ('endpoint',), of_endpoint)}"
+    if choice.option == "--object-store-credentials":
+        stored = _locate_store_credentials(options)
+        return f"to apply: copy the file's content into {stored}, and restart the storage service"
+    if choice.option == "--kmip-tls-name":
         own = options.state_directory / names.KMIP_SERVICE / TLS_CERTIFICATE_FILE
-        values = {"--kmip-port": [kmip.port], "--kmip-tls-name": options.kmip.tls_names}
-        adding = _format_host_command(options, ("add-service", names.KMIP_SERVICE), values)
-        has_names = set(options.kmip.tls_names) <= _read_names(options.root, kmip.tls_cert)
-        yield Comparison(
-            "--kmip-tls-name", has_names, f"KMIP clients pin the certificate; to replace it: rm {own} && {adding}"
-        )
+        adding = _format_host_command(options, ("add-service", names.KMIP_SERVICE), [choice])
+        return f"KMIP clients pin the certificate; to replace it: rm {own} && {adding}"
+    return _suggest_editing(choice.field, choice.service)
+
+
+def _locate_store_credentials(options: HostOptions) -> Path:
+    return options.state_directory / names.STORAGE_SERVICE / production.OBJECT_STORE_CREDENTIALS_FILE
 
 
 def _compare_modules(options: HostOptions, configurations: Mapping[str, Any]) -> Iterator[Comparison]:
     modules = {name: module for name, module in configurations.items() if names.is_security_module_name(name)}
-    setting = f"to apply: {_format_host_command(options, ('cores', options.cores), {})}"
+    setting = f"to apply: {_format_host_command(options, ('cores', options.cores))}"
     yield Comparison("--cores", options.cores == configurations[names.FRONT_END_SERVICE].cores, setting)
     yield Comparison("--modules", options.modules == len(modules), f"to add or remove modules, see {_MODULES_PAGE}")
     for option, field in (("--strict", "strict"), ("--audit-keep", "audit_keep")):
@@ -211,7 +169,7 @@ def _compare_other_hosts(
         stored = _read_file(options.state_directory / names.COORDINATOR_SERVICE / production.PASSWORD_FILE)
         # The file may have been deleted since the first run, which is the right thing to do with it.
         is_stored = not file.exists() or stored == production_host.build_pgpass_content(file)
-        setting = f"to apply: {_format_host_command(options, ('password', file), {})}"
+        setting = f"to apply: {_format_host_command(options, ('password', file))}"
         yield Comparison("--database-password-file", is_stored, setting if installation.repository else moving)
 
 
@@ -238,11 +196,8 @@ def _compare_operators(options: HostOptions, keys: Sequence[Path]) -> Iterator[C
     )
 
 
-def _format_host_command(options: HostOptions, words: Sequence[object], values: Mapping[str, Sequence[object]]) -> str:
-    """Return a ``keystead host`` command with those of the options in ``values`` that were given."""
-    arguments = [
-        word for option in values if option in options.given for value in values[option] for word in (option, value)
-    ]
+def _format_host_command(options: HostOptions, words: Sequence[object], choices: Sequence[Choice] = ()) -> str:
+    arguments = [word for choice in choices for value in choice.words for word in (choice.option, value)]
     return format_command("host", *words, *arguments, root=options.root)
 
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.domain.documents import enter_data_directory
+from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, DataDirectory, locate_repository
@@ -69,6 +70,7 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
         report = _build_report(_query_format_levels(MAX_SUPPORTED_FORMAT_LEVEL))
     _prevent_rollback(report.level)
     _wait_until_format_level_is_written(report.level)
+    request_full_backup(Path())
     _print_report(report, data, as_json=as_json)
     return ExitStatus.DONE
 

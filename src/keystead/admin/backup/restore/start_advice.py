@@ -1,0 +1,20 @@
+"""Advises the command that starts Keystead on restored data."""
+
+from pathlib import Path
+
+from keystead.backup.settings.value import InstallationSettings, read_settings_file
+from keystead.host.advice import format_command
+from keystead.host.config import production
+from keystead.host.data_directory import find_main_data_directory
+
+
+def format_start_command(data: Path, recovery_key: Path = Path("FILE")) -> str:
+    """Return ``keystead init`` for a production host's staging directory, and ``keystead up`` for any other."""
+    if data.absolute() != production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY:
+        return format_command("up", data=find_main_data_directory(data))
+    settings = read_settings_file(data) or InstallationSettings()
+    backups = () if settings.backups is None else ("--recovery-key", recovery_key)
+    if settings.services:
+        return format_command("init", "--start", *backups)
+    command = format_command("init", "--operator-key", "FILE", "--start", *backups)
+    return f"{command}, with the other options of the former host"

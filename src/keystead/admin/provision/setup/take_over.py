@@ -1,0 +1,162 @@
+"""Lets a restored host take the place of its original in the backup target, the audit archive and the object store.
+
+The host may be a rehearsal, so these settings wait in its ``run`` directory until an operator agrees. No failure here
+keeps the host from serving keys.
+"""
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.admin.backup.settings import inheritance, notices
+from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
+from keystead.admin.provision.setup import inherit, production_host
+from keystead.admin.provision.setup.host_options import HostOptions
+from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.backup.full.recovery_keys import compute_fingerprint
+from keystead.backup.settings.value import SETTINGS_FILE, InstallationSettings, read_settings_file, write_settings_file
+from keystead.backup.state.continuous_files import read_catalog
+from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, UnreachableError
+from keystead.host.advice import format_command
+from keystead.host.data_directory import RUN_DIRECTORY
+from keystead.host.service_names import AUDIT_ARCHIVER_SERVICE, STORAGE_SERVICE
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, confirm, print_message
+from keystead.primitives import age
+
+_OPTION_BY_SERVICE: Final = {AUDIT_ARCHIVER_SERVICE: "--audit-archive", STORAGE_SERVICE: "--object-store"}
+"""The services that write outside the host, each with the option by which an operator chooses where."""
+
+
+def list_held_services(options: HostOptions) -> list[str]:
+    """Return the services that a restored host runs only once it takes over."""
+    return [service for service, option in _OPTION_BY_SERVICE.items() if option not in options.given]
+
+
+def hold_back(settings: InstallationSettings, options: HostOptions) -> None:
+    """Store the part of a restored host's settings that needs the operator's consent."""
+    services = {name: settings.services[name] for name in list_held_services(options) if name in settings.services}
+    held = replace(settings, services=services, certificates=None, left_out=())
+    if DEPLOYMENT_TARGETS[options.layout].has_units:
+        _store_remainder(options, held)
+    elif places := ", ".join(_list_places(held)):
+        print_message(f"the {options.layout} layout does not take over {places}")
+
+
+def start_and_take_over(options: HostOptions, identities: Sequence[age.Identity]) -> int:
+    """Start the host, with what was held back if the operator agrees. Returns WAITING if some of that failed."""
+    held = read_settings_file(options.state_directory / RUN_DIRECTORY)
+    if held is None or not _ask(held, options):
+        production_host.start_services(options, wait=True)
+        if held is not None:
+            _suggest_taking_over(held, options)
+        elif identities:
+            print_message("--recovery-key was not used: there is no backup target to take over")
+        return ExitStatus.DONE
+
+    try:
+        has_backups = _enable_backups(held, options, identities)
+    except ForbiddenError:  # the original still runs, so its archive is left alone too
+        production_host.start_services(options, wait=True)
+        raise
+    added = [service for service in held.services if _add_service(held, service, options.root)]
+    remainder = replace(held.without_services(*added), backups=None if has_backups else held.backups)
+    _store_remainder(options, remainder)
+    production_host.start_services(options, wait=True)
+    if has_backups and options.start:
+        inheritance.wait_for_first_backup(options.state_directory)
+        print_message("this host has stored its first backup", "delete its copy of the recovery key")
+    if not any(_list_places(remainder)):
+        return ExitStatus.DONE
+    _suggest_taking_over(remainder, options)
+    return ExitStatus.WAITING
+
+
+def _list_places(held: InstallationSettings) -> Iterator[str]:
+    if held.backups is not None:
+        yield f"the backup target {held.backups.target}"
+    if archiver := held.services.get(AUDIT_ARCHIVER_SERVICE):
+        yield from (f"the audit archive {destination}" for destination in archiver.fields["destinations"])
+    if storage := held.services.get(STORAGE_SERVICE):
+        yield f"the object store {storage.fields['object_store']}"
+
+
+def _ask(held: InstallationSettings, options: HostOptions) -> bool:
+    print_message(f"the original host used {', '.join(_list_places(held))}")
+    return options.takes_over or bool(
+        confirm("Is the original gone for good, so that this host takes its place there?")
+    )
+
+
+def _store_remainder(options: HostOptions, held: InstallationSettings) -> None:
+    directory = options.state_directory / RUN_DIRECTORY
+    if any(_list_places(held)):
+        write_settings_file(directory, held)
+    elif (directory / SETTINGS_FILE).exists():
+        HostDisk(directory).remove(SETTINGS_FILE)
+
+
+def _suggest_taking_over(held: InstallationSettings, options: HostOptions) -> None:
+    words: list[object] = ["init", "--start"] if options.start else ["init"]
+    if held.backups is not None:
+        for file in options.recovery_keys or ["FILE"]:
+            words += ["--recovery-key", file]
+    print_message(
+        f"warning: this host does not use {', '.join(_list_places(held))}",
+        f"unless it is a rehearsal, run: {format_command(*words, '--take-over', root=options.root)}",
+    )
+
+
+def _enable_backups(held: InstallationSettings, options: HostOptions, identities: Sequence[age.Identity]) -> bool:
+    """Return whether backups are on now; raises ForbiddenError if the original has written to the target since."""
+    plan, data = held.backups, options.state_directory
+    if plan is None:
+        return False
+    catalog = read_catalog(data)
+    if catalog is not None and catalog.entries:  # the operator has set them up meanwhile
+        return True
+    lacks_credentials = "://" in plan.target and plan.s3 is None
+    if lacks_credentials or options.root != Path("/"):
+        credentials = ["--s3-settings", "FILE"] if "://" in plan.target else []
+        command = format_command("backup", "setup", "--to", plan.target, *credentials, "--recovery-key", "FILE")
+        print_message(f"backups stay off until you run this on the started host: {command}")
+        return False
+    if not identities:
+        print_message("backups stay off, because a restored host encrypts only to the keys after --recovery-key")
+        return False
+    given = {compute_fingerprint(identity.recipient) for identity in identities}
+    if others := sorted(set(held.recovery_key_fingerprints) - given):
+        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
+        print_message(
+            f"warning: these recovery keys of the original will not open this host's backups: {', '.join(others)}",
+            f"for each that you still trust: {adding}",
+        )
+    try:
+        return inheritance.enable_restored_backups(data, plan, identities)
+    except ForbiddenError:
+        raise
+    except OperatorError as error:
+        print_message(f"warning: backups stay off: {error.problem}", error.next_step)
+        return False
+
+
+def _add_service(held: InstallationSettings, service: str, root: Path) -> bool:
+    try:
+        for destination in held.services[service].fields.get("destinations", ()):
+            if "://" not in destination:
+                _check_directory(prepend_root_directory(root, Path("/", destination)))
+        inherit.add_missing_services(root, replace(held, services={service: held.services[service]}))
+    except OperatorError as error:
+        print_message(f"warning: the {service} service was not set up: {error.problem}", error.next_step)
+        return False
+    return True
+
+
+def _check_directory(directory: Path) -> None:
+    """Raise UnreachableError for a share that hangs or is missing. A new directory would burn with the host."""
+    try:
+        notices.call_in_time(directory.stat)
+    except (OSError, PeerUnavailable) as error:
+        raise UnreachableError(f"cannot use {directory}: {error}", "mount or create it") from None

@@ -1,0 +1,125 @@
+"""Reads the settings of an installation from the files of one of its production hosts."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.backup.full import recovery_keys
+from keystead.backup.settings import value
+from keystead.backup.settings.value import InstallationSettings, ServiceSettings
+from keystead.backup.state.plan import read_backup_plan
+from keystead.core.key_text import normalize_key
+from keystead.errors import FormatError, NotFoundError, OperatorError
+from keystead.host import service_names as names
+from keystead.host.certificate_store import read_certificates, uses_generated_files
+from keystead.host.config import production, shared_fields
+from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.endpoint import read_endpoint_file
+from keystead.host.safe_paths import read_regular_file, require_trusted_link
+from keystead.host.system import HostDisk
+from keystead.host.terminal import print_message
+from keystead.persistence.domain.domain_directory import read_data_format_level
+from keystead.primitives.certificates import extract_certificates
+
+
+def read_settings(root: Path) -> InstallationSettings:
+    """Return the settings of the host below a directory; raises OperatorError, OSError."""
+    data = _locate(root, production.STATE_DIRECTORY)
+    configurations = shared_fields.load_configurations(_locate(root, production.CONFIGURATION_DIRECTORY))
+    if names.FRONT_END_SERVICE not in configurations:
+        raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
+    host = configurations[names.FRONT_END_SERVICE].host
+    services = {name: _read_service(root, name, configuration, host) for name, configuration in configurations.items()}
+    plan = read_backup_plan(data)
+    return InstallationSettings(
+        name=urlsplit(read_endpoint_file(data).url).hostname or "",
+        host=host,
+        services=services,
+        certificates=read_certificates(root),
+        # With the bucket's credentials, the finder of one backup could fetch all later changes.
+        backups=None if plan is None else replace(plan, s3=None),
+        recovery_key_fingerprints=recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints,
+        left_out=tuple(_list_left_out(root, configurations, services)),
+    )
+
+
+def add_settings_to_copy(data: Path, copy: Path) -> None:
+    """Add the settings of a production host to a copy of its data. Keys are backed up even if that fails."""
+    directory = production.find_configuration_directory(data)
+    if directory is None or not (directory / f"{names.FRONT_END_SERVICE}.toml").exists():
+        return
+    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < value.MIN_FORMAT_LEVEL_FOR_SETTINGS:
+        return
+    try:
+        settings = read_settings(directory.parents[1])
+    except (OperatorError, OSError) as error:
+        print_message(f"warning: this backup lacks the settings and certificates of the host: {error}")
+        return
+    value.write_settings_file(copy, settings)
+
+
+def _read_service(root: Path, name: str, configuration: msgspec.Struct, host: str) -> ServiceSettings:
+    files = {}
+    for field, paths in list_operator_files(name, configuration).items():
+        with suppress(OSError, OperatorError, FormatError):  # named in left_out
+            files[field] = b"".join(_read_pem_file(_locate(root, path), field) for path in paths)
+    if not files.keys() >= set(value.TLS_FIELDS):  # one is of no use without the other
+        files = {field: content for field, content in files.items() if field not in value.TLS_FIELDS}
+    secret = b""
+    if name in value.SECRET_FILES:
+        path = getattr(configuration, "object_store_credentials", value.SECRET_FILES[name])
+        with suppress(FileNotFoundError):
+            secret = _read_file(_locate(root, path))
+    address = getattr(configuration, "host", host)
+    return ServiceSettings(
+        fields=shared_fields.select_shared_fields(name, configuration),
+        listens_on="" if address == host else address,
+        has_tls=getattr(configuration, "tls_cert", None) is not None,
+        files=files,
+        secret=secret,
+    )
+
+
+def list_operator_files(name: str, configuration: msgspec.Struct) -> dict[str, list[str]]:
+    """Return the paths of the operator's files that a configuration names, by field."""
+    if hasattr(configuration, "tls_cert") and uses_generated_files(name, configuration):
+        return {}
+    paths = {field: getattr(configuration, field) for field in value.FILE_FIELDS.get(name, ())}
+    return {field: path if isinstance(path, list) else [path] for field, path in paths.items() if path}
+
+
+def _read_pem_file(path: Path, field: str) -> bytes:
+    content = _read_file(path)
+    if field in value.PRIVATE_KEY_FIELDS:
+        return content
+    # The file may also contain a private key, and every user can read its copy.
+    return extract_certificates(normalize_key(content, "CERTIFICATE"))
+
+
+def _read_file(path: Path) -> bytes:
+    # A service could link to another's secret, and would be given that secret on the next host.
+    for parent in path.parents:
+        require_trusted_link(parent)
+    return read_regular_file(path)
+
+
+def _list_left_out(
+    root: Path, configurations: Mapping[str, Any], services: Mapping[str, ServiceSettings]
+) -> Iterator[str]:
+    for name, configuration in configurations.items():
+        for field, paths in list_operator_files(name, configuration).items():
+            if field not in services[name].files:
+                yield f"{field} of the {name} service, which could not be read from {', '.join(paths)}"
+        if getattr(configuration, "bearer_token_files", None):
+            yield f"bearer_token_files of the {name} service"
+    if _locate(root, production.KEY_STORE_BACKENDS_FILE).exists():
+        yield f"the key store service, which needs the libraries in {production.KEY_STORE_BACKENDS_FILE}"
+
+
+def _locate(root: Path, path: Path | str) -> Path:
+    return root / str(path).lstrip("/")

@@ -1,0 +1,50 @@
+"""Production hosts below directories, which are backed up and restored without being started."""
+
+import shlex
+from pathlib import Path
+
+from keystead.cli.app import run_cli
+from keystead.host.certificate_store import read_chains, read_servers
+from keystead.host.listener import load_tls_context
+from tests.acceptance.production_hosts import ProductionHost, run_json_command
+
+ALL_SERVICES = (
+    "--host 0.0.0.0 --port 443 --identity --identity-name keys.example:7690 --kmip --kmip-port 5697 --events "
+    "--issuer-host issuer.example --audit-archive /archive --audit-keep 3 --object-store https://s3.example"
+)
+
+
+def run(command: str) -> int:
+    """Run a command in this process."""
+    return run_cli(shlex.split(command))
+
+
+def set_up_host(root: Path, options: str) -> Path:
+    """Create a new installation."""
+    ProductionHost(root)
+    if "--object-store" in options:
+        (root / "access-key").write_text("id\nstore-secret\n")
+        options += f" --object-store-credentials {root}/access-key"
+    run_json_command(*shlex.split(f"init --operator-key {root}/operator_key --modules 2 --root {root} {options}"))
+    return root
+
+
+def restore_host(original: Path, root: Path) -> Path:
+    """Restore a new backup of a host into the staging directory of another."""
+    state = ProductionHost(root).state
+    assert run(f"backup --data {original}/var/lib/keystead --to {root}/backup --with-root-slots") == 0
+    assert run(f"restore {root}/backup --data {state}/incoming") == 0
+    return root
+
+
+def edit_configuration(root: Path, service: str, line: str) -> None:
+    """Add a field to a service's configuration."""
+    file = root / f"etc/keystead/{service}.toml"
+    file.write_text(f"{line}\n{file.read_text()}")
+
+
+def read_presented_chains(root: Path) -> dict[str, bytes]:
+    """Return the certificates of the services, after checking that each has the matching key."""
+    for server in read_servers(root).values():
+        load_tls_context(f"{root}{server.tls_cert}", f"{root}{server.tls_key}")
+    return read_chains(root)

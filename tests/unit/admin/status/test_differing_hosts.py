@@ -1,0 +1,40 @@
+"""``keystead status`` names the settings in which another host differs."""
+
+import asyncio
+from pathlib import Path
+
+from keystead.admin.status.differing_hosts import compare_with_hosts
+from keystead.host.config import other_hosts, production, shared_fields, toml_io
+from keystead.transport.monitoring import ReportSender
+from keystead.transport.unix import UnixNetwork
+
+
+def write_configurations(root: str, **choices: object) -> Path:
+    directory = Path(root, "etc/keystead")
+    directory.mkdir(parents=True)
+    settings = production.ProductionSettings(domain="ab", region="r", modules={"module-1": False}, **choices)
+    for name, configuration in production.build_configurations(settings).items():
+        (directory / f"{name}.toml").write_text(toml_io.dump(configuration))
+    (directory / "trust.pem").write_text(root)
+    return directory
+
+
+def test_shared_settings_are_compared_and_those_of_one_host_are_not(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    own = write_configurations("a", name="a", events=True, issuer_hosts=("x", "y"))
+    other = write_configurations("b", name="b", cores=3, port=1, most_keys=5, issuer_hosts=("y", "x"))
+    peers = [other_hosts.PeerHost(name, "localhost:1", []) for name in ("b", "older")]
+    (own / "hosts.toml").write_text(toml_io.dump(other_hosts.PeerHostAddresses("unix:HOST/ROLE", peers)))
+
+    async def summarize():
+        return shared_fields.summarize_settings(other)
+
+    async def compare():
+        listener = await UnixNetwork().listen("unix:b/settings", lambda: ReportSender(summarize))
+        try:
+            return await compare_with_hosts(Path("a/var/lib/keystead"), ["b", "older"])
+        finally:
+            await listener.close()
+
+    expected = ["the events service runs only here", "most_keys in cryptography.toml", "certificates in trust.pem"]
+    assert asyncio.run(compare()) == {"b": expected}
