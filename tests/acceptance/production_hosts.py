@@ -43,6 +43,8 @@ class ProductionHost:
         self.root = root
         self._reached_at = reached_at
         self.state = root / "var" / "lib" / "keystead"
+        self.configuration = root / "etc" / "keystead"
+        """The files with which its services start."""
         self.port, self.link_port = port or find_free_port(), find_free_port()
         self._further_ports = {STORAGE_SERVICE: find_free_port(), IDENTITY_SERVICE: find_free_port()}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -69,7 +71,7 @@ class ProductionHost:
         """Start the services that are not running, with their clocks ``days`` ahead."""
         if not self.processes:
             self._configure()
-        for path in sorted((self.root / "etc" / "keystead").glob("*.toml")):
+        for path in sorted(self.configuration.glob("*.toml")):
             if path.stem in {HOSTS_FILE.stem, METRICS_SERVICE}:  # metrics have the same port on every host
                 continue
             running = self.processes.get(path.stem)
@@ -89,7 +91,7 @@ class ProductionHost:
                 target = run / link.readlink().relative_to("/run/keystead")
                 link.unlink()
                 link.symlink_to(target)
-        for path in sorted((self.root / "etc" / "keystead").glob("*.toml")):
+        for path in sorted(self.configuration.glob("*.toml")):
             text = path.read_text()
             for folder in ("/var/lib/keystead", "/etc/keystead"):
                 text = text.replace(f'"{folder}', f'"{self.root}{folder}').replace(

@@ -9,6 +9,26 @@ from tests.hosts.site import Site
 
 PAGE = "join-hosts.md"
 HOST_NAMES = ("host-a", "host-b", "host-c")
+_START_SSHD = """
+mkdir -p /etc/ssh /run/sshd
+touch /etc/ssh/sshd_config
+ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
+systemd-run --quiet --service-type=forking /usr/sbin/sshd
+"""
+
+
+def create_laptop(site: Site) -> Machine:
+    """Return an operator's computer with an SSH key."""
+    laptop = site.create_machine("laptop")
+    laptop.write(".ssh/config", "StrictHostKeyChecking accept-new\n")
+    laptop.run("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519")
+    return laptop
+
+
+def start_sshd(host: Machine, laptop: Machine) -> None:
+    """Let the operator log in as root."""
+    host.write(".ssh/authorized_keys", laptop.read(".ssh/id_ed25519.pub"))
+    host.run(_START_SSHD)
 
 
 def set_up_three_hosts(site: Site) -> list[Machine]:
@@ -38,6 +58,8 @@ def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None
     """Apply with a host's invitation, and approve the application there with a quorum."""
     applying, *approving = pages.read_commands(PAGE, "Add a host")[2:]
     inviting.copy("invitation.json", host)
+    if b'"settings"' not in host.read("invitation.json"):  # as the last release advises
+        applying += " --host 0.0.0.0 --tls-name keys.example"
     site.type_command(host, pages.substitute(applying, {"SHA256:...": fingerprint, "host-b": host.name}))
     host.copy("/var/lib/keystead/application.json", inviting)
     for command in approving:

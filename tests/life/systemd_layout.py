@@ -6,18 +6,12 @@ from pathlib import Path
 
 from keystead.host.config.schema import KMIP_PORT
 from tests.acceptance.kmip_setup import KmipClientFiles
-from tests.hosts import images, own_database, pages
+from tests.hosts import images, joining, own_database, pages
 from tests.hosts.machines import Disk, Machine, can_lock_memory
 from tests.hosts.site import Site
 from tests.life.story import PROFILE
 
 PAGE = "production.md"
-_START_SSHD = """
-mkdir -p /etc/ssh /run/sshd
-touch /etc/ssh/sshd_config
-ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
-systemd-run --quiet --service-type=forking /usr/sbin/sshd
-"""
 
 
 class SystemdLayout:
@@ -26,9 +20,7 @@ class SystemdLayout:
         self._site, self._folder, self._old_release = site, folder, old_release
         self._hosts: list[Machine] = []
         site.share_directories("/mnt/backup", "/mnt/archive")
-        self._laptop = site.create_machine("laptop")
-        self._laptop.write(".ssh/config", "StrictHostKeyChecking accept-new\n")
-        self._laptop.run("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519")
+        self._laptop = joining.create_laptop(site)
 
     def install(self) -> tuple[Path, KmipClientFiles]:
         host = self._create_host("keys", self._old_release)
@@ -92,8 +84,7 @@ class SystemdLayout:
         host = own_database.create_machine(self._site, name, image)
         for number in range(len(self._site.machines)):  # each host's services get other user IDs
             host.run(f"useradd --system other-{number}")
-        host.write(".ssh/authorized_keys", self._laptop.read(".ssh/id_ed25519.pub"))
-        host.run(_START_SSHD)
+        joining.start_sshd(host, self._laptop)
         self._hosts.append(host)
         return host
 

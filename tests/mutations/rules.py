@@ -20,6 +20,7 @@ DIGEST_NAME = re.compile(r"sha256|\w*digest")
 SECURITY_FILES = (
     "admin/audit/trails.py",
     "admin/domain/requests.py",
+    "admin/provision/admission/sealed_settings.py",
     "client/login/",
     "admin/provision/setup/join_hosts.py",
     "client/web_console/",

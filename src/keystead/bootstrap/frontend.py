@@ -120,7 +120,7 @@ class _FrontEnd:
         self._number = number
         self._certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
         require_tls_unless_loopback(configuration.host, tls=self._certificate is not None)
-        quotas = request_quotas.compute_rates(configuration.request_quotas, configuration.front_ends)
+        quotas = request_quotas.compute_rates(configuration.request_quotas, configuration.front_ends or 1)
         identity = service_config.load_operator_identity(configuration.operator_key)
         clock, network = system.HostClock(), unix.UnixNetwork()
         self._clock = clock
@@ -147,7 +147,8 @@ class _FrontEnd:
         self._health = self._build_health_check()
         self._replicator = self._build_replicator()
         self._meter = RequestMetrics()
-        self._server = self._build_server(AdmissionController(clock, quotas, None if shared is None else shared.counts))
+        self._admission = AdmissionController(clock, quotas, None if shared is None else shared.counts)
+        self._server = self._build_server(self._admission)
 
     async def serve(self, listener: socket.socket, config: Path) -> None:
         """Serve requests until a signal arrives, and reload the configuration file ``config`` when it changes."""
@@ -235,6 +236,8 @@ class _FrontEnd:
         self._clocks.set_hosts(configuration.clocks, configuration.link)
         usable = other_hosts.exclude_hosts_from_configuration(configuration, self._clocks.find_outliers())
         self._use_modules(usable)
+        quotas = self._configuration.request_quotas  # only those of the start have been validated
+        self._admission.set_rates(request_quotas.compute_rates(quotas, configuration.front_ends or 1))
         self._authentication.set_addresses(*_choose_authentication_services(usable, self._number))
         self._events.update_event_reader_addresses(configuration)
 

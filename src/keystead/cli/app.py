@@ -19,6 +19,7 @@ from keystead.cli import (
     domain,
     files,
     host,
+    host_admission,
     host_emergency,
     host_service,
     key,
@@ -122,6 +123,7 @@ app.command()(signatures.verify)
 app.command()(host.up)
 app.command()(host.init)
 app.command()(host.join)
+host.app.add_typer(host_admission.app)
 host.app.add_typer(host_service.app)
 host.app.add_typer(host_emergency.app)
 

@@ -167,6 +167,14 @@ def remove_host(
     raise typer.Exit(request_host_removal(source, name, also or [], request_options, lost=lost, loses_keys=lose_keys))
 
 
+@app.command("share-rotation")
+def share_rotation(context: typer.Context) -> None:
+    """Let every host's coordinator rotate domain keys, like the first. keystead host add does this by itself."""
+    from keystead.admin.domain.requests import request_rotation_rights
+
+    raise typer.Exit(request_rotation_rights(*context.obj))
+
+
 @app.command("remove-module")
 def remove_module(
     context: typer.Context,

@@ -59,6 +59,10 @@ class AdmissionController:
         self._rates = rates
         self._counts = InProcessRateLimiter() if counts is None else counts
 
+    def set_rates(self, rates: Mapping[str, float]) -> None:
+        """Replace the rates, for example because another host now shares the quotas."""
+        self._rates = rates
+
     def admit(
         self, operation: Operation, body: bytes, authenticated: AuthenticatedRequest, digest: bytes = b""
     ) -> AdmittedRequest:

@@ -17,7 +17,7 @@ from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGE
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.init import initialize_host
 from keystead.admin.provision.setup.install_files import create_runtime_directories
-from keystead.admin.provision.setup.join_hosts import JOIN_REQUEST_FILE, HostJoinRequest, join_domain
+from keystead.admin.provision.setup.join_hosts import JOIN_REQUEST_FILE, HostJoinRequest, Invitation, join_domain
 from keystead.admin.provision.setup.production_host import write_database_password
 from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess, parse_object_store_options
 from keystead.admin.repository.move import move_repository
@@ -366,7 +366,7 @@ def test_options_that_no_service_could_use_are_rejected_first(
 
 def test_a_host_cannot_join_a_kubernetes_installation(root: Path) -> None:
     """Their links are in the domain from the start."""
-    invitation: Any = None
+    invitation = Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {})
     with pytest.raises(UsageError, match="does not support Kubernetes"):
         join_domain(
             make_host_options(root, layout=DeploymentLayout.KUBERNETES, name="host-b"), invitation, as_json=True
@@ -383,7 +383,7 @@ def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureF
     )
     (root / "var" / "lib" / "keystead" / JOIN_REQUEST_FILE).write_bytes(msgspec.json.encode(application))
     capsys.readouterr()
-    invitation: Any = None
+    invitation = Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {})
     assert join_domain(make_host_options(root, name=host.name, address=host.address), invitation, as_json=True) == 0
     printed = capsys.readouterr()
     assert json.loads(printed.out)["host_fingerprint"] == compute_host_fingerprint(application.build_change())

@@ -16,8 +16,8 @@ from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES, Exit
 from keystead.transport.modules import module_client
 
 Path_ = tuple[str, ...]
-COMMANDS_WITHOUT_JSON = {("up",), ("serve",), ("help",)}
-"""Commands that run until they are stopped, or print only text for people."""
+COMMANDS_WITHOUT_JSON = {("up",), ("serve",), ("help",), ("host", "step")}
+"""Commands that run until they are stopped, or have only one kind of output."""
 MISSING_DATA_OPTIONS = ("--data", "nowhere")
 MISSING_PROFILE_OPTIONS = ("--profile", "of-nobody")
 
@@ -41,6 +41,13 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "init": (("--operator-key", "key", "--host", "192.0.2.1"), ExitStatus.REFUSED),
     "join": (("none.json", "--name", "host-b", "--address", "host-b:7601"), ExitStatus.NOT_FOUND),
     "host invite": (("new.json", "--address", "host-a:7601", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host add": (("host-b", "--via", "host-a", "--key", "none"), ExitStatus.NOT_FOUND),
+    "host remove": (("host-b", "--via", "host-a"), ExitStatus.USAGE),
+    "host step": (("0.0.0",), ExitStatus.REFUSED),
+    "host fingerprints": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host settings request": (("new", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host settings send": (("taken", "--fingerprint", "0", "--root", "nowhere"), ExitStatus.REFUSED),
+    "host settings receive": (("taken", "--fingerprint", "0", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host accept": (("none.json", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host grow": (("--name", "host-a", "--address", "localhost"), ExitStatus.FAILED),
     "host password": (("none", "--root", "nowhere"), ExitStatus.NOT_FOUND),
@@ -129,6 +136,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "domain request add-module": (("module-3", "unix:nobody.sock"), ExitStatus.NOT_FOUND),
     "domain request add-host": (("none.json",), ExitStatus.NOT_FOUND),
     "domain request remove-host": (("host-b",), ExitStatus.NOT_FOUND),
+    "domain request share-rotation": ((), ExitStatus.NOT_FOUND),
     "domain request remove-module": (("module-3",), ExitStatus.NOT_FOUND),
     "domain request add-operator": (("ada", "none.pub"), ExitStatus.NOT_FOUND),
     "domain request remove-operator": (("ada",), ExitStatus.NOT_FOUND),

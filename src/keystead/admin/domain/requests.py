@@ -6,7 +6,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from keystead.admin.domain import documents, files, host_removal, installation, peers, signing
+from keystead.admin.domain import documents, files, host_removal, installation, peers, rotation_rights, signing
 from keystead.core.domain import approval, change_request, rule_syntax
 from keystead.core.domain.change_preview import (
     ChangePreview,
@@ -121,6 +121,20 @@ def request_host_removal(
     level = read_data_format_level(HostDisk(source.directory or source.data / DOMAIN_DIRECTORY, public=True))
     host_removal.check_removal_request_size(domain.state, removal, level, source.data)
     return write_request(source, domain, removal, options)
+
+
+def request_rotation_rights(source: documents.DomainDocumentLocation, options: RequestOptions) -> int:
+    """Request the next change that lets every host's coordinator rotate domain keys."""
+    domain = documents.read_domain(source)
+    changes = rotation_rights.list_missing_changes(domain)
+    if not changes:
+        print_message("no host's coordinator lacks a right that can be shared, so there is nothing to request")
+        if options.as_json:
+            print_json({"request": None})
+        return ExitStatus.DONE
+    if len(changes) > 1:
+        print_message(f"this is the first of {len(changes)} changes; repeat the command once it is installed")
+    return write_request(source, domain, changes[0], options)
 
 
 def create_request_to_add_module(

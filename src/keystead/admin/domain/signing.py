@@ -69,6 +69,11 @@ def load_key(path: Path) -> OperatorKey:
     return _parse_key(path, _read_key_file(path))
 
 
+def load_service_key(path: Path) -> OperatorKey:
+    """Like ``load_key``, but follows no symbolic link that the service may have planted."""
+    return _parse_key(path, files.read_file_owned_by_service(path))
+
+
 def _parse_key(path: Path, content: bytes) -> OperatorKey:
     try:
         return OperatorKey.load(normalize_key(content))
@@ -97,8 +102,7 @@ def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
     key is used there. This is harmless, because the coordinator could submit any approved request itself.
     """
     if key is None and not (data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)).exists():
-        coordinator_key = data.resolve() / locate_operator_key(COORDINATOR_SERVICE)
-        return _parse_key(coordinator_key, files.read_file_owned_by_service(coordinator_key))
+        return load_service_key(data.resolve() / locate_operator_key(COORDINATOR_SERVICE))
     return load_human_operator_key(data, key)
 
 

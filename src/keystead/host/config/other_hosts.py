@@ -148,6 +148,7 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
                     *configuration.remote_authentication,
                     *others.list_addresses(AUTHENTICATION_SERVICE),
                 ],
+                front_ends=configuration.front_ends or len(others.hosts) + 1,
                 clocks=others.addresses_for_checking_clocks | configuration.clocks,
                 link=configuration.link or others.address_for_reports_from_front_ends,
             )

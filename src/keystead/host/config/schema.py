@@ -228,8 +228,8 @@ class CryptographyConfiguration(_BaseServiceConfiguration, frozen=True, forbid_u
     """Private key of the certificate, PEM without a passphrase; reloaded at runtime."""
     request_quotas: SetByUp[dict[str, float]] = {}
     """Requests per second for each account, by quota; ``all`` for quotas not named, inf for no limit."""
-    front_ends: Annotated[int, msgspec.Meta(ge=1)] = 1
-    """Number of hosts whose front ends share these quotas; each host allows its share of the rates."""
+    front_ends: Annotated[int, msgspec.Meta(ge=1)] | None = None
+    """Number of hosts that each allow a share of these quotas; by default all joined hosts. Reloaded at runtime."""
     most_keys: SetByUp[Annotated[int, msgspec.Meta(ge=1)]] = MAX_KEYS_PER_ACCOUNT
     """Maximum number of keys of an account in each region, in any state; existing keys stay."""
     metrics_port: int | None = None

@@ -13,12 +13,16 @@ import msgspec
 
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.provision import existing_host
 from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup import production_host
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
+from keystead.admin.provision.setup.inherit import inherit_options
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
 from keystead.admin.provision.up import read_certificate_names
+from keystead.backup.settings.reading import read_settings
+from keystead.backup.settings.value import MIN_FORMAT_LEVEL_FOR_SETTINGS, InstallationSettings
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.supervisor import first_start, main
 from keystead.core.domain.change_request import AddHost
@@ -36,6 +40,7 @@ from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
+from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
@@ -45,11 +50,12 @@ JOIN_REQUEST_FILE: Final = "application.json"
 """File in the data directory of a new host that contains its request to join the domain."""
 _LINK_SERVICE_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
 """Relative to the host's data directory."""
+_SETTINGS_REQUEST: Final = ("host", "settings", "request", "settings")
 _MODULE_PREFIX: Final = "module-"
 _WILDCARD_AND_LOOPBACK_ADDRESSES: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1"})  # noqa: S104 - nothing listens here
 
 
-class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The information about a domain that a new host needs. It contains no secrets."""
 
     domain: str
@@ -61,6 +67,8 @@ class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     hosts: list[PeerHost]
     documents: dict[str, bytes]
     """The domain's public documents by file name."""
+    settings: InstallationSettings | None = None
+    """Without secrets. None while hosts of version 0.5, which reject this field, can still join."""
 
 
 class HostJoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -164,25 +172,29 @@ def _check_fingerprint(path: Path, fingerprint: str, expected_fingerprint: str |
         )
 
 
-def write_invitation(root: Path, address: str | None, output: Path, *, as_json: bool) -> int:
-    """Write an invitation for a new host. ``address`` is this host's address; None takes it from the configuration."""
+def create_invitation(root: Path, address: str | None) -> Invitation:
+    """Return an invitation. ``address`` is this host's address; None takes it from the configuration."""
     data = prepend_root_directory(root, production.STATE_DIRECTORY)
-    installation, configuration = _read_link_configuration(root)
+    installation, configuration = read_link_configuration(root)
     address = address or configuration.address
     if not address:
-        raise UsageError("this host does not know its own address", "give it with --address HOST:PORT")
+        raise UsageError(
+            "this host does not know its own address",
+            'give it with --address HOST:PORT, or set address = "HOST:PORT" in /etc/keystead/link.toml',
+        )
     service_config.parse_tcp_address(address)
     if installation.repository is None:
         raise ForbiddenError(
             "the keys are in a SQLite file, which hosts cannot share",
-            "move them: see docs/how-to/systemd.md, section PostgreSQL",
+            _suggest_growing(),
         )
     key = OperatorPublicKey.from_line(
         decode_text(files.read_file_owned_by_service(data / _LINK_SERVICE_PUBLIC_KEY_FILE))
     )
     link = read_domain(DomainDocumentLocation(data=data)).state.find_operator(derive_operator_id(key))
     if link is None:
-        request = ("add-operator", "NAME", data / _LINK_SERVICE_PUBLIC_KEY_FILE, "--permission", "link")
+        name = existing_host.read_configurations(root)[service_names.COORDINATOR_SERVICE].name or "NAME"
+        request = ("add-operator", name, data / _LINK_SERVICE_PUBLIC_KEY_FILE, "--permission", "link")
         raise ForbiddenError(
             "the domain does not list the key with which this host connects to other hosts",
             f"request a quorum's approval for the key by running: {format_command('domain', 'request', *request)}",
@@ -194,28 +206,45 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
         account_id=installation.account_id,
         repository=production.strip_credentials_from_url(installation.repository),
         hosts=[this_host, *_read_other_hosts(root)],
-        # A compromised coordinator could put symbolic links into the domain directory to get secret files copied into
-        # the invitation, so those are not followed.
-        documents={
-            path.name: read_regular_file(path)
-            for path in sorted((data / DOMAIN_DIRECTORY).iterdir())
-            if path.is_file() and path.name != other_hosts.DISCOVERED_HOSTS_FILE
-        },
+        documents=read_public_documents(data),
+        settings=read_settings(root).without_secrets(),
     )
-    content = msgspec.json.format(msgspec.json.encode(invitation))
-    files.write_new_file(output, content)
     if not prepend_root_directory(root, production.HOSTS_FILE).exists():  # from now on, services look for other hosts
         _write_file_listing_other_hosts(root, [])
+    return invitation
+
+
+def read_public_documents(data: Path) -> dict[str, bytes]:
+    """Return the domain's documents by file name."""
+    # A compromised coordinator could put symbolic links into the domain directory to get secret files copied into
+    # the invitation, so those are not followed.
+    return {
+        path.name: read_regular_file(path)
+        for path in sorted((data / DOMAIN_DIRECTORY).iterdir())
+        if path.is_file() and path.name != other_hosts.DISCOVERED_HOSTS_FILE and path.suffix != ".new"
+    }
+
+
+def write_invitation(root: Path, address: str | None, output: Path, *, as_json: bool) -> int:
+    """Write an invitation, and print the command that uses it."""
+    invitation = create_invitation(root, address)
+    domain_disk = system.HostDisk(prepend_root_directory(root, production.DOMAIN_DIRECTORY))
+    if read_data_format_level(domain_disk) < MIN_FORMAT_LEVEL_FOR_SETTINGS:
+        invitation = msgspec.structs.replace(invitation, settings=None)
+    content = msgspec.json.format(msgspec.json.encode(invitation))
+    files.write_new_file(output, content)
     fingerprint = compute_document_fingerprint(content)
     if as_json:
-        print_json({"invitation": str(output), "domain": installation.domain, "fingerprint": fingerprint})
+        print_json({"invitation": str(output), "domain": invitation.domain, "fingerprint": fingerprint})
     print_message(f"the fingerprint of {output.name} is {fingerprint}")
-    joining = format_command("join", output.name, "--fingerprint", fingerprint, *_suggest_join_options(root))
+    joining = format_command(
+        "join", output.name, "--fingerprint", fingerprint, *_suggest_join_options(root, invitation)
+    )
     print_message(f"written: {output}; next, on the new host: {joining}")
     return ExitStatus.DONE
 
 
-def _suggest_join_options(root: Path) -> Iterator[str]:
+def _suggest_join_options(root: Path, invitation: Invitation) -> Iterator[str]:
     """Yield the ``keystead join`` options that give a new host the same client-facing settings as this host.
 
     Placeholders are uppercase.
@@ -223,7 +252,7 @@ def _suggest_join_options(root: Path) -> Iterator[str]:
     yield from ("--start", "--name", "NAME", "--address", f"HOST:{production.LINK_PORT}")
     file = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.FRONT_END_SERVICE}.toml"
     front_end = load(file, schema.CryptographyConfiguration) if file.exists() else None
-    if front_end is not None and front_end.tls_cert and front_end.tls_key:
+    if invitation.settings is None and front_end is not None and front_end.tls_cert and front_end.tls_key:
         yield from ("--host", front_end.host if front_end.host in _WILDCARD_AND_LOOPBACK_ADDRESSES else "HOST")
         if Path(front_end.tls_cert) == production.CERTIFICATE_FILE:
             for name in read_certificate_names(prepend_root_directory(root, production.CERTIFICATE_FILE)):
@@ -243,7 +272,7 @@ def accept_join_request(root: Path, application: Path, expected_fingerprint: str
     applicant, change = read_join_request(application)
     fingerprint = compute_host_fingerprint(change)
     _check_fingerprint(application, fingerprint, expected_fingerprint)
-    installation, _ = _read_link_configuration(root)
+    installation, _ = read_link_configuration(root)
     if installation.domain != applicant.domain:
         raise ForbiddenError(
             f"the join request in {application} is for another domain", "check that you specified the right file"
@@ -267,15 +296,20 @@ def accept_join_request(root: Path, application: Path, expected_fingerprint: str
     return ExitStatus.DONE
 
 
-def _read_link_configuration(root: Path) -> tuple[Installation, schema.LinkConfiguration]:
+def read_link_configuration(root: Path) -> tuple[Installation, schema.LinkConfiguration]:
     """Return the host's installation record and its link service's configuration; raises NotFoundError."""
     installation = DataDirectory(prepend_root_directory(root, production.STATE_DIRECTORY)).read_installation()
     if installation is None:
         raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
     file = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.HOST_LINK_SERVICE}.toml"
     if not file.exists():
-        raise NotFoundError(f"this host has no link service: there is no {file}", "see docs/how-to/join-hosts.md")
+        raise NotFoundError(f"this host has no link service: there is no {file}", _suggest_growing())
     return installation, load(file, schema.LinkConfiguration)
+
+
+def _suggest_growing() -> str:
+    options = ("--name", "NAME", "--address", f"HOST:{production.LINK_PORT}")
+    return f"run {format_command('host', 'grow', *options)}; see docs/how-to/join-hosts.md"
 
 
 def _read_other_hosts(root: Path) -> list[PeerHost]:
@@ -287,7 +321,7 @@ def _read_other_hosts(root: Path) -> list[PeerHost]:
 
 def _write_file_listing_other_hosts(root: Path, hosts: list[PeerHost]) -> None:
     """Write the file that lists the other hosts for this host's services."""
-    _, link = _read_link_configuration(root)
+    _, link = read_link_configuration(root)
     file = prepend_root_directory(root, production.HOSTS_FILE)
     system.HostDisk(file.parent, public=True).write(file.name, dump(PeerHostAddresses(link.sockets, hosts)).encode())
 
@@ -299,7 +333,8 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
             "'keystead join' does not support Kubernetes, where the Helm chart creates every pod",
             "to set up a host outside Kubernetes, choose another --layout",
         )
-
+    if invitation.settings is not None:
+        options = inherit_options(options, invitation.settings)
     with production_host.lock_host(options) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
             report_unapplied_options(options, complete, is_new=False)
@@ -320,6 +355,10 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         production_host.remove_staging_directory(incoming)
         report_unapplied_options(options, host.installation, is_new=True)
         production_host.warn_about_unencrypted_disks(options)
+        print_message(
+            "this host lacks the installation's certificates and backups, so keep it out of the load balancer for now",
+            f"once a quorum has approved it, ask for them: {format_command(*_SETTINGS_REQUEST, root=options.root)}",
+        )
     production_host.start_services(options)
     return ExitStatus.DONE
 

@@ -1,0 +1,294 @@
+"""What ``keystead host add`` and ``remove`` ask of a host. Each step can be repeated.
+
+``keystead host step`` reads one step as JSON, and prints its result. Both ends must have the same version, so these
+messages are not a stable format.
+"""
+
+import asyncio
+import os
+import socket
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeAlias
+
+import msgspec
+
+from keystead import __version__
+from keystead.admin.backup.settings.inheritance import wait_for_first_backup
+from keystead.admin.domain import installation, signing
+from keystead.admin.provision.admission import host_keys, sealed_settings
+from keystead.admin.provision.changes import service_restarts
+from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.setup import join_hosts
+from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.admin.status import database_servers
+from keystead.admin.status.health import query_health
+from keystead.backup.state.plan import read_backup_plan
+from keystead.bootstrap.runtime.service_config import parse_tcp_address
+from keystead.core.domain.change_request import ApprovedRequest
+from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError, UsageError
+from keystead.host import service_names
+from keystead.host.advice import format_command
+from keystead.host.config import production
+from keystead.host.terminal import ExitStatus, print_lines
+from keystead.transport.clients import coordinator_client
+from keystead.transport.monitoring import read_report
+from keystead.transport.unix import UnixNetwork, parse_socket_path
+
+CONNECT_TIMEOUT_SECONDS: Final = 30.0
+FAILOVER_TIMEOUT_SECONDS: Final = 120.0
+START_TIMEOUT_SECONDS: Final = 300.0
+"""Includes the time to clone the database."""
+_POLL_INTERVAL_SECONDS: Final = 0.5
+_SYSTEM_ROOT: Final = Path("/")
+"""Below any other root, systemd does not run the services."""
+
+
+class _Step(msgspec.Struct, frozen=True, tag=True, forbid_unknown_fields=True):
+    pass
+
+
+class Describe(_Step, frozen=True):
+    """Return the host's public keys; None if it is not set up."""
+
+    def run(self, root: Path) -> host_keys.HostKeys | None:
+        """Run the step."""
+        return host_keys.read_host_keys(root) if host_keys.is_set_up(root) else None
+
+
+class ReadDocuments(_Step, frozen=True):
+    """Return the domain's public documents, once no change is being installed."""
+
+    needs_members: bool
+    """Whether all modules must be reachable. A change that waits for a lost module would block its removal."""
+
+    def run(self, root: Path) -> dict[str, bytes]:
+        """Run the step."""
+        state = prepend_root_directory(root, production.STATE_DIRECTORY)
+        advice = f"run {format_command('domain', 'status')}. Start what is missing, or remove lost hosts first"
+        _wait(partial(self._find_obstacle, state, needs_members=False), FAILOVER_TIMEOUT_SECONDS, advice)
+        if self.needs_members:
+            _wait(partial(self._find_obstacle, state, needs_members=True), CONNECT_TIMEOUT_SECONDS, advice)
+        return join_hosts.read_public_documents(state)
+
+    def _find_obstacle(self, state: Path, *, needs_members: bool) -> str:
+        path = state / parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR_SERVICE))
+        try:
+            status = asyncio.run(coordinator_client.fetch_status(UnixNetwork(), f"unix:{path}"))
+        except PeerUnavailable as error:
+            return f"the coordinator does not respond: {error}"
+        if status.in_flight is not None:
+            return f"version {status.in_flight} of the domain is still being installed"
+        domain = host_keys.read_domain_state(state)
+        if domain.version < status.version:
+            return f"this host has not received version {status.version} of the domain"
+        missing = domain.active_member_ids - {module.module for module in status.modules if module.reachable}
+        if missing and needs_members:
+            names = sorted(member.name for member in domain.members if member.id in missing)
+            return f"these modules are unreachable: {', '.join(names)}"
+        return ""
+
+
+class Install(_Step, frozen=True):
+    """Install a change that a quorum has signed."""
+
+    approved: ApprovedRequest
+
+    def run(self, root: Path) -> None:
+        """Run the step."""
+        state = prepend_root_directory(root, production.STATE_DIRECTORY)
+        submitter = signing.load_submitter_key(state, None)
+        installation.install_approved_request(state, self.approved, submitter, None, as_json=False)
+
+
+class Invite(_Step, frozen=True):
+    """Return an invitation."""
+
+    def run(self, root: Path) -> bytes:
+        """Run the step."""
+        return msgspec.json.encode(join_hosts.create_invitation(root, None))
+
+
+class StartModules(_Step, frozen=True):
+    """Start only what an admission needs, so that no client sees the host before it has the right certificate."""
+
+    def run(self, root: Path) -> None:
+        """Run the step."""
+        if root != _SYSTEM_ROOT:
+            return
+        modules = service_names.read_module_list(production.STATE_DIRECTORY)
+        services = (*_list_devices(), *modules, service_names.HOST_LINK_SERVICE)
+        systemd_units.run_command("systemctl", "start", *map(systemd_units.format_unit_name, services))
+        for module in modules:
+            advice = f"read journalctl -u {systemd_units.format_unit_name(module)}"
+            _wait(partial(_find_service_problem, module, must_be_ready=False), CONNECT_TIMEOUT_SECONDS, advice)
+
+
+class Connect(_Step, frozen=True):
+    """Check that another host's link is reachable. A change that waits for that host would block all others."""
+
+    address: str
+    is_listening: bool = True
+    """False before the host is set up, when a refusal shows that the address leads somewhere."""
+
+    def run(self, _: Path) -> None:
+        """Run the step."""
+        _wait(self._try_to_connect, CONNECT_TIMEOUT_SECONDS, "check the address, and the firewalls of both hosts")
+
+    def _try_to_connect(self) -> str:
+        try:
+            socket.create_connection(parse_tcp_address(self.address), CONNECT_TIMEOUT_SECONDS).close()
+        except OSError as error:
+            if self.is_listening or not isinstance(error, ConnectionRefusedError):
+                return f"cannot connect to {self.address}: {error}"
+        return ""
+
+
+class RequestSettings(_Step, frozen=True):
+    """Return the host's request for the installation's settings."""
+
+    def run(self, root: Path) -> bytes:
+        """Run the step."""
+        return sealed_settings.create_request(root)
+
+
+class FingerprintSettings(_Step, frozen=True):
+    """Return the fingerprint of the settings that the host would send."""
+
+    def run(self, root: Path) -> str:
+        """Run the step."""
+        return sealed_settings.compute_settings_fingerprint(root)
+
+
+class SendSettings(_Step, frozen=True):
+    """Return the settings, encrypted for the host that made the request."""
+
+    request: bytes
+    fingerprint: str
+
+    def run(self, root: Path) -> bytes:
+        """Run the step."""
+        return sealed_settings.seal_settings(root, self.request, self.fingerprint)
+
+
+class ReceiveSettings(_Step, frozen=True):
+    """Decrypt and apply the settings."""
+
+    sealed: bytes
+    fingerprint: str
+
+    def run(self, root: Path) -> None:
+        """Run the step."""
+        sealed_settings.receive_settings(root, self.sealed, self.fingerprint)
+
+
+class Start(_Step, frozen=True):
+    """Start all services, now and at every boot."""
+
+    def run(self, root: Path) -> None:
+        """Run the step."""
+        if root != _SYSTEM_ROOT:
+            return
+        modules = service_names.read_module_list(production.STATE_DIRECTORY)
+        if not service_restarts.is_host_running():  # its modules were started before the settings arrived
+            for module in modules:
+                if service_names.detect_root_slot(production.STATE_DIRECTORY / module) != "memory":
+                    systemd_units.run_command("systemctl", "stop", systemd_units.format_unit_name(module))
+        systemd_units.enable_and_start(modules, devices=bool(_list_devices()))
+
+
+class WaitUntilServing(_Step, frozen=True):
+    """Wait until the host could serve clients without the host that admitted it."""
+
+    name: str
+
+    def run(self, root: Path) -> None:
+        """Run the step."""
+        if root == _SYSTEM_ROOT:
+            _wait(self._find_problem, START_TIMEOUT_SECONDS, f"run {format_command('status')}")
+
+    def _find_problem(self) -> str:
+        if _locate_configuration(service_names.DATABASE_AGENT_SERVICE).exists() and not self._has_database_copy():
+            return "this host has no current copy of the database yet; it needs ports 7602 to 7604 of the other hosts"
+        services = (service_names.AUTHENTICATION_SERVICE, service_names.FRONT_END_SERVICE, service_names.KMIP_SERVICE)
+        problems = (_find_service_problem(name) for name in services if _locate_configuration(name).exists())
+        return next(filter(None, problems), "")
+
+    def _has_database_copy(self) -> bool:
+        address = production.format_monitoring_address(service_names.DATABASE_AGENT_SERVICE)
+        try:
+            report = asyncio.run(read_report(UnixNetwork(), address))
+        except PeerUnavailable:
+            return False
+        standings = {server.host: server.standing for server in database_servers.list_servers(report)}
+        is_current = standings.get(self.name) in {"primary", "synchronous", "standby"}
+        return is_current and "synchronous" in standings.values()
+
+
+class BackUp(_Step, frozen=True):
+    """Wait for a full backup, if the host takes backups. Its stream of changes cannot be restored without one."""
+
+    def run(self, root: Path) -> None:
+        """Run the step."""
+        if root == _SYSTEM_ROOT and read_backup_plan(production.STATE_DIRECTORY) is not None:
+            wait_for_first_backup(production.STATE_DIRECTORY)
+
+
+Step: TypeAlias = (
+    Describe
+    | ReadDocuments
+    | Install
+    | Invite
+    | StartModules
+    | Connect
+    | RequestSettings
+    | FingerprintSettings
+    | SendSettings
+    | ReceiveSettings
+    | Start
+    | WaitUntilServing
+    | BackUp
+)
+
+
+def run_step(root: Path, version: str) -> int:
+    """Run the step on standard input, and print its result; raises OperatorError."""
+    if version != __version__:
+        raise ForbiddenError(
+            f"this host has Keystead {__version__}, but the operator's computer has {version}",
+            "install the same version as there",
+        )
+    if root == _SYSTEM_ROOT and os.geteuid():
+        raise ForbiddenError("this step needs root", 'log in as root, or give --remote-command "sudo keystead"')
+    try:
+        step: Step = msgspec.json.decode(sys.stdin.buffer.read(), type=Step)
+    except msgspec.DecodeError as error:
+        raise UsageError(f"the input is not a step: {error}", "leave this command to keystead host add") from None
+    result = step.run(root)
+    print_lines("", msgspec.json.encode(result).decode())  # the last line, whatever the step or a login script printed
+    return ExitStatus.DONE
+
+
+def _wait(find_problem: Callable[[], str], timeout_seconds: float, advice: str) -> None:
+    deadline = time.monotonic() + timeout_seconds
+    while problem := find_problem():
+        if time.monotonic() > deadline:
+            raise UnreachableError(problem, advice)
+        time.sleep(_POLL_INTERVAL_SECONDS)
+
+
+def _find_service_problem(service: str, *, must_be_ready: bool = True) -> str:
+    health = query_health(_locate_configuration(service))
+    works = health.ready if must_be_ready else health.live
+    return "" if works else f"{systemd_units.format_unit_name(service)} is not ready: {health.problem}"
+
+
+def _locate_configuration(service: str) -> Path:
+    return production.CONFIGURATION_DIRECTORY / f"{service}.toml"
+
+
+def _list_devices() -> list[str]:
+    return [file.stem for file in production.CONFIGURATION_DIRECTORY.glob("device-*.toml")]

@@ -1,0 +1,102 @@
+"""``keystead host add`` over real SSH: with prompts and broken connections, and for hosts of the last release."""
+# ruff: noqa: T201
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.probes import wait_until
+from tests.acceptance.production_hosts import retry_until_success
+from tests.hosts import images, joining, own_database, pages
+from tests.hosts.machines import Disk, Machine, can_lock_memory
+from tests.hosts.site import Site
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+_SERVICES = "--kmip --events --identity --audit-archive /mnt/archive"
+_BACKUP_SETUP = "keystead backup setup --to /mnt/backup --recovery-key recovery.key"
+_JOIN_OPTIONS = "" if can_lock_memory() else "--join-options=--no-strict"
+_UNRELIABLE_SSH = """#!/bin/sh
+# Loses the answer to the first step of each kind that changes a host.
+cat > input
+ssh "$@" < input || exit
+kind=$(grep -oE '"(account_id|Install|ReceiveSettings|Start)"' input | head -n 1)
+if [ -n "$kind" ] && mkdir "lost-$kind" 2> /dev/null; then exit 255; fi
+"""
+
+
+@pytest.fixture
+def laptop(site: Site) -> Machine:
+    site.share_directories("/mnt/backup", "/mnt/archive")
+    return joining.create_laptop(site)
+
+
+def create_host(site: Site, name: str, image: Disk | None = None) -> Machine:
+    host = own_database.create_machine(site, name, image)
+    joining.start_sshd(host, site.machines["laptop"])
+    return host
+
+
+def test_interrupted_commands_resume_and_a_replacement_takes_the_lost_name(site: Site, laptop: Machine) -> None:
+    first, second, _ = (create_host(site, name) for name in joining.HOST_NAMES)
+    serving = "--name host-a --address host-a.example:7601 --host 0.0.0.0 --tls-name keys.example"
+    site.type_command(first, f"keystead init --own-database --operator-key operator_key --start {serving} {_SERVICES}")
+    first.run(_BACKUP_SETUP)
+    first.copy("operator_key", laptop)
+    site.add_serving_host(first)  # clients trust no other host's files
+    adding = f"{pages.read_commands(joining.PAGE, 'Grow to three hosts')[-1]} {_JOIN_OPTIONS}"
+    laptop.write("unreliable", _UNRELIABLE_SSH, 0o755)
+    for _ in range(4):
+        broken = laptop.try_run(f"{adding} --yes --ssh ./unreliable")
+        print(broken.stdout)
+        assert "the connection to root@" in broken.stdout, broken.stdout
+    asked = laptop.run(f"script --quiet --return --command {shlex.quote(adding)} /dev/null", b"yes\n" * 3)
+    print(asked)
+    assert asked.count("Do the fingerprints match?") == 3
+    site.wait_until_served("host-b", "host-c")
+
+    site.network.unplug(first.name)
+    first.lose_power()
+    removing, replacing = pages.read_commands(joining.PAGE, "Replace a lost host")
+    replacing = f"{replacing.replace('host-d', 'host-a')} --yes {_JOIN_OPTIONS}"
+    too_early = laptop.try_run(replacing)
+    print(too_early.stdout)
+    assert too_early.returncode == ExitStatus.UNREACHABLE
+    assert "remove lost hosts first" in too_early.stdout
+    print(laptop.run(f"{removing} --yes && rm .ssh/known_hosts"))
+    replacement = create_host(site, "host-a")
+    print(laptop.run(replacing))
+    site.wait_until_served("host-a")
+    print(replacement.try_run("keystead status").stdout)
+    assert sorted(own_database.read_standings(replacement).values()) == ["primary", "standby", "synchronous"]
+    laptop.copy("operator_key", second)
+    second.run("keystead rotation begin --key operator_key")
+    wait_until(lambda: json.loads(second.try_run("keystead rotation status --json").stdout)["new"])
+
+
+def test_a_host_that_joined_under_the_last_release_gains_the_settings(
+    site: Site, laptop: Machine, image: Disk, tmp_path: Path
+) -> None:
+    old = images.build_release_image(tmp_path / "old", image)
+    site.start_database()
+    first, second = hosts = [create_host(site, name, old) for name in joining.HOST_NAMES[:2]]
+    site.type_command(first, f"{pages.read_commands(joining.PAGE, 'Add a host')[0]} {_SERVICES}\n{_BACKUP_SETUP}")
+    site.add_serving_host(first)
+    joining.join(site, second, first, joining.invite(site, first))
+    for host in hosts:
+        host.run(f"cd {images.CHECKOUT} && deploy/systemd/install && keystead upgrade host")
+    retry_until_success(lambda: first.run("keystead upgrade finish --yes"))
+    for key in ("ada", "ben"):
+        first.copy(key, laptop)
+    print(second.try_run("keystead status").stdout)
+
+    print(laptop.run("keystead host add --via root@host-a.example --key ada --key ben --yes root@host-b.example"))
+
+    print(second.try_run("keystead status").stdout)
+    for service in ("kmip", "events", "identity", "audit"):
+        retry_until_success(lambda name=service: second.run(f"keystead health --config /etc/keystead/{name}.toml"))
+    assert second.read("/etc/keystead/kmip.pem") == first.read("/etc/keystead/kmip.pem")
+    second.run("keystead backup now")
+    site.wait_until_served()
