@@ -1,7 +1,7 @@
 """``keystead backup`` and ``keystead restore``."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -9,6 +9,9 @@ from keystead.cli.options import DataOption, JsonOption, NewDataOption, resolve_
 from keystead.errors import UsageError
 from keystead.host.advice import format_command
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+
+if TYPE_CHECKING:
+    from keystead.admin.backup.restore.adoption import Survivor
 
 BackupFileArgument = Annotated[Path, typer.Argument(help="The backup file.")]
 S3SettingsOption = Annotated[
@@ -283,7 +286,7 @@ def configure_continuous_backup(
     raise typer.Exit(enable_continuous_backup(data, to, s3_settings, as_json=as_json))
 
 
-def restore(  # noqa: PLR0913 - one for each option
+def restore(  # noqa: C901, PLR0913 - one for each option
     archive: Annotated[Path | None, typer.Argument(help="An unencrypted backup file, instead of --from.")] = None,
     *,
     source: FromOption = None,
@@ -309,6 +312,16 @@ def restore(  # noqa: PLR0913 - one for each option
             show_default="all",
         ),
     ] = None,
+    adopt_database: Annotated[
+        list[str] | None,
+        typer.Option(metavar="URL", help="Go on with this surviving PostgreSQL database. Repeat it for each region."),
+    ] = None,
+    database_password_file: Annotated[
+        Path | None, typer.Option(metavar="FILE", resolve_path=True, help="File with the password of the database.")
+    ] = None,
+    old_modules_are_gone: Annotated[
+        bool, typer.Option("--old-modules-are-gone", help="Adopt without asking whether the old modules can still run.")
+    ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be lost, and change nothing.")] = False,
     as_json: JsonOption = False,
 ) -> None:
@@ -317,6 +330,9 @@ def restore(  # noqa: PLR0913 - one for each option
 
     if not dry_run:
         mark_restore_begun(data)
+    survivor = _parse_survivor(
+        adopt_database, database_password_file, (until, changes_from, against), is_confirmed=old_modules_are_gone
+    )
     if source is not None:
         if archive is not None or changes_from is not None or recovery_key is None:
             raise UsageError(
@@ -328,7 +344,7 @@ def restore(  # noqa: PLR0913 - one for each option
         from keystead.admin.backup.settings.continuous import parse_replay_options
 
         replay = parse_replay_options(source, s3_settings, until)
-        options = RestoreOptions(source=replay, recovery_key=recovery_key, backups=backup_path or ())
+        options = RestoreOptions(source=replay, recovery_key=recovery_key, backups=backup_path or (), survivor=survivor)
         raise typer.Exit(
             restore_from_target(options, data, against, accepts_gap=accept_gap, dry_run=dry_run, as_json=as_json)
         )
@@ -350,6 +366,22 @@ def restore(  # noqa: PLR0913 - one for each option
         raise UsageError(
             "--until and --s3-settings apply only to a continuous backup", "specify its target with --changes-from"
         )
-    from keystead.admin.backup.commands import restore_backup
+    from keystead.admin.backup.commands import restore_backup, restore_with_database
 
+    if survivor is not None:
+        raise typer.Exit(restore_with_database(archive, data, survivor, dry_run=dry_run, as_json=as_json))
     raise typer.Exit(restore_backup(archive, data, against, dry_run=dry_run, as_json=as_json))
+
+
+def _parse_survivor(
+    urls: list[str] | None, password: Path | None, conflicting: tuple[object, ...], *, is_confirmed: bool
+) -> "Survivor | None":
+    from keystead.admin.backup.restore.adoption import Survivor
+
+    if not urls:
+        if is_confirmed or password is not None:
+            raise UsageError("options for a database were given, but no database", "name it with --adopt-database")
+        return None
+    if any(conflicting):
+        raise UsageError("an adopted database keeps all its changes", "omit --until, --changes-from and --against")
+    return Survivor(urls, password, is_confirmed)

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup import advice
-from keystead.admin.backup.restore import contents
+from keystead.admin.backup.restore import adoption, contents
 from keystead.admin.backup.restore.destination import create_data_directory
 from keystead.admin.backup.restore.replay import (
     MAX_S3_ATTEMPTS,
@@ -346,6 +346,26 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
         ):
             warning = _CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup"))
             print_message(f"{warning}. To restore later changes too, use --changes-from")
+        print_message(f"restored; next: {format_start_command(data)}")
+    return ExitStatus.DONE
+
+
+def restore_with_database(
+    archive: Path, data: Path, survivor: adoption.Survivor, *, dry_run: bool, as_json: bool
+) -> int:
+    """Restore a backup with a surviving database in place of its own, or only check whether that is possible."""
+    if dry_run:
+        with _unpack_and_verify(archive, find_work_directory(data.absolute())) as (copy, summary):
+            adoption.check_databases([copy], survivor)
+    else:
+        with create_data_directory(data.absolute()) as restored:
+            summary = _unpack_into(archive, restored)
+            adoption.adopt_databases([restored], survivor, data)
+    _show_manifest(summary.manifest, as_json=as_json)
+    no_root_slots = _NO_ROOT_SLOTS_WARNING.format(command=format_command("recovery", "begin", data=data))
+    warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else no_root_slots)
+    if not dry_run:
+        print_message(_CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup")))
         print_message(f"restored; next: {format_start_command(data)}")
     return ExitStatus.DONE
 

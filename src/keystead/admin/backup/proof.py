@@ -48,8 +48,8 @@ class ProofResult(msgspec.Struct, frozen=True):
     """The material whose destruction the keys' metadata records; None if no key was opened."""
 
 
-def prove_backup(directory: Path, domain: str) -> ProofResult:
-    """Test the secrets in an unpacked backup, whose documents and database are already verified."""
+def prove_backup(directory: Path, domain: str, database: Path = SQLITE_FILE) -> ProofResult:
+    """Test the secrets in an unpacked backup, whose documents and ``database`` are already verified."""
     if problem := _find_damaged_secret(directory):
         return ProofResult(Proof.FAILED, problem)
     modules = {name: _read_module_files(directory / name) for name in service_names.read_module_list(directory)}
@@ -58,7 +58,7 @@ def prove_backup(directory: Path, domain: str) -> ProofResult:
         return ProofResult(Proof.CHECKED)
     documents = {path.name: path.read_bytes() for path in (directory / DOMAIN_DIRECTORY).iterdir() if path.is_file()}
     try:
-        output = _open_keys(ProofInput(bytes.fromhex(domain), documents, modules), directory / SQLITE_FILE)
+        output = _open_keys(ProofInput(bytes.fromhex(domain), documents, modules), directory / database)
     except RepositoryUnavailable as error:
         return ProofResult(Proof.FAILED, f"its keys cannot be read: {error}")
     if output.problem:

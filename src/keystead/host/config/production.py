@@ -31,6 +31,8 @@ KEY_REPOSITORY_DIRECTORY: Final = STATE_DIRECTORY / "repository"
 SQLITE_FILE: Final = KEY_REPOSITORY_DIRECTORY / "keystead.sqlite"
 PASSWORD_FILE: Final = "pgpass"  # noqa: S105 - the name of a file
 """The PostgreSQL password file, in the directory of each service that uses the database."""
+STAGED_PASSWORD_FILE: Final = "database-password"  # noqa: S105 - the name of a file
+"""In the staging directory, the password of the database that a restore has adopted."""
 OBJECT_STORE_CREDENTIALS_FILE: Final = "object-store"
 """File with the access key for the object store, in the directory of the storage service."""
 HSM_PIN_FILE: Final = "pin"

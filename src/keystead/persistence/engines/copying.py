@@ -10,7 +10,7 @@ import asyncpg
 
 from keystead.errors import ForbiddenError
 from keystead.persistence.domain.domain_tokens import DATABASE_HAS_DOMAIN_SQL
-from keystead.persistence.engines import postgresql, sqlite
+from keystead.persistence.engines import postgresql, preflight, sqlite
 
 TABLES_IN_COPY_ORDER: Final = (
     "domain_keys",
@@ -70,7 +70,7 @@ async def move_to_postgresql(source: Path, url: str) -> int:
     await postgresql.upgrade(url)
     async with _open_snapshot_transaction(url) as target:
         if await target.fetchval(DATABASE_HAS_DOMAIN_SQL):
-            raise ForbiddenError("the database already contains a key repository", "specify an empty database")
+            raise ForbiddenError("the database already contains a key repository", preflight.EMPTY_DATABASE_ADVICE)
         await target.execute(_DELETE_SCHEMA_VERSION)
         with sqlite.open_read_only(source) as reader:
             for table in TABLES_IN_COPY_ORDER:

@@ -7,6 +7,7 @@ from keystead.identifiers import DomainId
 from keystead.persistence.domain.domain_tokens import DATABASE_HAS_DOMAIN_SQL
 from keystead.persistence.engines import postgresql
 
+EMPTY_DATABASE_ADVICE = "specify an empty database; to keep one whose hosts are lost, restore with --adopt-database"
 _SELECT_HAS_DOMAIN = "SELECT EXISTS (SELECT 1 FROM domain_tokens WHERE predecessor = $1)"
 
 
@@ -26,9 +27,7 @@ async def require_usable_database(url: str, domain: DomainId | None) -> None:
     finally:
         await connection.close()
     if domain is None and is_right:
-        raise ForbiddenError(
-            "the database contains the keys of another Keystead installation", "specify an empty database"
-        )
+        raise ForbiddenError("the database contains the keys of another Keystead installation", EMPTY_DATABASE_ADVICE)
     if domain is not None and not is_right:
         raise ForbiddenError(
             "the database does not belong to the Keystead installation that this host was invited to join",

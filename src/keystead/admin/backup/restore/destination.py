@@ -46,7 +46,8 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             yield restored
             record_restore_point(restored)
             for region in [restored, *restored.glob(f"{REGIONS_DIRECTORY}/*")]:
-                _start_journal_epoch(region / SQLITE_FILE)
+                if (region / SQLITE_FILE).exists():  # an adopted database has lost nothing, and keeps its epoch
+                    _start_journal_epoch(region / SQLITE_FILE)
                 for path in (region / DOMAIN_DIRECTORY).iterdir():
                     path.chmod(_PUBLIC_FILE_MODE)
             for path in [*restored.rglob("*"), restored]:

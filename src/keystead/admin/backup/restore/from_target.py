@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from keystead.admin.backup import commands
-from keystead.admin.backup.restore import contents, destination, survey
+from keystead.admin.backup.restore import adoption, contents, destination, survey
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
 from keystead.admin.backup.restore.region import HostKnowledge, RegionRestore
 from keystead.admin.backup.restore.report import RestoreReport, print_report
@@ -52,6 +52,7 @@ def restore_from_target(
                 f"{advice}. To restore what is shown above, add --accept-gap",
             )
         if restored is None:
+            adoption.check_databases([result.scratch.directory for result in results.values()], options.survivor)
             return ExitStatus.DONE
         for directory, result in results.items():
             destination.move_scratch(result.scratch, restored / directory)
@@ -59,6 +60,7 @@ def restore_from_target(
         is_staged = is_staging_directory(data.absolute())
         if is_staged and "/" in report.backup:
             _record_target(restored, options)
+        adoption.adopt_databases([restored / directory for directory in results], options.survivor, data)
     print_message("stored objects are not in a backup; see docs/how-to/store-objects.md")
     if not is_staged or "/" not in report.backup:
         _suggest_new_backups(options, report, data)

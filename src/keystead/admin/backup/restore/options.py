@@ -6,6 +6,7 @@ from pathlib import Path
 import msgspec
 
 from keystead.admin.backup.bucket_advice import suggest_removing_delete_markers
+from keystead.admin.backup.restore.adoption import Survivor
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.survey import FoundBackup, Stream, Survey
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
@@ -21,6 +22,7 @@ class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
     recovery_key: Path
     backups: Sequence[str] = ()
     """Starts of paths in the target. Each limits the choice among the backups of its region."""
+    survivor: Survivor | None = None
 
     def is_named(self, backup: FoundBackup) -> bool:
         """Whether ``--backup`` matches a file."""

@@ -253,6 +253,7 @@ def _delete_used_staging_directory(finished: Path) -> None:
     if finished.is_dir():
         HostDisk(finished).remove(str(data_directory.CREDENTIALS_FILE))
         HostDisk(finished).remove(SETTINGS_FILE)
+        HostDisk(finished).remove(production.STAGED_PASSWORD_FILE)
         shutil.rmtree(finished)
         fsync_directory(finished.parent)
 
@@ -379,11 +380,26 @@ def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHo
         )
     if options.object_store is not None:
         storage_setup.install_object_store_credentials(options.object_store, incoming.path, options.state_directory)
+    options = _use_adopted_database(incoming, options)
     installation = _set_up_chosen_database(incoming, options)
     choices = _build_production_settings(
         installation, service_names.read_module_list(incoming.path), incoming.path, options
     )
     return DEPLOYMENT_TARGETS[options.layout].install_host_files(incoming.path, installation, choices, options)
+
+
+def _use_adopted_database(incoming: DataDirectory, options: HostOptions) -> HostOptions:
+    """Complete the options with the database that the staged data already uses; raises OperatorError."""
+    installation = incoming.read_installation()
+    if installation is None or installation.repository is None:
+        return options
+    password = incoming.path / production.STAGED_PASSWORD_FILE
+    if options.database_password is None and password.exists():
+        options = msgspec.structs.replace(options, database_password=password)
+    if options.database is None:
+        options = msgspec.structs.replace(options, database=installation.repository)
+        DEPLOYMENT_TARGETS[options.layout].check_options(options)
+    return options
 
 
 def _set_up_chosen_database(incoming: DataDirectory, options: HostOptions) -> Installation:

@@ -1,0 +1,141 @@
+"""Lets restored data use a PostgreSQL database that has survived its hosts, in place of the backup's older copy.
+
+The database is only read. Afterwards the directory is as after ``keystead repository move``, whatever will run it.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import msgspec
+
+from keystead.admin.backup.restore.database_differences import compare_with_backup
+from keystead.admin.domain.files import read_document
+from keystead.admin.provision.setup.production_host import build_pgpass_content
+from keystead.admin.provision.up import check_database_url
+from keystead.backup.full.create import require_installation
+from keystead.backup.full.scratch import create_temporary_directory
+from keystead.errors import ForbiddenError, RepositoryUnavailable, UnreachableError
+from keystead.host.config import production
+from keystead.host.data_directory import SQLITE_FILE, DataDirectory
+from keystead.host.restore_marker import is_staging_directory
+from keystead.host.system import HostDisk
+from keystead.host.terminal import confirm, print_message
+from keystead.identifiers import DomainId
+from keystead.persistence.engines import engine, preflight
+from keystead.persistence.engines.database_copy import copy_database
+from keystead.persistence.locking.lease import LEASE_TIMEOUT_SECONDS, RENEWAL_INTERVAL_SECONDS
+
+_SELECT_LEASES: Final = "SELECT holder, name, epoch, renewals FROM leases"
+
+
+class Survivor(msgspec.Struct, frozen=True):
+    """The databases to adopt, one for each region that still has its own."""
+
+    urls: Sequence[str]
+    password: Path | None = None
+    is_confirmed: bool = False
+    """Whether the operator has already declared that the old security modules are gone."""
+
+    def __post_init__(self) -> None:
+        """Raise UsageError for an unusable URL."""
+        for url in self.urls:
+            check_database_url(url)
+
+
+def check_databases(regions: Sequence[Path], survivor: Survivor | None) -> dict[Path, str]:
+    """Return the URL for each unpacked region that a database continues; raises OperatorError for any other database.
+
+    The regions get the later domain documents, users and key stores from their databases.
+    """
+    if survivor is None:
+        return {}
+    adopted = {}
+    with TemporaryDirectory() as name:
+        credentials = None
+        if survivor.password is not None:
+            credentials = Path(name)
+            HostDisk(credentials).write(production.PASSWORD_FILE, build_pgpass_content(survivor.password))
+        for url in survivor.urls:
+            remaining = [region for region in regions if region not in adopted]
+            try:
+                adopted[_check_database(remaining, production.add_credentials_to_url(url, credentials))] = url
+            except RepositoryUnavailable as error:
+                raise UnreachableError(
+                    f"cannot read {engine.format_display_name(url)}: {error}", "check its address, and restore again"
+                ) from None
+    return adopted
+
+
+def adopt_databases(regions: Sequence[Path], survivor: Survivor | None, data: Path) -> None:
+    """Make restored regions, of which the first will become ``data``, use their databases; raises OperatorError."""
+    if survivor is None:
+        return
+    adopted = check_databases(regions, survivor)
+    # Two modules with one identity could each promise another successor of the domain, and would fork its audit trail.
+    if not (survivor.is_confirmed or confirm("Are the backup's security modules gone for good?")):
+        raise ForbiddenError(
+            "nothing was restored, because the backup's security modules must never run twice",
+            "make sure that their hosts, pods and volumes cannot start again, and add --old-modules-are-gone",
+        )
+    for region, url in adopted.items():
+        installation = msgspec.structs.replace(require_installation(region), repository=url)
+        DataDirectory(region).replace_installation_record(installation)
+        for path in region.glob(f"{SQLITE_FILE}*"):
+            path.unlink()
+        print_message(f"{installation.region} keeps its keys in {engine.format_display_name(url)}")
+    if survivor.password is not None and is_staging_directory(data.absolute()):
+        HostDisk(regions[0]).write(production.STAGED_PASSWORD_FILE, read_document(survivor.password))
+
+
+def _check_database(regions: Sequence[Path], url: str) -> Path:
+    """Return the region that a database continues."""
+    name = engine.format_display_name(url)
+    region = _find_region(regions, url)
+    asyncio.run(engine.require_supported_database_schema(url))
+    if holders := asyncio.run(_find_running_services(url)):
+        raise ForbiddenError(
+            f"nothing was restored, because {name} is still used by {', '.join(holders)}",
+            "while a host or pod is left, replace the lost ones instead. For a rehearsal, omit --adopt-database",
+        )
+    with create_temporary_directory((region / SQLITE_FILE).resolve().parent) as work:
+        copy_database(url, work / SQLITE_FILE)
+        comparison = compare_with_backup(work / SQLITE_FILE, region)
+    if comparison.differences:
+        new_keys = [f"only it has key {key_id}" for key_id in comparison.new_keys]
+        print_message(f"{name} does not continue the backup:", *comparison.differences, *new_keys)
+        raise ForbiddenError(
+            "nothing was restored, and the database is unchanged",
+            "try another backup. Or keep this database, omit --adopt-database, and use an empty one",
+        )
+    opened = f"keys opened: {comparison.opened_keys}"
+    if comparison.opened_keys is None:
+        opened = "no key was opened, because the backup has no root secrets"
+    print_message(f"{name} continues the backup (keys that only it has: {len(comparison.new_keys)}); {opened}")
+    return region
+
+
+def _find_region(regions: Sequence[Path], url: str) -> Path:
+    for region in regions:
+        domain = DomainId(bytes.fromhex(require_installation(region).domain))
+        with suppress(ForbiddenError):
+            asyncio.run(preflight.require_usable_database(url, domain))
+            return region
+    raise ForbiddenError(
+        f"nothing was restored, because {engine.format_display_name(url)} is empty or has another domain's keys",
+        "name one database for each region of the backup, or omit --adopt-database",
+    )
+
+
+async def _find_running_services(url: str) -> list[str]:
+    """Return who renews a lease in the database, as the leading coordinator does every second."""
+    async with engine.open_database_context(url) as database:
+        before = set(map(tuple, await database.fetch(_SELECT_LEASES)))
+        if not before:
+            return []
+        # Long enough for another coordinator to replace a leader that was lost just now.
+        await asyncio.sleep(LEASE_TIMEOUT_SECONDS + 2 * RENEWAL_INTERVAL_SECONDS)
+        return sorted({row[0] for row in await database.fetch(_SELECT_LEASES) if tuple(row) not in before})
