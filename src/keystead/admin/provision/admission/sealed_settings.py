@@ -15,7 +15,7 @@ from keystead.admin.provision.admission import host_keys, inheritance
 from keystead.core.domain.fingerprints import FingerprintCheck, compute_document_fingerprint
 from keystead.core.domain.state import Permission
 from keystead.errors import ForbiddenError, FormatError, SealError
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, format_remote_command
 from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.primitives import age
@@ -23,7 +23,7 @@ from keystead.primitives.randomness import SystemRandomness
 
 _KEY_FILE: Final = "settings.key"
 """In the ``run`` directory, which belongs to root, and which backups leave out."""
-_PRINTED_BY: Final = "keystead host fingerprints"
+_PRINTED_BY: Final = format_remote_command("host", "fingerprints")
 
 
 class _Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True, tag="keystead settings request 1"):
