@@ -57,13 +57,15 @@ def start_and_take_over(options: HostOptions, identities: Sequence[age.Identity]
         return ExitStatus.DONE
 
     try:
-        has_backups = _enable_backups(held, options, identities)
-    except ForbiddenError:  # the original still runs, so its archive is left alone too
+        has_backups = _enable_backups(
+            held, options, identities
+        )  # first, because it notices an original that still runs
+        added = [service for service in held.services if _add_service(held, service, options.root)]
+        remainder = replace(held.without_services(*added), backups=None if has_backups else held.backups)
+        _store_remainder(options, remainder)
+    except (OperatorError, OSError):
         production_host.start_services(options, wait=True)
         raise
-    added = [service for service in held.services if _add_service(held, service, options.root)]
-    remainder = replace(held.without_services(*added), backups=None if has_backups else held.backups)
-    _store_remainder(options, remainder)
     production_host.start_services(options, wait=True)
     if has_backups and options.start:
         inheritance.wait_for_first_backup(options.state_directory)
@@ -157,6 +159,10 @@ def _add_service(held: InstallationSettings, service: str, root: Path) -> bool:
 def _check_directory(directory: Path) -> None:
     """Raise UnreachableError for a share that hangs or is missing. A new directory would burn with the host."""
     try:
-        notices.call_in_time(directory.stat)
+        status = notices.call_in_time(directory.stat)
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(f"cannot use {directory}: {error}", "mount or create it") from None
+    if status.st_uid == 0 and status.st_dev == Path("/").stat().st_dev:
+        print_message(
+            f"warning: no archiver has used {directory}, which is on the system's disk", "check that it is mounted"
+        )
