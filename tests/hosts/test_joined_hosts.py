@@ -209,7 +209,8 @@ def test_a_lost_installation_is_restored_from_the_backup_of_one_host(site: Site,
     site.add_serving_host(host)
     old.require_decrypted()
 
-    recovering, removing = pages.read_commands("back-up-and-restore.md", "Restore several hosts")
+    recovering = "keystead domain request recover host-a-module-1 host-a-module-2"
+    removing = "keystead domain request remove-host host-b"
     if backed_up != "host-a":
         recovering = substitute(recovering, {"host-a-module-1 host-a-module-2": f"{backed_up}-module-1"})
     approve(site, host, recovering)

@@ -12,6 +12,7 @@ from keystead.admin.domain.signing import load_submitter_key
 from keystead.admin.provision.setup.production_host import _lock_state_directory
 from keystead.backup.full import create
 from keystead.backup.full.create import _copy_files, create_backup
+from keystead.backup.settings.reading import _read_file
 from keystead.errors import ForbiddenError
 from keystead.host.safe_paths import TrustedOwners, format_runuser_prefix, read_regular_file, resolve_private_directory
 from keystead.host.system import HostDisk
@@ -236,6 +237,8 @@ def test_the_link_of_another_user_to_a_directory_is_not_followed(
         resolve_private_directory(link)
     with pytest.raises(ForbiddenError, match="symbolic link that another user made"):
         _copy_files(link.parent, tmp_path / "copy", root_slots=False)
+    with pytest.raises(ForbiddenError, match="symbolic link that another user made"):
+        _read_file(link / "tls.key")
 
 
 def test_a_host_is_not_set_up_in_the_directory_of_another_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
