@@ -69,6 +69,10 @@ def _act_as_kubectl(directory: Path, data: str, keystead: str, arguments: list[s
         case ["--namespace", "kms", "get", kind, name, *_]:
             file = directory / f"{kind}.{name}"
             sys.stdout.write(file.read_text() if file.exists() else "")
+        case ["--namespace", "kms", "create", *_]:
+            item = json.load(sys.stdin)
+            with (directory / f"{item['kind'].lower()}.{item['metadata']['name']}").open("x") as created:
+                json.dump(item, created)
         case ["--namespace", "kms", "apply", *_]:
             for item in json.load(sys.stdin)["items"]:
                 (directory / f"{item['kind'].lower()}.{item['metadata']['name']}").write_text(json.dumps(item))

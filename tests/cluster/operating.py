@@ -12,6 +12,7 @@ from pathlib import Path
 from tests import object_store
 from tests.cluster.cluster import MACHINE_ADDRESS, Cluster
 from tests.cluster.control_plane import poll_until, run_background_process
+from tests.cluster.images import LAST_RELEASE
 from tests.hosts import pages
 
 PLAINTEXT = "an old secret"
@@ -27,6 +28,15 @@ BUCKET_ENVIRONMENT = {
 FORWARDER = Path(__file__).with_name("forwarding.py")
 S3_COMMAND = "env $(cat bucket.env) aws s3"
 _ENFORCE_RESTRICTED_PODS = "kubectl label namespace kms pod-security.kubernetes.io/enforce=restricted"
+PLAIN_INIT = (
+    "keystead init --layout kubernetes --root keystead-objects --no-strict --operator-key operator_key "
+    "--credentials credentials --tls-name keystead.kms.svc --database postgresql://keystead@db.example/keystead"
+)
+APPLY_OBJECTS = (
+    "kubectl create namespace kms",
+    _ENFORCE_RESTRICTED_PODS,
+    f"{NAMESPACED_KUBECTL} apply --server-side --filename keystead-objects/keystead.json",
+)
 
 
 def read_section_commands(heading: str) -> list[str]:
@@ -38,6 +48,20 @@ def install(cluster: Cluster, founding: str = "", values: str = "", prepared: Se
     init, create, *applying, helm, delete = read_section_commands("Run Keystead on Kubernetes")
     cluster.type(
         f"{init} {founding}", create, _ENFORCE_RESTRICTED_PODS, *applying, *prepared, f"{helm} {values}", delete
+    )
+
+
+def install_last_release(cluster: Cluster, founding: str = "", values: str = "") -> None:
+    for name in ("chart", "program"):
+        shutil.unpack_archive(LAST_RELEASE / f"{name}.tar.xz", cluster.desk / name)
+    cluster.type(
+        f"PYTHONPATH=$PWD/program {PLAIN_INIT} --database-password-file password {founding}",
+        *APPLY_OBJECTS,
+        "helm install keystead chart/keystead --namespace kms --wait --timeout 10m "
+        # On a busy machine, that release's probes time out with the coordinator's default share of the CPU.
+        "--set coordinator.resources.requests.cpu=400m,link.resources.requests.cpu=150m "
+        f"--set image=REGISTRY/keystead:LAST --set-file database.authority=database.crt {values}",
+        f"{NAMESPACED_KUBECTL} delete secret --selector app.kubernetes.io/component=first-files",
     )
 
 

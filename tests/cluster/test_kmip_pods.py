@@ -1,7 +1,5 @@
 """The Kubernetes sections of docs/how-to/kmip.md, typed into a cluster."""
 
-import shutil
-
 import pytest
 
 from keystead.host.config.schema import KMIP_PORT
@@ -11,7 +9,6 @@ from tests.acceptance.kmip_setup import CREATE_CERTIFICATE_COMMAND, KmipClientFi
 from tests.cluster import operating
 from tests.cluster.cluster import Cluster
 from tests.cluster.control_plane import poll_until
-from tests.cluster.images import LAST_RELEASE
 from tests.cluster.operating import install, read_section_commands
 from tests.hosts import pages
 
@@ -25,20 +22,26 @@ def test_a_kmip_client_creates_a_key_in_one_pod_and_gets_it_from_both(cluster: C
     check_both_pods(cluster)
 
 
+def test_the_service_is_added_with_one_admission(cluster: Cluster) -> None:
+    install(cluster)
+    *_, enable, admit, wait = read_section_commands("Admit pods")
+    cluster.type(pages.substitute(enable, {"identity": "kmip"}), f"{admit} --yes", wait)
+    check_both_pods(cluster)
+
+
 def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_serves(cluster: Cluster) -> None:
-    for name in ("chart", "program"):
-        shutil.unpack_archive(LAST_RELEASE / f"{name}.tar.xz", cluster.desk / name)
-    init, *applying, helm, delete = read_section_commands("Run Keystead on Kubernetes")
-    old_helm = pages.substitute(helm, {"deploy/helm": "chart", ":TAG": ":LAST"})
-    cluster.type(f"PYTHONPATH=$PWD/program {init}", *applying, old_helm, delete)
+    operating.install_last_release(cluster)
     operating.encrypt(cluster)
-    write_objects, *approving, enable = pages.read_commands("kmip.md", "Add it to an existing cluster")
+    write_objects = (
+        "kubectl --namespace kms get configmap/keystead-configuration secret/keystead-cryptography --output json "
+        "| keystead kmip add-to-kubernetes /dev/stdin --output kmip-objects"
+    )
+    *approving, enable = cluster.type(write_objects).splitlines()
     cluster.type(pages.substitute(enable, {"kmip.enabled=true": "image=REGISTRY/keystead:NEW --timeout 15m"}))
     cluster.type(read_section_commands("Upgrade")[-1])  # finishes it, which encrypted backups need
-    assert "keystead kmip add-to-kubernetes" in cluster.attempt(enable).stderr
 
     with operating.record_failures(cluster) as failed:
-        cluster.type(write_objects, *approving, enable)
+        cluster.type(*approving, enable)
     assert failed == []
     assert "already has" in cluster.attempt(write_objects).stderr
     check_both_pods(cluster)

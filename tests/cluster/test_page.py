@@ -170,16 +170,8 @@ def install_long_lived_domain(cluster: Cluster) -> None:
 
 
 def test_the_last_release_is_upgraded_while_it_serves_and_then_fetches_keys_through_a_proxy(cluster: Cluster) -> None:
-    for name in ("chart", "program"):
-        shutil.unpack_archive(LAST_RELEASE / f"{name}.tar.xz", cluster.desk / name)
-    init, *applying, helm, delete = read_section_commands("Run Keystead on Kubernetes")
-    cluster.type(
-        f"PYTHONPATH=$PWD/program {init} --issuer-host login.example",
-        *applying,
-        pages.substitute(helm, {"deploy/helm": "chart", ":TAG": ":LAST"})
-        + " --set backup.enabled=true,fetcher.enabled=true,metrics.enabled=true",
-        delete,
-    )
+    values = "--set backup.enabled=true,fetcher.enabled=true,metrics.enabled=true"
+    operating.install_last_release(cluster, "--issuer-host login.example", values)
     encrypt(cluster)
     before = operating.list_volumes(cluster)
     begin, wait, go_on, wait_again, finish = read_section_commands("Upgrade")

@@ -40,7 +40,13 @@ CASE_PARTS = {
     "operators/test_histories.py": 4,
 }
 """Files and tests whose test cases are distributed over several units. With 1, a test only gets a unit of its own."""
-ONE_UNIT_PER_TEST = ("hosts/", "containers/", "cluster/test_page.py")
+ONE_UNIT_PER_TEST = (
+    "hosts/",
+    "containers/",
+    "cluster/test_page.py",
+    "cluster/test_kmip_pods.py",
+    "cluster/test_changes.py",
+)
 IN_MEMORY_DIRECTORIES = ("model/", "properties/", "simulation/")
 POSTGRESQL_DIRECTORIES = ("acceptance/", "conformance/", "operators/", "scenarios/")
 MAX_FUZZING_INPUTS_PER_UNIT = 400_000

@@ -9,7 +9,7 @@ from keystead.errors import UsageError
 from keystead.host import service_names
 from keystead.host.advice import is_among
 
-DIRECT_COMMANDS: Final = ("status",)
+DIRECT_COMMANDS: Final = ("host admit", "status")
 """These run on the operator's computer, and ask for the selected cluster themselves."""
 LOCAL_COMMANDS: Final = (
     *("domain request", "domain show", "domain history", "operator show", "operator gather", "rotation"),

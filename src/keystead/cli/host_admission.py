@@ -1,4 +1,4 @@
-"""``keystead host add`` and ``remove``, which work over SSH, and ``keystead host settings``, which works with files."""
+"""Commands that admit and remove hosts: over SSH, through ``kubectl``, or with files."""
 
 from functools import partial
 from pathlib import Path
@@ -65,8 +65,8 @@ def add_hosts(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """From your own computer, set up and admit hosts with the installation's settings. Repeat it to resume."""
+    from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.admission import commands
-    from keystead.admin.provision.admission.approval import Approval
     from keystead.admin.provision.admission.remote_host import RemoteHost
     from keystead.admin.provision.admission.ssh import Ssh, split_words
 
@@ -85,6 +85,30 @@ def add_hosts(  # noqa: PLR0913, options of a command
     )
     member = RemoteHost(connection, via)
     raise typer.Exit(commands.change_hosts(member, approval, change, needs_members=True, as_json=as_json))
+
+
+@app.command("admit")
+def admit_pods(
+    *,
+    key: KeysOption = None,
+    agent: AgentKeysOption = None,
+    signature: SignaturesOption = None,
+    tls_name: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="A further name for an added service's certificate; may be repeated."),
+    ] = None,
+    timeout: Annotated[int, typer.Option(min=0, metavar="SECONDS", help="How long to wait for pods to start.")] = 600,
+    yes: Annotated[bool, typer.Option("--yes", help="Sign without asking.")] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """On Kubernetes, admit added pods and pods on new volumes, and declare their predecessors lost."""
+    from keystead.admin.cluster.admission import command
+    from keystead.admin.domain.approval import Approval
+
+    approval = Approval(
+        keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
+    )
+    raise typer.Exit(command.admit_pods(approval, tls_name or (), timeout, as_json=as_json))
 
 
 @app.command("remove")
@@ -107,8 +131,8 @@ def remove_hosts(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """From your own computer, remove hosts from the domain for good. Repeat it to resume."""
+    from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.admission import commands
-    from keystead.admin.provision.admission.approval import Approval
     from keystead.admin.provision.admission.remote_host import RemoteHost
     from keystead.admin.provision.admission.ssh import Ssh
 

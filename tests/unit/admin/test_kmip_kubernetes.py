@@ -17,7 +17,6 @@ from keystead.host.terminal import ExitStatus
 from keystead.primitives.certificates import read_subject_names
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.server_certificates import create_server_certificate
-from tests.hosts import pages
 from tests.unit.test_deploy_kubernetes import INSTALLATION, POD_SERVICES, SETTINGS
 
 WITH_KMIP = replace(SETTINGS, has_database_credentials=True, most_keys=500, request_quotas=("KmipChanges=7",))
@@ -66,12 +65,11 @@ def test_the_configuration_equals_that_of_a_new_installation(services):
 def test_the_secrets_have_the_keys_that_the_printed_commands_approve(capsys):
     create_installation(WITHOUT_KMIP)
     assert add_service("--kmip-tls-name", "kmip.example") == ExitStatus.DONE
-    assert capsys.readouterr().out.splitlines() == [
-        " ".join(command.split()) for command in pages.read_commands("kmip.md", "Add it to an existing cluster")[1:]
-    ]
+    commands = capsys.readouterr().out
     objects = read_added_objects()
     assert list(objects) == ["keystead-kmip", "keystead-kmip-link", "keystead-kmip-tls", CONFIGURATION]
     for operator, secret in (("kmip", "keystead-kmip"), ("keystead-kmip", "keystead-kmip-link")):
+        assert f'add-operator {operator} "$(cat {OUTPUT}/{operator}.pub)"' in commands
         change = build_change_to_add_operator(operator, (OUTPUT / f"{operator}.pub").read_text().strip(), [])
         key = OperatorKey.load(b64decode(objects[secret]["data"]["operator_key"]))
         assert change.operator.public_key == key.public_key

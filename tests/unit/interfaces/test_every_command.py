@@ -56,6 +56,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "host endpoint": (("--port", "443", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host declare-encryption": (("", "--root", "nowhere"), ExitStatus.USAGE),
     "host remove-operator-key": (("none", "--copy-sha256", "0", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host admit": (("--key", "none"), ExitStatus.USAGE),
     "host cores": (("4", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service storage": (
         ("--object-store", "https://s3.example", "--object-store-credentials", "none", "--root", "nowhere"),

@@ -55,5 +55,9 @@ def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[
             from keystead.admin.cluster.remote_command import CommandRequest
 
             pipe.send(run_command(pipe, data, convert(request, CommandRequest), run_cli))
+        case "ModuleKeysRequest":
+            from keystead.admin.cluster.admission.pod_keys import read_own_module_keys
+
+            pipe.send(read_own_module_keys(request["module"]))
         case unknown:
             raise OperatorError(f"this pod does not know {unknown}", "use the pod's version of Keystead")

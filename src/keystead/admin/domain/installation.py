@@ -8,7 +8,15 @@ from keystead.admin.domain import documents, files, host_removal, peers, signing
 from keystead.core.domain import change_request, state, succession
 from keystead.core.protocols.coordination import InstalledDomainVersion, sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
-from keystead.errors import DeviceUnavailable, ForbiddenError, NotExportable, PeerUnavailable, Refusal
+from keystead.errors import (
+    DeviceUnavailable,
+    ForbiddenError,
+    NoDomain,
+    NotAMember,
+    NotExportable,
+    PeerUnavailable,
+    Refusal,
+)
 from keystead.host import service_names, system, terminal
 from keystead.host.advice import format_command
 from keystead.primitives.openssh import OperatorKey
@@ -113,7 +121,7 @@ async def _create_token(approved: bytes, modules: Sequence[str]) -> bytes:
     for module in modules:
         try:
             response = await peers.call_module(module, Propose(approved))
-        except (PeerUnavailable, NotExportable, DeviceUnavailable) as error:
+        except (PeerUnavailable, NoDomain, NotAMember, NotExportable, DeviceUnavailable) as error:
             failure = error
             continue
         return expect_response(DomainTokenResponse, response).token

@@ -64,7 +64,7 @@ def add_to_kubernetes(source: Path, output: Path, tls_names: Sequence[str], *, a
     if f"{_SERVICE}.toml" in settings.data:  # new objects would replace the certificate that clients have pinned
         raise ForbiddenError(
             "this installation already has the objects of a KMIP service",
-            "continue after 'kubectl apply' in docs/how-to/kmip.md",
+            f"set kmip.enabled=true, and {pods.ADMISSION_ADVICE}",
         )
     namespace = settings.metadata.namespace
     keys = {name: OperatorKey.generate(SystemRandomness(), f"keystead {name}") for name in _PERMISSION_BY_OPERATOR}

@@ -8,14 +8,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from keystead.admin.domain import host_removal, requests, rotation_rights
+from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.provision.admission import sealed_settings, steps
-from keystead.admin.provision.admission.approval import Approval, RemoteDomain, SignaturesMissingError
 from keystead.admin.provision.admission.host_keys import HostKeys
+from keystead.admin.provision.admission.remote_domain import RemoteDomain
 from keystead.admin.provision.admission.remote_host import RemoteHost
 from keystead.core.domain.fingerprints import FingerprintCheck, list_fingerprints_to_compare
 from keystead.core.domain.state import DomainState, Permission
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
-from keystead.host.advice import format_remote_command
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 
@@ -33,11 +33,7 @@ def change_hosts(
             _share_rotation_rights(domain)
         except SignaturesMissingError as missing:
             request = str(missing.request)
-            signing = format_remote_command("operator", "sign", request, "--key", "FILE")
-            print_message(
-                f"written: {request}; next, other operators run: {signing}",
-                f"then repeat this command here, with --signature {request}.sig for each of them",
-            )
+            missing.print_next_steps()
     names = _list_host_names(domain.documents.state)
     if as_json:
         print_json({"hosts": names, "request": request})

@@ -97,7 +97,7 @@ def build_objects(
     ]
     if settings.audit_archives:
         items.append(_build_secret(ARCHIVER_SECRET_NAME, _read_files_as_base64(archiver)))
-    items += [_build_tls_secret(name, certificate) for name, certificate in certificates.items()]
+    items += [build_tls_secret(name, certificate) for name, certificate in certificates.items()]
     return {"apiVersion": "v1", "kind": "List", "items": items}
 
 
@@ -132,17 +132,20 @@ def build_objects_of_added_service(
     host = pods.format_host_name(service)
     secrets = {host: service_files, f"{host}{LINK_SERVICE_SECRET_SUFFIX}": link_files}
     return [
-        *(
-            _build_secret(secret, {name: _encode_base64(content) for name, content in files.items()})
-            for secret, files in secrets.items()
-        ),
-        _build_tls_secret(TLS_SERVER_SECRET_NAME.format(service=service), certificate),
-        # Last, because the chart takes the service's configuration as the sign that its Secrets exist.
+        *(build_secret_with_files(secret, files) for secret, files in secrets.items()),
+        build_tls_secret(TLS_SERVER_SECRET_NAME.format(service=service), certificate),
+        # Last, because a repeated command takes the service's configuration as the sign that its Secrets exist.
         _build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts),
     ]
 
 
-def _build_tls_secret(name: str, certificate: tuple[bytes, bytes]) -> dict[str, Any]:
+def build_secret_with_files(secret: str, files: Mapping[str, bytes]) -> dict[str, Any]:
+    """Return a Secret of the installation."""
+    return _build_secret(secret, {name: _encode_base64(content) for name, content in files.items()})
+
+
+def build_tls_secret(name: str, certificate: tuple[bytes, bytes]) -> dict[str, Any]:
+    """Return the Secret with a certificate and its key."""
     public, private = map(_encode_base64, certificate)
     data = {"tls.crt": public, "tls.key": private}
     if anchor := find_anchor(certificate[0]):

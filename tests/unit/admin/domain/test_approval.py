@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.admin.provision.admission.approval import Approval
+from keystead.admin.domain.approval import Approval
 from keystead.admin.provision.admission.commands import check_applicants
 from keystead.admin.provision.admission.host_keys import HostKeys
 from keystead.admin.provision.admission.remote_host import RemoteHost

@@ -6,14 +6,11 @@ Requests are built here, from documents that are verified here, so no host choos
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from tempfile import mkdtemp
 from typing import Final
 
 import msgspec
 
-from keystead.admin.domain import documents, files, requests, signing
-from keystead.admin.provision.admission import steps
-from keystead.admin.provision.admission.remote_host import RemoteHost
+from keystead.admin.domain import files, requests, signing
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_request_kind
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ChangeRequest, DomainChange, OperatorSignature
@@ -21,7 +18,6 @@ from keystead.core.domain.fingerprints import FingerprintCheck
 from keystead.core.domain.state import derive_operator_id
 from keystead.errors import ForbiddenError, SignatureError, UsageError
 from keystead.host.advice import format_remote_command
-from keystead.host.safe_paths import write_new_file
 from keystead.host.system import HostClock
 from keystead.host.terminal import confirm, print_message
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -37,6 +33,14 @@ class SignaturesMissingError(Exception):
         """``request`` is the file to sign."""
         super().__init__(request)
         self.request = request
+
+    def print_next_steps(self) -> None:
+        """Say how to get the other signatures, and how to continue."""
+        command = format_remote_command("operator", "sign", self.request, "--key", "FILE")
+        print_message(
+            f"written: {self.request}; next, other operators run: {command}",
+            f"then repeat this command here, with --signature {self.request}.sig for each of them",
+        )
 
 
 class Approval(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,44 +98,22 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
                 valid.append(OperatorSignature(derive_operator_id(signer), signature))
         return change_request.ApprovedRequest(encoded, change_request.deduplicate_signatures(valid))
 
-
-class RemoteDomain:
-    """A domain that is read and changed through one of its hosts."""
-
-    def __init__(self, via: RemoteHost, approval: Approval, scratch: Path, *, needs_members: bool) -> None:
-        """Fetch the domain's documents into ``scratch``, and verify them; raises OperatorError."""
-        self.via = via
-        self.approval = approval
-        self.via_keys = via.fetch_keys()
-        self._scratch = scratch
-        self.documents = self._fetch(needs_members=needs_members)
-
-    def install(self, change: DomainChange) -> None:
-        """Sign and install a change that the operator has confirmed; raises SignaturesMissingError or OperatorError."""
-        state = self.documents.state
-        request = requests.build_request(self.documents, change, _REQUEST_LIFETIME_MS)
+    def approve(self, domain: DomainDirectory, change: DomainChange) -> change_request.ApprovedRequest:
+        """Sign a change that the operator has confirmed; raises SignaturesMissingError or OperatorError."""
+        state = domain.state
+        request = requests.build_request(domain, change, _REQUEST_LIFETIME_MS)
         file = Path(f"{state.version + 1}-{format_request_kind(request.kind)}{files.REQUEST_SUFFIX}")
         saved = _find_saved_request(file, request)
-        preview = requests.preview_request(self.documents, request)
+        preview = requests.preview_request(domain, request)
         print_message(f"signing: {preview.summary}")
-        approved = self.approval.sign(saved or change_request.CODEC.encode(request))
-        progress = requests.check_approval(self.documents, approved)
+        approved = self.sign(saved or change_request.CODEC.encode(request))
+        progress = requests.check_approval(domain, approved)
         if not progress.has_quorum:
             if saved is None:
                 files.write_new_file(file, approved.request, advice="run the command in another directory")
             requests.print_signers(state, progress)
             raise SignaturesMissingError(file)
-        self.via.call(steps.Install(approved))
-        self.documents = self._fetch(needs_members=False)
-
-    def _fetch(self, *, needs_members: bool) -> DomainDirectory:
-        directory = Path(mkdtemp(dir=self._scratch))
-        for name, content in self.via.call(steps.ReadDocuments(needs_members), dict[str, bytes]).items():
-            # Stops a compromised host from writing elsewhere on the operator's computer.
-            if name.replace("-", "").isalnum():
-                write_new_file(directory / name, content, is_temporary=True)
-        location = documents.DomainDocumentLocation(data=directory, directory=directory, domain=self.via_keys.domain)
-        return documents.read_domain(location)
+        return approved
 
 
 def _find_saved_request(file: Path, wanted: ChangeRequest) -> bytes | None:

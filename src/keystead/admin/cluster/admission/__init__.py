@@ -1,0 +1,1 @@
+"""``keystead --namespace NAME host admit``: makes the domain list the keys that the pods have."""

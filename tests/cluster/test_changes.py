@@ -1,0 +1,194 @@
+"""An installation loses volumes, gains pods and services, and gets new credentials for its database."""
+
+import json
+import shutil
+from base64 import b64encode
+
+import pytest
+from cryptography import x509
+
+from tests.certificates import create_localhost_certificate
+from tests.cluster import operating
+from tests.cluster.cluster import Cluster
+from tests.cluster.control_plane import poll_until
+from tests.cluster.operating import NAMESPACED_KUBECTL, PLAINTEXT, read_section_commands
+from tests.hosts import pages
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(1_200)]
+KEYSTEAD = "keystead --namespace kms"
+LOSE_MODULE, ADMIT, ADD_IDENTITY, _, WAIT = read_section_commands("Admit pods")
+CREATE_DATABASE_SECRETS = (
+    f"{NAMESPACED_KUBECTL} create secret generic db-app --from-file password",
+    f"{NAMESPACED_KUBECTL} create secret generic db-ca --from-file ca.crt=database.crt",
+)
+
+
+def apply_template(cluster: Cluster, values: str = "modules.count=2") -> None:
+    """Apply the chart as Argo CD does."""
+    cluster.type(
+        "helm template keystead deploy/helm/keystead --namespace kms --set image=REGISTRY/keystead:TAG "
+        f"--set database.passwordSecret=db-app,database.authoritySecret=db-ca,{values} "
+        f"| {NAMESPACED_KUBECTL} apply --server-side --filename -"
+    )
+
+
+def install_from_template(cluster: Cluster) -> None:
+    """Install without a copy of the password, and forget to delete the first files."""
+    cluster.type(operating.PLAIN_INIT, *operating.APPLY_OBJECTS, *CREATE_DATABASE_SECRETS)
+    apply_template(cluster)
+    cluster.type(WAIT)
+    operating.encrypt(cluster)
+
+
+def lose_volume(cluster: Cluster, pod: str) -> None:
+    cluster.type(
+        LOSE_MODULE.replace("module-1", pod).replace("state-keystead-coordinator", "domain-keystead-coordinator")
+    )
+
+
+def admit(cluster: Cluster) -> str:
+    """Return the changes, once all pods are ready."""
+    changes = json.loads(cluster.type(f"{ADMIT} --yes --json"))["changes"]
+    cluster.type(WAIT)
+    return "\n".join(changes)
+
+
+def run_in_authentication_pod(cluster: Cluster, number: int, command: str) -> str:
+    return cluster.type(f"{NAMESPACED_KUBECTL} exec keystead-authentication-{number} -c authentication -- {command}")
+
+
+def list_restarted_containers(cluster: Cluster) -> list[tuple[str, str]]:
+    return [
+        (name, container["name"])
+        for name, pod in cluster.nodes.get_running_pods().items()
+        for container in pod["status"]["initContainerStatuses"] + pod["status"]["containerStatuses"]
+        if container["restartCount"]
+    ]
+
+
+def test_every_volume_is_lost_and_replaced_while_keys_are_used(cluster: Cluster) -> None:
+    install_from_template(cluster)
+    assert list_restarted_containers(cluster) == []
+    run_in_authentication_pod(cluster, 0, "keystead principal put user/ada")
+    with operating.record_failures(cluster) as failed:
+        lose_volume(cluster, "module-1")
+        lose_volume(cluster, "authentication-0")
+        assert "you did not confirm" in cluster.attempt(ADMIT).stderr
+        changes = admit(cluster)
+        assert "the former module-1 lost" in changes
+        assert "remove authentication," in changes
+
+        lose_volume(cluster, "coordinator-0")
+        assert admit(cluster) == ""
+
+        lose_volume(cluster, "module-2")
+        lose_volume(cluster, "authentication-1")
+        submit_change_that_waits(cluster)
+        assert "cancel the pending change" in admit(cluster)
+    assert failed == []
+    assert "user/ada" in run_in_authentication_pod(cluster, 1, "keystead principal list")
+    assert operating.decrypt(cluster) == PLAINTEXT
+    operating.encrypt(cluster)
+
+
+def submit_change_that_waits(cluster: Cluster) -> None:
+    cluster.type(
+        f"{KEYSTEAD} domain request --sign-with operator_key add-domain-key &> request.log &",
+        f"until grep --quiet -i 'installing version' <({KEYSTEAD} domain status); do kill -0 $!; done",
+        "kill $!",
+    )
+
+
+def test_modules_are_added_and_removed_by_a_quorum_of_two(cluster: Cluster) -> None:
+    install_from_template(cluster)
+    request = f"{KEYSTEAD} domain request --sign-with operator_key"
+    cluster.type(
+        "ssh-keygen -q -t ed25519 -N '' -f ben",
+        f"{request} add-operator ben ben.pub --permission govern",
+        f"{request} --sign-with ben change-rules --constitutional '2 of (ben, operator)'",
+    )
+    with operating.record_failures(cluster) as failed:
+        for count, change in ((3, "admit the module module-3"), (2, "the former module-3 lost")):
+            apply_template(cluster, f"modules.count={count}")
+            waiting = cluster.attempt(f"{ADMIT} --yes --json")
+            assert change in waiting.stdout, waiting.stderr
+            file = json.loads(waiting.stdout)["request"]
+            cluster.type(f"keystead operator sign {file} --key ben", f"{ADMIT} --yes --signature {file}.sig", WAIT)
+            assert len(json.loads(cluster.type(f"{KEYSTEAD} domain show --json"))["members"]) == count
+    assert failed == []
+
+
+def test_the_last_release_is_upgraded_and_gains_every_service(cluster: Cluster) -> None:
+    operating.install_last_release(cluster)
+    operating.encrypt(cluster)
+    (use_secrets,) = read_section_commands("Change settings")
+    (archive,) = read_section_commands("Archive the audit trails")
+    further = (
+        "image=REGISTRY/keystead:NEW,events.enabled=true,fetcher.enabled=true,fetcher.hosts={login.example}",
+        f"networkPolicy.archive.port={operating.BUCKET_PORT}",
+        use_secrets.split()[-1],
+    )
+    with operating.running_bucket(cluster), operating.record_failures(cluster) as failed:
+        cluster.type(
+            *CREATE_DATABASE_SECRETS,
+            f"{NAMESPACED_KUBECTL} create secret generic bucket --from-env-file bucket.env",
+            f"{pages.substitute(archive, {'BUCKET/PREFIX': 'kept/trails'})} --set '{','.join(further)}'",
+            WAIT,
+            use_secrets,
+            ADD_IDENTITY,
+        )
+        assert "admit the key of identity" in admit(cluster)
+        rotate_database_credentials(cluster)
+        for number in range(2):
+            run_in_authentication_pod(cluster, number, f"keystead principal put user/after-{number}")
+        check_added_services(cluster)
+        assert list_restarted_containers(cluster) == []
+    assert failed == []
+
+
+def check_added_services(cluster: Cluster) -> None:
+    assert "after-0" in operating.run_as_client(
+        cluster,
+        rf"{NAMESPACED_KUBECTL} get secret keystead-identity-tls -o 'jsonpath={{.data.ca\.crt}}' | base64 -d > ca.crt",
+        "aws iam list-users --endpoint-url https://keystead-identity.kms.svc:7690 --ca-bundle ca.crt "
+        "--query Users[].UserName --output text",
+    )
+    assert "CreateKey" in operating.run_as_client(
+        cluster,
+        "keystead client-model",
+        "aws keystead lookup-events --endpoint-url $AWS_ENDPOINT_URL_KMS --query Events[].EventName --output json "
+        "--lookup-attributes AttributeKey=EventName,AttributeValue=CreateKey | xargs",
+    )
+    audit = "env $(cat bucket.env) keystead audit {} --archive s3://kept/trails --json"
+    for event in ("CreateKey", "user/after-0", "user/after-1"):
+        poll_until(lambda event=event: event in cluster.attempt(audit.format("show")).stdout, f"{event} in the archive")
+    cluster.type(audit.format("verify"))
+
+
+def rotate_database_credentials(cluster: Cluster) -> None:
+    """Change the password and the authority before their Secrets, and then close the old connections."""
+    database = cluster.database
+    certificate, key = create_localhost_certificate(cluster.desk, x509.DNSName("db.example"))
+    for file in (certificate, key):
+        shutil.copyfile(file, database.directory / file.name)
+    database.query("ALTER USER keystead PASSWORD 'changed'; SELECT pg_reload_conf()")
+    for secret, name, content in (("db-ca", "ca.crt", certificate.read_bytes()), ("db-app", "password", b"changed")):
+        patch = json.dumps({"data": {name: b64encode(content).decode()}})
+        cluster.type(f"{NAMESPACED_KUBECTL} patch secret {secret} --patch '{patch}'")
+    for name, pod in cluster.nodes.get_running_pods().items():
+        if "db-app" in json.dumps(pod):
+            read = f"{NAMESPACED_KUBECTL} exec {name} -- python -c \"print(*open('/etc/keystead-database/password'))\""
+            poll_until(lambda read=read: cluster.type(read) == "changed", f"the new password in {name}")
+    database.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'keystead'")
+
+
+def test_an_upgrade_repairs_volumes_that_the_last_release_has_lost(cluster: Cluster) -> None:
+    operating.install_last_release(cluster)
+    operating.encrypt(cluster)
+    lose_volume(cluster, "module-2")
+    lose_volume(cluster, "authentication-1")
+    cluster.type(pages.substitute(ADD_IDENTITY, {"identity.enabled=true": "image=REGISTRY/keystead:NEW"}))
+    assert "the same key as keystead-authentication-0" in cluster.type(f"{ADMIT} --yes 2>&1", WAIT)
+    lose_volume(cluster, "authentication-0")
+    assert "remove authentication," in admit(cluster)
+    assert operating.decrypt(cluster) == PLAINTEXT
