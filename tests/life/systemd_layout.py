@@ -1,6 +1,7 @@
 """The operator's side of the story on hosts under systemd. The operator's computer reaches them through SSH."""
 
 import io
+import re
 import tarfile
 from pathlib import Path
 
@@ -45,9 +46,10 @@ class SystemdLayout:
             self.lose_first_host()
         host = self._create_host("host-e" if "host-a" in self._site.machines else "host-a")
         self._laptop.copy("recovery.key", host)
-        restore, init = pages.read_commands(PAGE, "After a real disaster")
-        self._site.type_command(host, f"{restore}\n{init} --take-over")
+        printed = self._site.type_section(host, PAGE, "After a real disaster")
         host.run("rm recovery.key")
+        for burned in re.findall(r"keystead host remove .* --lost ([\w -]+)", printed):
+            self._approve("remove", "--lost", burned)
 
     def grow(self) -> None:
         self._hosts[0].run("keystead host grow --name host-a --address host-a.example:7601")
