@@ -13,7 +13,7 @@ _START_SSHD = """
 mkdir -p /etc/ssh /run/sshd
 touch /etc/ssh/sshd_config
 ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
-systemd-run --quiet --service-type=forking /usr/sbin/sshd
+systemd-run --quiet /usr/sbin/sshd -D
 """
 
 
