@@ -217,6 +217,11 @@ class Machine:
         """The directories of the test machine that it gets when it boots, by mount point."""
 
     @property
+    def disk(self) -> Disk:
+        """Its disk, which may be changed while the machine is off."""
+        return self._disk
+
+    @property
     def is_on(self) -> bool:
         """Whether the machine is running."""
         return self._running is not None

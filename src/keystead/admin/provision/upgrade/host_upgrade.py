@@ -22,7 +22,7 @@ from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.upgrade import database_upgrade
 from keystead.admin.status.health import query_health
 from keystead.core.format_level import VERSION_BY_LEVEL
-from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError
 from keystead.host import service_names
 from keystead.host.certificate_store import publish_trust
 from keystead.host.config import production
@@ -160,7 +160,11 @@ def _reject_rolling_skip(*, back: bool) -> None:
     program = _find_program(_read_previous_units() if back else _read_installed_units())
     if not Path(program).is_file() or not sort_units_for_upgrade(_list_running_units()):
         return
-    version = _query_version(program)
+    try:
+        version = _query_version(program)
+    except OperatorError:  # its Python may have been removed, and then only this command repairs the host
+        print_message(f"warning: {program} cannot run, so it is unknown whether this skips a version")
+        return
     oldest, newest = sorted(_parse_version(each)[:2] for each in (version, keystead.__version__))
     skipped = [release for release in VERSION_BY_LEVEL.values() if oldest < _parse_version(release)[:2] < newest]
     if not skipped:

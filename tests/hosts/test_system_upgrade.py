@@ -1,0 +1,64 @@
+"""A host with the built-in database survives the upgrade from Debian 12 to 13."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.acceptance.production_hosts import retry_until_success
+from tests.hosts import debian, images, pages
+from tests.hosts.one_host import set_up_host
+from tests.hosts.site import Ciphertext, Site
+
+UPGRADE_SCRIPT = """
+sed --in-place s/bookworm/trixie/g /etc/apt/sources.list
+apt-get --quiet update
+apt-get --quiet --no-install-recommends --option Dpkg::Options::=--force-confold full-upgrade
+apt-get --quiet autoremove
+"""
+
+
+def run_while_off(outside, host, commands):
+    """Machines reach no mirror, so their disk is changed from a thread outside the site's network."""
+    host.run("systemctl stop 'keystead-*'")
+    host.lose_power()
+    outside.submit(debian.run_with_network, host.disk, commands).result()
+    host.boot()
+
+
+def require_keys_usable(site, ciphertext):
+    ciphertext.require_decrypted()
+    retry_until_success(lambda: Ciphertext(site)).require_decrypted()
+
+
+def test_the_host_keeps_running_and_then_moves_to_the_new_python():
+    install, upgrade = pages.read_commands("install.md", "Upgrade the operating system")
+    with TemporaryDirectory(prefix="keystead-site-") as folder, ThreadPoolExecutor(1) as outside, ExitStack() as stack:
+        image = outside.submit(debian.build_image, Path(folder) / "image", 12).result()
+        site = Site(Path(folder), image, stack)
+        host = set_up_host(site, " --own-database --name host-a --address host-a.example:7601")
+        ciphertext = Ciphertext(site)
+
+        run_while_off(outside, host, UPGRADE_SCRIPT)
+        assert host.run("cat /etc/debian_version").startswith("13")
+        require_keys_usable(site, ciphertext)
+
+        run_while_off(outside, host, f"cd {images.CHECKOUT}\n{install}")
+        require_keys_usable(site, ciphertext)
+        host.run(upgrade)
+        run_while_off(outside, host, "apt-get --quiet remove python3.11-minimal")
+        require_keys_usable(site, ciphertext)
+
+
+def test_a_host_whose_python_was_removed_is_repaired():
+    install, upgrade = pages.read_commands("install.md", "Upgrade the operating system")
+    with TemporaryDirectory(prefix="keystead-site-") as folder, ThreadPoolExecutor(1) as outside, ExitStack() as stack:
+        site = Site(Path(folder), outside.submit(debian.build_image, Path(folder) / "image", 12).result(), stack)
+        host = set_up_host(site)
+        ciphertext = Ciphertext(site)
+        run_while_off(
+            outside, host, f"rm /etc/apt/apt.conf.d/50keystead{UPGRADE_SCRIPT}cd {images.CHECKOUT}\n{install}"
+        )
+        host.run("test ! -e /usr/bin/python3.11")
+        host.run(upgrade)
+        require_keys_usable(site, ciphertext)
