@@ -19,7 +19,7 @@ def test_the_key_exchange_is_post_quantum_exactly_if_openssl_is_recent(tmp_path:
     is_recent = [int(number) for number in printed.split()[1].split(".")[:2]] >= [3, 5]
     certificate, key = create_localhost_certificate(tmp_path)
     with running_keystead(tmp_path / "data", "--tls-cert", str(certificate), "--tls-key", str(key)) as service:
-        values = {"7600": str(urlsplit(service.endpoint).port), "tls.pem": str(certificate)}
+        values = {"7600": str(urlsplit(service.endpoint).port), "trust.pem": str(certificate)}
         status, output = subprocess.getstatusoutput(pages.substitute(post_quantum.POST_QUANTUM_CHECK_COMMAND, values))  # noqa: S605
         classical_status, _ = subprocess.getstatusoutput(pages.substitute(post_quantum.CLASSICAL_CHECK_COMMAND, values))  # noqa: S605
     assert (status == 0) == is_recent, output

@@ -296,7 +296,7 @@ def test_a_pod_assumes_a_role_and_all_services_work(cluster: Cluster) -> None:
         operating.run_as_client(cluster, issuer, *read_section_commands("Let pods assume roles"))
         (cluster.desk / "pod.json").write_text(json.dumps(make_decrypting_pod(section_of_tokens)))
         cluster.type(
-            "cat keystead.crt identity.crt > bundle",
+            "cp keystead.crt bundle",
             "kubectl --namespace shop create configmap files --from-file bundle --from-file sealed",
             "kubectl --namespace shop create --filename pod.json",
             "kubectl --namespace shop wait pod/app --for='jsonpath={.status.phase}=Succeeded' --timeout=5m",

@@ -85,7 +85,7 @@ def check_tls(engine: Engine) -> None:
 
 def check_client_commands(engine: Engine) -> None:
     """The image encrypts and decrypts a file by itself, with the credentials and the certificate that were copied."""
-    variables = "--env AWS_SHARED_CREDENTIALS_FILE=operator/credentials --env AWS_CA_BUNDLE=tls.pem"
+    variables = "--env AWS_SHARED_CREDENTIALS_FILE=operator/credentials --env AWS_CA_BUNDLE=trust.pem"
     variables += " --env AWS_DEFAULT_REGION=us-east-1 --env AWS_ENDPOINT_URL=https://localhost:7600"
     client = f'docker run --rm --network host --user 0 --volume "$PWD:/here" --workdir /here {variables} keystead'
     engine.type(CD_COMMAND, "echo payroll > note", f"{client} key create notes")

@@ -22,6 +22,7 @@ from keystead.cli import (
     host_admission,
     host_emergency,
     host_service,
+    host_trust,
     key,
     kmip,
     login,
@@ -126,6 +127,7 @@ app.command()(host.join)
 host.app.add_typer(host_admission.app)
 host.app.add_typer(host_service.app)
 host.app.add_typer(host_emergency.app)
+host.app.add_typer(host_trust.app)
 
 
 @app.command("env")

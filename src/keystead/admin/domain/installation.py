@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from keystead.admin.domain import documents, files, host_removal, peers, signing
+from keystead.admin.domain.trust_advice import warn_of_remaining_tls_keys
 from keystead.core.domain import change_request, state, succession
 from keystead.core.protocols.coordination import InstalledDomainVersion, sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
@@ -97,6 +98,7 @@ def install_approved_request(
         terminal.print_json(report)
     else:
         terminal.print_lines(line)
+    warn_of_remaining_tls_keys(change, Path.cwd())
     return terminal.ExitStatus.DONE
 
 

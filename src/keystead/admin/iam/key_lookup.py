@@ -38,7 +38,7 @@ class KeyLookup:
 
     def __init__(self, options: LookupOptions, account: str) -> None:
         """``options.read_as`` must be an ARN, if it is set."""
-        self._data = options.data
+        self.data = options.data
         self._account = account
         self._reader = options.read_as
         self._cluster = CLUSTER_VIEW.get()
@@ -63,7 +63,7 @@ class KeyLookup:
             second_factor=False,
             attachments=PrincipalAttachments(policies=(), tags=()),
         )
-        session, token = issue_session(self._data, principal, options)
+        session, token = issue_session(self.data, principal, options)
         return KmsClient(
             self.endpoint.url,
             self.region,

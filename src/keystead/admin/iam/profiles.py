@@ -16,6 +16,7 @@ from keystead.admin.iam.principals import (
     read_access_key_usage,
     read_identity_store,
 )
+from keystead.admin.iam.profile_trust import collect_certificates
 from keystead.client.output_file import create_output_file
 from keystead.client.profile_file import Profile, format_profile_file, parse_profile_file
 from keystead.client.profile_overrides import warn_of_overrides
@@ -23,12 +24,10 @@ from keystead.client.streams import read_file
 from keystead.core.identities import principals
 from keystead.core.identities.access_jobs import read_access
 from keystead.core.identities.principals import AccessKey, Identities, Identity
-from keystead.core.key_text import normalize_key
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
 from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command
-from keystead.primitives.certificates import extract_certificates
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.access_key_generation import generate_access_key
 
@@ -117,7 +116,7 @@ def write_profile(
     path: Path, user: Identity, identities: Identities, lookup: KeyLookup, store: Callable[[AccessKey], None]
 ) -> Profile:
     """Generate an access key, pass it to ``store``, and write its profile; raises OperatorError."""
-    certificates = _read_certificates(lookup.ca_bundle)
+    certificates = collect_certificates(lookup.data, lookup.endpoint, lookup.ca_bundle)
     overwrite = _is_revoked_profile(path, user, identities, lookup.endpoint.url)
     key = generate_access_key("AKIA", SystemRandomness())
     profile = _build_profile(user.name[2], lookup, certificates, key)
@@ -155,16 +154,6 @@ def _is_revoked_profile(path: Path, user: Identity, identities: Identities, url:
     if profile is None or (profile.name, profile.endpoint) != (user.name[2], url):
         return False
     return all(key.id != profile.access_key_id for identity in identities for key in identity.keys)
-
-
-def _read_certificates(ca_bundle: str) -> bytes:
-    """Return only the certificates of a PEM file, so that a private key in it never reaches a profile."""
-    if not ca_bundle:
-        return b""
-    try:
-        return extract_certificates(normalize_key(read_file(Path(ca_bundle)), "CERTIFICATE"))
-    except errors.FormatError:
-        raise errors.ForbiddenError(f"{ca_bundle} has no certificate", "name a PEM file with --ca-bundle") from None
 
 
 def _locate_ca_bundle(profile: Path) -> Path:

@@ -5,17 +5,20 @@ from pathlib import Path
 
 from keystead.core.protocols.links import SETTINGS_SERVICE_NAME
 from keystead.errors import OperatorError
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, format_remote_command
 from keystead.host.config import other_hosts, production, shared_fields
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork
 
 
-async def compare_with_hosts(data: Path, connected: list[str]) -> dict[str, list[str]]:
-    """Return the differences of each connected host that has any. Hosts of version 0.5 do not answer."""
+async def compare_with_hosts(data: Path, connected: list[str] | None) -> dict[str, list[str]]:
+    """Return the differences of each connected host that has any. Hosts of version 0.5 do not answer.
+
+    If it is unknown which hosts are connected, all are asked.
+    """
     directory = production.find_configuration_directory(data)
-    if directory is None or not connected:
+    if directory is None or connected == []:
         return {}
     try:
         others = other_hosts.read_other_hosts(directory / production.HOSTS_FILE.name, data / DOMAIN_DIRECTORY)
@@ -25,7 +28,7 @@ async def compare_with_hosts(data: Path, connected: list[str]) -> dict[str, list
     if others is None or own.problem:
         return {}
     addresses = others.map_addresses_by_host(SETTINGS_SERVICE_NAME)
-    asked = {host: addresses[host] for host in connected if host in addresses}
+    asked = {host: addresses[host] for host in connected or addresses if host in addresses}
     differing = {}
     for host, report in (await read_reports_from_processes(UnixNetwork(), asked)).items():
         if report is None:
@@ -40,7 +43,15 @@ async def compare_with_hosts(data: Path, connected: list[str]) -> dict[str, list
 def describe_differences(differing: Mapping[str, list[str]]) -> list[str]:
     """Return a warning for each host that differs."""
     copying = format_command("host", "add", "--via", "root@RIGHT-HOST", "--key", "FILE", "root@OTHER-HOST")
-    return [
-        f"the settings of {host} differ from this host's: {', '.join(differences)}; next, on your computer: {copying}"
-        for host, differences in differing.items()
-    ]
+    sharing = format_remote_command("host", "trust", "share", "HOST...")
+    warnings = []
+    for host, differences in differing.items():
+        command = sharing if all(map(is_about_trust, differences)) else copying
+        listed = ", ".join(differences)
+        warnings.append(f"the settings of {host} differ from this host's: {listed}; next, on your computer: {command}")
+    return warnings
+
+
+def is_about_trust(difference: str) -> bool:
+    """Return whether a difference is in one of the trust files."""
+    return difference.endswith((production.TRUST_FILE.name, production.KMIP_TRUST_FILE.name))

@@ -17,6 +17,7 @@ from keystead.admin.provision.setup import certificate_checks
 from keystead.admin.provision.setup.certificate_choice import plan_pairs
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.status.health import query_health
+from keystead.backup.state.continuous_files import request_full_backup
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import certificate_store, endpoint, listener
 from keystead.host.advice import format_command
@@ -83,8 +84,11 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
     public_name = options.public_name or endpoint.read_public_name(state)
     endpoint.warn_of_uncertain_name(desired[FRONT_END_SERVICE].host, names, public_name)
 
-    if names:
+    if options.tls_names:
         _ensure_certificates(root, desired, names)
+    elif names:
+        chosen = listener.choose_public_host_name(desired[FRONT_END_SERVICE].host, names, public_name)
+        _ensure_identity_certificate(root, desired, names, chosen)
     for name, configuration in desired.items():
         if configuration != current[name]:
             service_files.write_configuration(root, name, current[name], configuration)
@@ -93,6 +97,7 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
     certificate_store.publish_trust(root)
     if options.public_name:
         _record_public_name(state, options.public_name)
+    request_full_backup(state)
     restart_services(root, list(desired))
 
 
@@ -217,6 +222,18 @@ def _ensure_certificates(root: Path, desired: Mapping[str, Any], names: Sequence
         service_files.install_pair(root, service, pairs[service])
     if not all(select_anchors(current.trust.everything, pairs[service].chain) for service in changed):
         print_message(f"this host has a new certificate: give {production.TRUST_FILE} to every client")
+
+
+def _ensure_identity_certificate(
+    root: Path, desired: Mapping[str, Any], names: Sequence[str], public_name: str
+) -> None:
+    """Beside the operator's certificate, keep the identity service's generated one if it has the name in use."""
+    if IDENTITY_SERVICE not in desired:
+        return
+    pair = certificate_store.read_installed_pair(root, IDENTITY_SERVICE)
+    if pair is not None and listener.is_name_covered(public_name, pair.names):
+        names = pair.names
+    _ensure_certificates(root, {IDENTITY_SERVICE: desired[IDENTITY_SERVICE]}, names)
 
 
 def _is_fitting(pair: KeyPair, names: Sequence[str], now: int) -> bool:

@@ -8,8 +8,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes import host_endpoint, service_files
 from keystead.admin.provision.setup.certificate_choice import issue_pairs, plan_pairs
+from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError
 from keystead.host import certificate_store
 from keystead.host.advice import format_command, format_remote_command
@@ -19,6 +21,7 @@ from keystead.host.service_names import FRONT_END_SERVICE, KMIP_SERVICE, STORAGE
 from keystead.host.system import HostClock
 from keystead.host.terminal import print_message
 from keystead.primitives.server_certificates import Authority, KeyPair, find_anchor, select_anchors
+from keystead.services.kmip.rsa_certificate import locate_rsa_certificate
 
 
 def renew_certificates(root: Path, further_names: Sequence[str]) -> None:
@@ -32,9 +35,8 @@ def renew_certificates(root: Path, further_names: Sequence[str]) -> None:
             "this host presents no certificate that Keystead has generated",
             "to replace your own certificate, see docs/how-to/tls.md",
         )
-    trust = current.trust
-    if KMIP_SERVICE in upcoming:
-        trust = trust.merge(Trust(kmip=find_anchor(upcoming[KMIP_SERVICE].chain)))
+    anchors = {service: find_anchor(pair.chain) for service, pair in upcoming.items()}
+    trust = current.trust.merge(Trust(b"".join(anchors.values()), anchors.get(KMIP_SERVICE, b"")))
     certificate_store.adopt_certificates(root, Certificates(current.pairs, upcoming, trust))
 
 
@@ -65,6 +67,13 @@ def retire_certificates(root: Path) -> None:
     everything = select_anchors(current.trust.everything, b"".join(presented.values()))
     kmip = select_anchors(current.trust.kmip, presented.get(KMIP_SERVICE, b""))
     certificate_store.adopt_certificates(root, Certificates(pairs, {}, Trust(everything, kmip)))
+    if kmip_server := certificate_store.read_servers(root).get(KMIP_SERVICE):
+        rsa_file = locate_rsa_certificate(kmip_server.operator_key)
+        if prepend_root_directory(root, rsa_file).exists():
+            command = format_command("kmip", "add-rsa-certificate", data=existing_host.find_state_directory(root))
+            print_message(
+                "warning: KMIP's RSA certificate stays", f"to replace it, remove {rsa_file} and run: {command}"
+            )
 
 
 def inherit_certificates(root: Path, inherited: Certificates) -> None:

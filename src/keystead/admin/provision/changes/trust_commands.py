@@ -1,0 +1,207 @@
+"""``keystead host trust``: runs a step of ``host_trust`` on this host, or on all hosts over SSH.
+
+Only public certificates travel between hosts, and only through the operator. Neither the database nor a link service
+may carry them, because whoever adds to the trust file can pose as the installation.
+"""
+
+import shlex
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from keystead.admin.provision import existing_host
+from keystead.admin.provision.admission.ssh import Ssh
+from keystead.admin.provision.changes import host_trust
+from keystead.admin.provision.setup.certificate_checks import check_tls_options
+from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.backup.state.continuous_files import request_full_backup
+from keystead.client.streams import describe_source, read_file
+from keystead.core.key_text import normalize_key
+from keystead.errors import ForbiddenError, OperatorError, UsageError
+from keystead.host import certificate_store
+from keystead.host.advice import format_command
+from keystead.host.certificate_store import Trust
+from keystead.host.config import production
+from keystead.host.config.other_hosts import read_other_hosts
+from keystead.host.service_names import FRONT_END_SERVICE
+from keystead.host.small_files import MAX_FILE_BYTES
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
+from keystead.primitives.server_certificates import merge_certificates
+
+Step = Literal["share", "renew", "switch", "retire"]
+_NEXT_STEP: Final = {"renew": "switch", "switch": "retire"}
+_DISTRIBUTION: Final = f"give {production.TRUST_FILE} to clients, and {production.KMIP_TRUST_FILE.name} to KMIP clients"
+_RESULTS: Final = {
+    "share": ("the trust file is written", _DISTRIBUTION),
+    "renew": ("the trust file now covers the current certificates and the next ones", _DISTRIBUTION),
+    "switch": ("the services present their newest certificates",),
+    "retire": ("the old certificates are retired, but a client accepts them until it has the new file", _DISTRIBUTION),
+}
+
+
+class TrustReport(msgspec.Struct, frozen=True):
+    """The JSON output: the state of a host after the step."""
+
+    domain: str
+    other_hosts: tuple[str, ...]
+    certificates: str
+    """The content of the trust file."""
+    kmip_certificates: str
+    is_switch_pending: bool
+
+
+class Targets(msgspec.Struct, frozen=True):
+    """The hosts that a command acts on."""
+
+    root: Path
+    destinations: Sequence[str]
+    """If empty, only the host under ``root``."""
+    ssh: Ssh
+
+    @classmethod
+    def from_options(cls, root: Path, hosts: Sequence[str] | None, ssh: str, remote_command: str) -> "Targets":
+        """Parse the options that all steps share; raises UsageError."""
+        if hosts and root != Path("/"):
+            raise UsageError("--root does not apply to other hosts", "give either --root or SSH destinations")
+        return cls(root, hosts or (), Ssh.from_options(ssh, remote_command))
+
+
+def run_step(step: Step, targets: Targets, names: Sequence[str] = (), *, confirmed: bool = True, as_json: bool) -> int:
+    """Run a step, and say what follows it; raises OperatorError."""
+    check_tls_options(None, None, names, targets.root)
+    if not confirmed and confirm("Clients without the new trust file will fail. Do all have it?") is False:
+        raise ForbiddenError("nothing was changed", f"first {_DISTRIBUTION}")
+    report = _run_everywhere(step, targets, names) if targets.destinations else _run_here(step, targets.root, names)
+    if as_json:
+        print_json(report)
+        return ExitStatus.DONE
+    print_message(*_RESULTS[step])
+    if report.other_hosts and not targets.destinations:
+        print_message(
+            f"warning: this did not include {', '.join(report.other_hosts)}, so the trust file may not cover them",
+            f"name all hosts in: {format_command('host', 'trust', step, 'HOST...')}",
+        )
+    if step in _NEXT_STEP:
+        print_message(f"then: {format_command('host', 'trust', _NEXT_STEP[step], *_list_arguments(targets))}")
+    return ExitStatus.DONE
+
+
+def add_certificates(root: Path, source: str, *, is_for_kmip: bool, as_json: bool) -> int:
+    """Add the certificates of a file to this host's trust files; raises OperatorError."""
+    content = sys.stdin.buffer.read(MAX_FILE_BYTES) if source == "-" else read_file(Path(source))
+    added = merge_certificates(normalize_key(content, "CERTIFICATE"))
+    if not added:
+        raise ForbiddenError(f"{describe_source(source)} has no certificate", "name a file in PEM or DER format")
+    with _change_host(root):
+        trust = certificate_store.read_trust(root).merge(Trust(added, added if is_for_kmip else b""))
+        certificate_store.write_trust(root, trust)
+    if as_json:
+        print_json(_describe_host(root))
+    else:
+        print_message(*_RESULTS["share"])
+    return ExitStatus.DONE
+
+
+def _run_here(step: Step, root: Path, names: Sequence[str]) -> TrustReport:
+    with _change_host(root):
+        if not certificate_store.read_trust(root).everything:
+            raise ForbiddenError(
+                "this host has no trust file, because it uses no TLS or only your own authority",
+                "see docs/how-to/tls.md",
+            )
+        match step:
+            case "share":
+                certificate_store.publish_trust(root)
+            case "renew":
+                host_trust.renew_certificates(root, names)
+            case "switch":
+                host_trust.switch_certificates(root)
+            case "retire":
+                host_trust.retire_certificates(root)
+        return _describe_host(root)
+
+
+def _run_everywhere(step: Step, targets: Targets, names: Sequence[str]) -> TrustReport:
+    """Run the step on each host, and then give each host the trust of all."""
+    reports = _ask_hosts(targets, "share")
+    _check_hosts(step, reports)
+    if step != "share":
+        reports = _ask_hosts(targets, step, *(f"--tls-name={name}" for name in names))
+    if kmip := "".join(report.kmip_certificates for report in reports):
+        _ask_hosts(targets, "add", "--kmip", "-", stdin=kmip)
+    return _ask_hosts(targets, "add", "-", stdin="".join(report.certificates for report in reports))[0]
+
+
+def _check_hosts(step: Step, reports: Sequence[TrustReport]) -> None:
+    if len({report.domain for report in reports}) > 1:
+        raise ForbiddenError("these hosts belong to different installations", "name only the hosts of one")
+    # No host lists itself, so a host that all of them list was left out.
+    if missing := set.intersection(*(set(report.other_hosts) for report in reports)):
+        raise ForbiddenError(
+            f"the trust file would not cover {', '.join(sorted(missing))}", "name all hosts, or remove lost ones first"
+        )
+    if step == "retire" and any(report.is_switch_pending for report in reports):
+        raise ForbiddenError(
+            "a host still presents the old certificates", "first run this with switch instead of retire"
+        )
+    if step == "switch" and len({Trust(report.certificates.encode()).fingerprint for report in reports}) > 1:
+        raise ForbiddenError(
+            "the hosts have different trust files, so clients cannot have a complete one",
+            "first run this with renew instead of switch, and give clients the file",
+        )
+
+
+def _ask_hosts(targets: Targets, *words: str, stdin: str = "") -> list[TrustReport]:
+    reports = []
+    for destination in targets.destinations:
+        output = targets.ssh.run(destination, "host", "trust", *words, "--json", stdin=stdin.encode())
+        try:
+            reports.append(msgspec.json.decode(output, type=TrustReport))
+        except msgspec.DecodeError as error:
+            raise OperatorError(
+                f"cannot read the response of {destination}: {error}", "check that its login scripts print nothing"
+            ) from None
+    return reports
+
+
+def _list_arguments(targets: Targets) -> list[str]:
+    arguments = list(targets.destinations)
+    if targets.ssh.program != ("ssh",):
+        arguments += ["--ssh", shlex.join(targets.ssh.program)]
+    if targets.ssh.remote_command != "keystead":
+        arguments += ["--remote-command", targets.ssh.remote_command]
+    return arguments
+
+
+def _describe_host(root: Path) -> TrustReport:
+    certificates = certificate_store.read_certificates(root)
+    others = read_other_hosts(
+        prepend_root_directory(root, production.HOSTS_FILE), prepend_root_directory(root, production.DOMAIN_DIRECTORY)
+    )
+    return TrustReport(
+        domain=certificate_store.read_servers(root)[FRONT_END_SERVICE].regions[0].domain,
+        other_hosts=() if others is None else tuple(host.name for host in others.hosts),
+        certificates=certificates.trust.everything.decode(),
+        kmip_certificates=certificates.trust.kmip.decode(),
+        is_switch_pending=bool(certificates.upcoming),
+    )
+
+
+@contextmanager
+def _change_host(root: Path) -> Iterator[None]:
+    """Lock the host, and have a change backed up, so that a restore does not bring back the old certificates."""
+    state = existing_host.find_state_directory(root)
+    disk = HostDisk(state)
+    disk.lock()
+    try:
+        before = certificate_store.read_certificates(root)
+        yield
+        if certificate_store.read_certificates(root) != before:
+            request_full_backup(state)
+    finally:
+        disk.unlock()
