@@ -1,6 +1,7 @@
 """Operator procedures from the Kubernetes how-to guide that several tests use."""
 
 import json
+import re
 import shlex
 import shutil
 import subprocess
@@ -40,7 +41,9 @@ APPLY_OBJECTS = (
 
 
 def read_section_commands(heading: str) -> list[str]:
-    return pages.read_commands("kubernetes.md", heading)
+    """Return the commands without the backups to a bucket, which ``tests/life`` covers."""
+    commands = [line for line in pages.read_commands("kubernetes.md", heading) if "keystead-bucket" not in line]
+    return [re.sub(r" --set backup\.target=\S+|--recovery-key \S+ (?=--credentials)", "", line) for line in commands]
 
 
 def install(cluster: Cluster, founding: str = "", values: str = "", prepared: Sequence[str] = ()) -> None:
@@ -140,13 +143,13 @@ def copy_recovery_files(cluster: Cluster, safe: Path) -> None:
 
 def download_new_backup(cluster: Cluster) -> None:
     """Run the backup job, which is already enabled."""
-    _keygen, _secret, _enable, *taking = read_section_commands("Back up")
+    _keygen, _secret, _enable, *taking = read_section_commands("Back up without a bucket")
     cluster.type(*taking)
 
 
 def make_recovery_member(cluster: Cluster) -> None:
     (cluster.desk / "passphrase").write_text("six words that dice have chosen\n")
-    cluster.type(*read_section_commands("Back up"), *read_section_commands("Make a recovery member"))
+    cluster.type(*read_section_commands("Back up without a bucket"), *read_section_commands("Make a recovery member"))
 
 
 def restore(cluster: Cluster, safe: Path, values: str = "") -> None:
@@ -157,8 +160,8 @@ def restore(cluster: Cluster, safe: Path, values: str = "") -> None:
 
 def recover_data(cluster: Cluster, safe: Path) -> None:
     shutil.copytree(safe, cluster.desk, dirs_exist_ok=True)
-    cluster.type(*read_section_commands("Restore into an empty cluster")[:-1])
+    cluster.type(*read_section_commands("Restore with a recovery member")[:-1])
 
 
 def finish_restore(cluster: Cluster) -> None:
-    cluster.type(read_section_commands("Restore into an empty cluster")[-1])
+    cluster.type(read_section_commands("Restore with a recovery member")[-1])

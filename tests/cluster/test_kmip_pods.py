@@ -47,7 +47,7 @@ def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_
     check_both_pods(cluster)
     check_rsa_certificate_in_secret(cluster)
     restore_copy, *_ = read_section_commands("Make a recovery member")
-    cluster.type(*read_section_commands("Back up"), restore_copy)
+    cluster.type(*read_section_commands("Back up without a bucket"), restore_copy)
     for name, directory in (("kmip", "kmip"), ("keystead-kmip", "hosts/keystead-kmip")):
         cluster.type(f"cmp kmip-objects/{name}.pub copy/{directory}/operator_key.pub")
 

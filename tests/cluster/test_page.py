@@ -135,14 +135,26 @@ def test_a_scheduled_backup_is_restored_from_a_bucket_into_an_empty_cluster(tmp_
         as_ada = lost.type(f"{PRINCIPAL_COMMAND} key user/ada")
         operating.make_recovery_member(lost)
 
-        (values,) = pages.read_listings("kubernetes.md", "Copy backups to a bucket", "yaml")
-        mine = {
-            "BUCKET": "kept",
-            "https://bucket.example": BUCKET_ENVIRONMENT["AWS_ENDPOINT_URL_S3"],
-            "443": str(BUCKET_PORT),
+        upload = {
+            "image": "REGISTRY/rclone:TAG",
+            "command": [
+                "rclone",
+                "copy",
+                "/backups",
+                ":s3,env_auth:kept/keystead",
+                "--include",
+                "/keystead-*",
+                "--s3-no-check-bucket",
+            ],
+            "env": [
+                {"name": "RCLONE_S3_PROVIDER", "value": "Other"},
+                {"name": "RCLONE_S3_ENDPOINT", "value": BUCKET_ENVIRONMENT["AWS_ENDPOINT_URL_S3"]},
+            ],
+            "envFrom": [{"secretRef": {"name": "bucket"}}],
         }
-        (lost.desk / "bucket.yaml").write_text(pages.substitute(values, mine))
-        (upgrade,) = read_section_commands("Copy backups to a bucket")
+        values = {"backup": {"upload": upload}, "networkPolicy": {"upload": {"port": BUCKET_PORT}}}
+        (lost.desk / "bucket.json").write_text(json.dumps(values))
+        upgrade = f"{UPGRADE_COMMAND} --values bucket.json"
         lost.type(CREATE_BUCKET_SECRET_COMMAND, f"{upgrade} --set backup.schedule='* * * * *' --set backup.keep=1")
         listed = poll_until(
             lambda: lost.attempt(f"{S3_COMMAND} ls s3://kept/keystead/").stdout, "a backup in the bucket"
@@ -349,7 +361,10 @@ def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(t
         check_readiness_metrics(cluster, MODULES[0])
         poll_until(lambda: list(cluster.nodes.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
 
-        cluster.type(*read_section_commands("Back up"), read_section_commands("Make a recovery member")[0])
+        cluster.type(
+            *read_section_commands("Back up without a bucket"),
+            "keystead restore --from FILE.age --recovery-key recovery.key --accept-gap --data copy",
+        )
         owners = {path.stat().st_uid for path in cluster.nodes.disks.rglob("*") if path.is_file()}
         assert owners <= {*range(first_user, first_user + 100)}
         check_restarts(cluster)

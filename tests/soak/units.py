@@ -44,6 +44,7 @@ ONE_UNIT_PER_TEST = (
     "hosts/",
     "containers/",
     "cluster/test_page.py",
+    "cluster/test_life_of_pods.py",
     "cluster/test_kmip_pods.py",
     "cluster/test_changes.py",
 )

@@ -1,10 +1,12 @@
 """``keystead backup`` and ``keystead restore``."""
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.cli.options import DataOption, JsonOption, NewDataOption, resolve_data_directory
 from keystead.errors import UsageError
 from keystead.host.advice import format_command
@@ -93,8 +95,13 @@ def backup(
 def set_up(  # noqa: PLR0913 - one for each option
     *,
     to: Annotated[
-        str, typer.Option(metavar="DIRECTORY-OR-URL", help="The target: a directory, or s3://BUCKET/PREFIX.")
-    ],
+        str,
+        typer.Option(
+            metavar="DIRECTORY-OR-URL",
+            help="The target: a directory, or s3://BUCKET/PREFIX. Required, except with --namespace.",
+            show_default=False,
+        ),
+    ] = "",
     recovery_key: Annotated[
         Path | None,
         typer.Option(
@@ -134,6 +141,12 @@ def set_up(  # noqa: PLR0913 - one for each option
         keep=keep,
         keep_days=keep_days,
     )
+    if cluster := get_selected_cluster():
+        from keystead.admin.backup.pods import recipients
+
+        raise typer.Exit(recipients.set_up_backups(cluster, options, as_json=as_json))
+    if not to:
+        raise UsageError("backups need a target", "name a directory or bucket with --to")
     raise typer.Exit(set_up_backups(data, options, as_json=as_json))
 
 
@@ -168,6 +181,10 @@ def drill(
     from keystead.admin.backup.settings.continuous import parse_optional_target
 
     replay = parse_optional_target(source, s3_settings)
+    if cluster := get_selected_cluster():
+        from keystead.admin.backup.pods.drill import run_drill as drill_cluster
+
+        raise typer.Exit(drill_cluster(cluster, replay, recovery_key, backup_path or (), as_json=as_json))
     raise typer.Exit(run_drill(data, replay, recovery_key, backup_path or (), as_json=as_json))
 
 
@@ -196,9 +213,7 @@ def add_recipient(
     *, recovery_key: NewRecoveryKeyOption, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
 ) -> None:
     """Encrypt new backups to another recovery key too."""
-    from keystead.admin.backup.settings.setup import change_recipients
-
-    raise typer.Exit(change_recipients(data, recovery_key, [], as_json=as_json))
+    raise typer.Exit(_change_recipients(data, recovery_key, [], as_json=as_json))
 
 
 @recipient_app.command("replace")
@@ -212,9 +227,7 @@ def replace_recipients(
     as_json: JsonOption = False,
 ) -> None:
     """Encrypt new backups to another recovery key instead."""
-    from keystead.admin.backup.settings.setup import change_recipients
-
-    raise typer.Exit(change_recipients(data, recovery_key, fingerprints or None, as_json=as_json))
+    raise typer.Exit(_change_recipients(data, recovery_key, fingerprints or None, as_json=as_json))
 
 
 @recipient_app.command("remove")
@@ -225,9 +238,16 @@ def remove_recipient(
     as_json: JsonOption = False,
 ) -> None:
     """Stop encrypting new backups to a recovery key."""
-    from keystead.admin.backup.settings.setup import change_recipients
+    raise typer.Exit(_change_recipients(data, None, [fingerprint], as_json=as_json))
 
-    raise typer.Exit(change_recipients(data, None, [fingerprint], as_json=as_json))
+
+def _change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> int:
+    from keystead.admin.backup.pods import recipients
+    from keystead.admin.backup.settings import setup
+
+    if cluster := get_selected_cluster():
+        return recipients.change_recipients(cluster, new_key, removed, as_json=as_json)
+    return setup.change_recipients(data, new_key, removed, as_json=as_json)
 
 
 @app.command("keygen")
@@ -240,7 +260,7 @@ def write_keys(
     new_recovery_key: AnotherKeyOption = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Write the file for --encrypt-with, for containers and Kubernetes, which have no automatic backups."""
+    """Write the file for --encrypt-with, with which a scheduled job takes backups."""
     from keystead.admin.backup.single import write_keys_file
 
     raise typer.Exit(write_keys_file(recovery_key, output, is_new_key_wanted=new_recovery_key, as_json=as_json))
@@ -312,6 +332,9 @@ def restore(  # noqa: C901, PLR0913 - one for each option
             show_default="all",
         ),
     ] = None,
+    database: Annotated[
+        str | None, typer.Option(metavar="URL", help="With --namespace: the empty PostgreSQL database for the keys.")
+    ] = None,
     adopt_database: Annotated[
         list[str] | None,
         typer.Option(metavar="URL", help="Go on with this surviving PostgreSQL database. Repeat it for each region."),
@@ -325,14 +348,17 @@ def restore(  # noqa: C901, PLR0913 - one for each option
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be lost, and change nothing.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Restore a backup to a data directory, which must be new or empty."""
+    """Restore a backup to a data directory, which must be new or empty. With --namespace, print Kubernetes objects."""
     from keystead.host.restore_marker import mark_restore_begun
 
-    if not dry_run:
+    cluster = None if dry_run else get_selected_cluster()
+    if not dry_run and cluster is None:
         mark_restore_begun(data)
+    password = None if database and not adopt_database else database_password_file
     survivor = _parse_survivor(
-        adopt_database, database_password_file, (until, changes_from, against), is_confirmed=old_modules_are_gone
+        adopt_database, password, (until, changes_from, against), is_confirmed=old_modules_are_gone
     )
+    restore_into = None
     if source is not None:
         if archive is not None or changes_from is not None or recovery_key is None:
             raise UsageError(
@@ -345,9 +371,27 @@ def restore(  # noqa: C901, PLR0913 - one for each option
 
         replay = parse_replay_options(source, s3_settings, until)
         options = RestoreOptions(source=replay, recovery_key=recovery_key, backups=backup_path or (), survivor=survivor)
-        raise typer.Exit(
-            restore_from_target(options, data, against, accepts_gap=accept_gap, dry_run=dry_run, as_json=as_json)
+        restore_into = partial(
+            restore_from_target, options, against=against, accepts_gap=accept_gap, dry_run=dry_run, as_json=as_json
         )
+    if cluster is not None:
+        from keystead.admin.backup.pods.restore import Destination, restore_into_namespace
+
+        url = database or next(iter(adopt_database or ()), None)
+        is_restored = archive is not None and archive.is_dir() and not any((survivor, until, changes_from, backup_path))
+        origin = archive if is_restored else restore_into
+        if origin is None or url is None or recovery_key is None:
+            raise UsageError(
+                "options are missing or conflict",
+                "give --from or only a restored directory, and --recovery-key, and --database or --adopt-database",
+            )
+        raise typer.Exit(
+            restore_into_namespace(Destination(cluster, url, database_password_file, recovery_key), origin)
+        )
+    if database is not None and not dry_run:
+        raise UsageError("--database is for a restore with --namespace", "omit it here, and give it to keystead init")
+    if restore_into is not None:
+        raise typer.Exit(restore_into(data))
     if archive is not None and archive.is_dir():
         raise UsageError(f"{archive} is a directory, not a backup file", "for a target, use --from with --recovery-key")
     if archive is None or recovery_key is not None or backup_path or accept_gap:

@@ -9,7 +9,7 @@ from keystead.errors import UsageError
 from keystead.host import service_names
 from keystead.host.advice import is_among
 
-DIRECT_COMMANDS: Final = ("host admit", "status")
+DIRECT_COMMANDS: Final = ("status", "host admit", "backup setup", "backup recipient", "backup drill", "restore")
 """These run on the operator's computer, and ask for the selected cluster themselves."""
 LOCAL_COMMANDS: Final = (
     *("domain request", "domain show", "domain history", "operator show", "operator gather", "rotation"),
@@ -65,7 +65,8 @@ def _dispatch(commands: Any, cluster: Cluster, arguments: list[str], levels: Seq
                 )
             named = [path for values in paths.values() for path in values]
             raise SystemExit(run_in_pod(cluster, role, arguments, named, "".join(paths.get("--output", ()))))
-    if not is_among(name, LOCAL_COMMANDS):
+    reads_archive = is_among(name, ("audit", "usage")) and isinstance(levels[-1].values.get("archive"), str)
+    if not is_among(name, LOCAL_COMMANDS) and not reads_archive:
         raise UsageError(
             f"'{name or ' '.join(arguments[:1])}' is not a command that works with --namespace",
             "see docs/how-to/kubernetes.md#run-commands",

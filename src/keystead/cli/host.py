@@ -485,7 +485,9 @@ def init(  # noqa: PLR0913, options of a command
     ] = None,
     recovery_key: Annotated[
         list[Path] | None,
-        typer.Option(metavar="FILE", help="After a restore: encrypt new backups to this key; may be repeated."),
+        typer.Option(
+            metavar="FILE", help="After a restore, or for Kubernetes: encrypt new backups to this key; may be repeated."
+        ),
     ] = None,
     take_over: Annotated[
         bool,

@@ -14,6 +14,8 @@ class DomainSeparationLabel(bytes, Enum):
     AUDIT_TRAIL = b"keystead/v1/audit-trail"
     AUDIT_TRAIL_TAG = b"keystead/v1/audit-trail-tag"
     AUTHENTICATION_CHALLENGE = b"keystead/v1/authentication-challenge"
+    BACKUP_CHANNEL = b"keystead/v1/backup-channel"
+    BACKUP_CHANNEL_KEY = b"keystead/v1/backup-channel-key"
     BACKUP_DESCRIPTION = b"keystead/v1/backup-description"
     BACKUP_NOTICE = b"keystead/v1/backup-notice"
     BACKUP_NOTICE_KEY = b"keystead/v1/backup-notice-key"

@@ -135,12 +135,19 @@ events:
   config: {}
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
 
-# Backs up everything but the modules' files on a schedule, and keeps the newest backups. To survive the loss of all
-# modules, the domain needs a recovery member.
 backup:
+  # s3://BUCKET/PREFIX, which gets every change within seconds, and a tested full backup every day.
+  target: ""
+  # A secret with the bucket's credentials in s3.toml, as for --s3-settings, and with any ca_bundle that this file names.
+  bucketSecret: keystead-bucket
+  # This many full backups are always kept. In the target, so are all of the last keepDays days.
+  keep: 14
+  keepDays: 14
+  resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1Gi}}
+
+  # The rest is for a nightly job, which needs no bucket. Its backups open keys only with a recovery member.
   enabled: false
   schedule: "17 2 * * *"
-  keep: 14
   # A secret whose key backup.keys is the output of "keystead backup keygen". Without it, backups are not encrypted.
   keysSecret: ""
   # A job that takes longer is terminated, because no other job starts while it runs.
@@ -150,7 +157,6 @@ backup:
   storage: {size: 10Gi, storageClassName: ""}
   # A container that runs after each backup, for instance to copy /backups to a bucket: its image, command and envFrom.
   upload: {}
-  resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1Gi}}
   annotations: {}
   env: []
 

@@ -122,6 +122,7 @@ spec:
         - {name: state, mountPath: /var/lib/keystead/{{ .component }}}
         {{- include "keystead.database.mount" .root | nindent 8 }}
         {{- end }}
+        {{- include "keystead.backups.seedMounts" . | nindent 8 }}
     - name: link
       restartPolicy: Always # a sidecar, which stops after the service has sent its last response
       {{- include "keystead.image" .root | nindent 6 }}
@@ -203,7 +204,9 @@ spec:
         {{- if .port }}
         - {name: tls, mountPath: /etc/keystead-tls, readOnly: true}
         {{- end }}
+        {{- include "keystead.backups.mounts" . | nindent 8 }}
     {{- include "keystead.sidecars" . | nindent 4 }}
+    {{- include "keystead.backups.container" . | nindent 4 }}
   volumes:
     - name: configuration
       emptyDir: {medium: Memory, sizeLimit: 8Mi}
@@ -236,6 +239,7 @@ spec:
       secret: {secretName: keystead-cryptography, optional: true, items: [{key: pgpass, path: pgpass}]}
     {{- end }}
     {{- include "keystead.sidecars.volumes" . | nindent 4 }}
+    {{- include "keystead.backups.volumes" . | nindent 4 }}
     - name: link
       emptyDir: {medium: Memory, sizeLimit: 1Mi}
     - name: sockets

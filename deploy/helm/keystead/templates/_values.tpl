@@ -15,6 +15,9 @@ src/keystead/host/config/pod_values.py reads them. A change restarts the pod, so
 {{- if and $all.events.enabled (has .component (list "module" "cryptography")) }}
 {{- $_ := set $values "events" true }}
 {{- end }}
+{{- if and $all.backup.target (eq .component "coordinator") }}
+{{- $_ := set $values "backups" true }}
+{{- end }}
 {{- with .events }}
 {{- $_ := set $config "events" (.config | default dict) }}
 {{- end }}

@@ -44,6 +44,19 @@ spec:
   egress:
     - {{- include "keystead.egress" (list .Values.networkPolicy.archive "TCP") | nindent 6 }}
 {{- end }}
+{{- if .Values.backup.target }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: keystead-bucket
+spec:
+  podSelector:
+    matchLabels: {keystead/role: coordinator}
+  policyTypes: [Egress]
+  egress:
+    - {{- include "keystead.egress" (list .Values.networkPolicy.upload "TCP") | nindent 6 }}
+{{- end }}
 {{- if and .Values.backup.enabled .Values.backup.upload }}
 ---
 apiVersion: networking.k8s.io/v1

@@ -22,6 +22,7 @@ from keystead.core.domain.backup_secrets import (
 from keystead.core.domain.state import DomainState, RootSlotKind
 from keystead.errors import OperatorError
 from keystead.host import service_names
+from keystead.host.advice import is_cluster_selected
 from keystead.host.config import production
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
@@ -31,9 +32,7 @@ from keystead.persistence.domain.domain_directory import read_data_format_level
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
 _SETUP_COMMAND: Final = "keystead backup setup"
-_FINISH_IN_POD_COMMAND: Final = (
-    "kubectl --namespace NAMESPACE exec keystead-coordinator-0 --container coordinator -- keystead upgrade finish --yes"
-)
+_FINISH_IN_POD_COMMAND: Final = "keystead --namespace NAMESPACE upgrade finish --yes"
 _RECOVERY_MEMBER_ADVICE: Final = "Add a recovery member (docs/how-to/disaster-recovery.md), and take another backup"
 
 
@@ -49,7 +48,7 @@ def format_backup_command(data: Path, stem: str = "keystead") -> str:
     if level < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
         names = chain([f"{stem}.backup"], (f"{stem}-{number}.backup" for number in count(2)))
         return _format_file_command(data, "--to", next(name for name in names if not os.path.lexists(name)))
-    if _is_backed_up_by_job(data):
+    if _is_backed_up_by_job(data) and not is_cluster_selected():
         return _format_file_command(data, "--to", "DIRECTORY", "--encrypt-with", "KEYS-FILE")
     return suggest_proved_backup(data)
 
@@ -79,7 +78,7 @@ def _is_backed_up_by_job(data: Path) -> bool:
 
 
 def suggest_finishing_upgrade(data: Path) -> str:
-    """Return the command that finishes the upgrade. The chart's job has no coordinator, so it names the pod."""
+    """Return the command that finishes the upgrade. The chart's job has no coordinator, so it names the namespace."""
     if production.find_configuration_directory(data) is None and _is_backed_up_by_job(data):
         return _FINISH_IN_POD_COMMAND
     return format_command("upgrade", "finish", data=data)
@@ -128,7 +127,7 @@ def describe_missing_root_secrets(state: DomainState, backup_version: int) -> st
         return f"the backup has no root secrets, so a restore also needs {needs}"
     step = "Add a recovery member (docs/how-to/disaster-recovery.md)"
     if list_modules(state, RootSlotKind.FILE, backup_version):
-        step += ", or, except on Kubernetes, set up backups with --with-root-slots"
+        step += ", or set up backups with --with-root-slots"
     return (
         f"the backup has no root secrets and the domain has no recovery member, so no key opens without {needs}. {step}"
     )

@@ -1,8 +1,9 @@
 """Tests an unpacked backup with nothing but its own content (``spec/encrypted-backups.md``, section 4)."""
 
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -50,15 +51,20 @@ class ProofResult(msgspec.Struct, frozen=True):
 
 def prove_backup(directory: Path, domain: str, database: Path = SQLITE_FILE) -> ProofResult:
     """Test the secrets in an unpacked backup, whose documents and ``database`` are already verified."""
-    if problem := _find_damaged_secret(directory):
+    if problem := find_damaged_secret(directory):
         return ProofResult(Proof.FAILED, problem)
     modules = {name: _read_module_files(directory / name) for name in service_names.read_module_list(directory)}
     modules = {name: files for name, files in modules.items() if files.keys() - {module_file.FILE_NAME}}
     if not modules:
         return ProofResult(Proof.CHECKED)
     documents = {path.name: path.read_bytes() for path in (directory / DOMAIN_DIRECTORY).iterdir() if path.is_file()}
+    return prove_keys(ProofInput(bytes.fromhex(domain), documents, modules), encode_records(directory / database))
+
+
+def prove_keys(given: ProofInput, records: Iterable[bytes]) -> ProofResult:
+    """Open the records from ``encode_records`` with the modules' files."""
     try:
-        output = _open_keys(ProofInput(bytes.fromhex(domain), documents, modules), directory / database)
+        output = _open_keys(given, records)
     except RepositoryUnavailable as error:
         return ProofResult(Proof.FAILED, f"its keys cannot be read: {error}")
     if output.problem:
@@ -82,7 +88,7 @@ def fail_if_incomplete(result: ProofResult, database: Path) -> ProofResult:
     return msgspec.structs.replace(result, proof=Proof.FAILED, problem=problem)
 
 
-def _find_damaged_secret(directory: Path) -> str:
+def find_damaged_secret(directory: Path) -> str:
     """Return which secret of the other services is unusable; empty if none is."""
     for name, service in OWNERS_OF_ENCRYPTED_FILES.items():
         disk = HostDisk(directory / service)
@@ -95,6 +101,11 @@ def _find_damaged_secret(directory: Path) -> str:
             sealed_file.SealedFile(disk, name, ENCRYPTION_LABEL_BY_STORE[name], SystemRandomness()).read()
         except Refusal:
             return f"{service}/{file_name} does not decrypt"
+    return find_damaged_operator_key(directory)
+
+
+def find_damaged_operator_key(directory: Path) -> str:
+    """Return which service's operator key is unusable; empty if none is."""
     for path in sorted(directory.glob(f"*/{service_names.OPERATOR_KEY_FILE}")):
         if path.parent.name != service_names.FIRST_HUMAN_OPERATOR_NAME:  # a person may have set a passphrase
             try:
@@ -115,12 +126,12 @@ def _read_module_files(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in paths}
 
 
-def _open_keys(given: ProofInput, database: Path) -> ProofOutput:
+def _open_keys(given: ProofInput, records: Iterable[bytes]) -> ProofOutput:
     """Have a confined process open the keys, so that no domain key is ever in this one."""
     command = [*children.KEYSTEAD_COMMAND, backup_proof.COMMAND]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:  # noqa: S603 - our own
         with suppress(BrokenPipeError):  # it stops reading if a module cannot start
-            for frame in _encode_input(given, database):
+            for frame in chain([backup_proof.encode_frame(given)], records):
                 process.stdin.write(frame)  # type: ignore[union-attr]
         output, _ = process.communicate()
     if process.returncode:
@@ -128,8 +139,8 @@ def _open_keys(given: ProofInput, database: Path) -> ProofOutput:
     return msgspec.msgpack.decode(output, type=ProofOutput)
 
 
-def _encode_input(given: ProofInput, database: Path) -> Iterator[bytes]:
-    yield backup_proof.encode_frame(given)
+def encode_records(database: Path) -> Iterator[bytes]:
+    """Yield the key records of a database in batches; raises RepositoryUnavailable."""
     with sqlite.open_read_only(database) as connection:
         (total,) = connection.execute("SELECT count(*) FROM keys").fetchone()
         heads = connection.execute("SELECT key_id, head FROM keys")

@@ -7,15 +7,17 @@ import fcntl
 import os
 import shutil
 import stat
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import IO, Final, NamedTuple
+from typing import IO, Final, NamedTuple, TypeAlias
 
 import msgspec
 
 from keystead.admin.backup.proof import ProofResult, fail_if_incomplete, prove_backup
 from keystead.admin.backup.settings.predecessors import read_predecessors
 from keystead.backup.full import archive, create, encrypted_file, recovery_keys
+from keystead.backup.full.parts import PART_FILE
 from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.full.scratch import Scratch, create_scratch
 from keystead.backup.state import continuous_files, full_files, state_files
@@ -30,7 +32,6 @@ from keystead.host import open_directories, service_names
 from keystead.host.advice import format_command
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
-    Installation,
     find_main_data_directory,
     read_region_installations,
 )
@@ -41,6 +42,18 @@ from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 _PIECE_BYTES: Final = 1024 * 1024
+BackupTest: TypeAlias = Callable[[Path, str], ProofResult]
+"""Tests an unpacked backup of a domain."""
+_Write: TypeAlias = Callable[[Path, str, WriterRequest, IO[bytes], int], WriterReport]
+
+
+class BackupSource(NamedTuple):
+    """What differs between the writer of a host and that of pods."""
+
+    keys: WriterKeys
+    fill_copy: Callable[..., BackupTest]
+    """Adds the files to a ``Scratch`` that has the database. It also gets ``root_slots``."""
+    scratch_directory: Path | None
 
 
 class WrittenBackup(NamedTuple):
@@ -66,6 +79,7 @@ def encrypt_and_prove(
     keys: WriterKeys,
     name: str,
     start: state_files.RestoreStartingPoint | None,
+    test: BackupTest = prove_backup,
 ) -> WrittenBackup:
     """Encrypt a complete copy of a data directory, and test what the ciphertext contains."""
     description = encrypted_file.Description(
@@ -86,7 +100,7 @@ def encrypt_and_prove(
     copy.database.unlink()  # makes room for the copy that is tested
     with create_scratch(file.parent) as tested, file.open("rb") as stored:
         encrypted_file.unpack_file(iter(partial(stored.read, _PIECE_BYTES), b""), opened, *tested)
-        result = fail_if_incomplete(prove_backup(tested.directory, manifest.domain), tested.database)
+        result = fail_if_incomplete(test(tested.directory, manifest.domain), tested.database)
     entry = BackupEntry(
         id=manifest.id,
         stream_id="" if start is None else derive_stream_id(start.stream_key),
@@ -97,7 +111,7 @@ def encrypt_and_prove(
         sha256=digest,
         domain_version=manifest.version,
         domain_keys=tuple(manifest.domain_keys),
-        has_root_secrets=manifest.has_root_secrets,
+        has_root_secrets=manifest.has_root_secrets or any(copy.directory.glob(f"module-*/{PART_FILE}")),
         keys_digest=keys.digest,
         recipients=keys.fingerprints,
         proof=result.proof,
@@ -113,10 +127,11 @@ def _list_regions(data: Path) -> dict[str, str]:
     return {installation.region: installation.domain for installation in installations}
 
 
-def serve_requests(data: Path) -> int:
+def serve_requests(data: Path, write: _Write | None = None) -> int:
     """Write the backups that the coordinator has asked for, and leave a report for each."""
     disable_memory_dumps()
-    installation = create.require_installation(data)
+    create.require_installation(data)
+    write = write or _write_host_backup
     with (
         open_directories.open_directory(data.resolve()) as data_fd,
         open_directories.open_or_create_directory(service_names.COORDINATOR_SERVICE, data_fd) as coordinator_fd,
@@ -124,11 +139,11 @@ def serve_requests(data: Path) -> int:
     ):
         for name in os.listdir(directory_fd):  # noqa: PTH208 - a descriptor
             if name.endswith(full_files.REQUEST_SUFFIX):
-                _serve_request(data.resolve(), installation, name.removesuffix(full_files.REQUEST_SUFFIX), directory_fd)
+                _serve_request(data.resolve(), write, name.removesuffix(full_files.REQUEST_SUFFIX), directory_fd)
     return ExitStatus.DONE
 
 
-def _serve_request(data: Path, installation: Installation, backup_id: str, directory_fd: int) -> None:
+def _serve_request(data: Path, write: _Write, backup_id: str, directory_fd: int) -> None:
     request_name = f"{backup_id}{full_files.REQUEST_SUFFIX}"
     try:
         content = read_regular_file(Path(request_name), directory_fd)
@@ -138,7 +153,7 @@ def _serve_request(data: Path, installation: Installation, backup_id: str, direc
     with database:
         try:
             request = state_files.decode_state_file(request_name, content, WriterRequest)
-            report = _write_backup(data, installation, backup_id, request, database, directory_fd)
+            report = write(data, backup_id, request, database, directory_fd)
         except OSError as error:
             report = WriterReport(failure=convert_os_error(error).problem)
         except KeysteadError as error:
@@ -159,22 +174,30 @@ def _open_and_lock(name: str, directory_fd: int) -> IO[bytes]:
     return os.fdopen(descriptor, "rb")
 
 
-def _write_backup(
-    data: Path,
-    installation: Installation,
-    backup_id: str,
-    request: WriterRequest,
-    database: IO[bytes],
-    directory_fd: int,
+def _write_host_backup(
+    data: Path, backup_id: str, request: WriterRequest, database: IO[bytes], directory_fd: int
 ) -> WriterReport:
+    def fill_copy(copy: Scratch, *, root_slots: bool) -> BackupTest:
+        create.complete_copy(data, *copy, root_slots=root_slots)
+        return prove_backup
+
     keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    source = BackupSource(keys, fill_copy, data / recovery_keys.WRITER_DIRECTORY)
+    return write_backup(data, backup_id, request, database, directory_fd, source)
+
+
+def write_backup(
+    data: Path, backup_id: str, request: WriterRequest, database: IO[bytes], directory_fd: int, source: BackupSource
+) -> WriterReport:
+    """Leave a tested backup in the coordinator's directory; raises KeysteadError, OSError."""
+    installation, keys = create.require_installation(data), source.keys
     if not keys.recipients:
         raise NotFoundError("backups have no recipient", f"run {format_command('backup', 'setup')}")
     root_secrets = includes_root_secrets(keys, create.verify_domain(data, installation.domain))
-    with create_scratch(data / recovery_keys.WRITER_DIRECTORY) as copy:
+    with create_scratch(source.scratch_directory) as copy:
         with os.fdopen(os.open(copy.database, EXCLUSIVE_CREATE_FLAGS, 0o600), "wb") as file:
             shutil.copyfileobj(database, file)
-        create.complete_copy(data, copy.directory, copy.database, root_slots=root_secrets)
+        test = source.fill_copy(copy, root_slots=root_secrets)
         state = create.verify_domain(copy.directory, installation.domain)
         if hash_domain_files(HostDisk(copy.directory / DOMAIN_DIRECTORY), state) != request.domain_digest:
             return WriterReport()
@@ -182,7 +205,7 @@ def _write_backup(
         manifest = create.build_manifest(copy.directory, state, request.taken, root_slots=root_secrets)
         manifest = msgspec.structs.replace(manifest, id=backup_id)
         record = continuous_files.build_full_backup_record(copy.directory, request.start, request.taken, state)
-        written = encrypt_and_prove(copy, manifest, data, keys, request.name, request.start)
+        written = encrypt_and_prove(copy, manifest, data, keys, request.name, request.start, test)
         owner = os.fstat(directory_fd)
         if owner.st_uid != os.geteuid():
             os.chown(written.file, owner.st_uid, owner.st_gid)

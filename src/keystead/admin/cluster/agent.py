@@ -17,6 +17,7 @@ from msgspec import convert
 from keystead.admin.cluster import pod_facts
 from keystead.admin.cluster.pipe import Pipe, PipeClosedError
 from keystead.errors import OperatorError
+from keystead.host.config.pods import COMMAND_DATA_DIRECTORY
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.terminal import ExitStatus, print_message
 
@@ -59,5 +60,26 @@ def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[
             from keystead.admin.cluster.admission.pod_keys import read_own_module_keys
 
             pipe.send(read_own_module_keys(request["module"]))
+        case _:
+            _answer_about_backups(pipe, data, request)
+
+
+def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> None:
+    from keystead.admin.backup.pods import drill, keys, recipients
+    from keystead.admin.backup.restore.drill import record_drill
+
+    match request["type"]:
+        case "PinRequest":
+            volume = pod_facts.locate_in_pod("/" / keys.VOLUME_DIRECTORY)
+            if pin := convert(request, recipients.PinRequest).pin:
+                keys.write_pin(volume, pin)
+            pipe.send([keys.read_pin(volume)])
+        case "WaitRequest":
+            pipe.send(recipients.wait_for_writer(data, request["digest"]))
+        case "DrillRequest":
+            drill.send_expectation(pipe, data, pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY), request["target"])
+        case "DrillRecord":
+            record_drill(data, request["fingerprint"])
+            pipe.send(message=True)
         case unknown:
             raise OperatorError(f"this pod does not know {unknown}", "use the pod's version of Keystead")

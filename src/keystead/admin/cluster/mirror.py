@@ -3,6 +3,7 @@
 Commands that sign run on it. The key therefore stays here, and no pod chooses what is signed.
 """
 
+import os
 import socket
 import threading
 from collections.abc import Iterator
@@ -135,7 +136,13 @@ def serve_mirror(pipe: Pipe, data: Path) -> None:
 def read_documents(directory: Path) -> dict[str, bytes]:
     """Return the domain's documents, without the other files that a pod keeps on the same volume."""
     paths = [path for pattern in _DOCUMENT_PATTERNS for path in directory.glob(pattern)]
-    return {path.name: path.read_bytes() for path in paths if not path.suffix and not path.is_symlink()}
+    return {path.name: _read_without_following(path) for path in paths if not path.suffix}
+
+
+def _read_without_following(path: Path) -> bytes:
+    # A coordinator has the backup writer's user, and could leave a link to a Secret that only the writer has mounted.
+    with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "rb") as file:
+        return file.read()
 
 
 def _write_public_files(data: Path, files: PublicFiles) -> None:

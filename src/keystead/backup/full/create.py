@@ -338,7 +338,7 @@ def copy_snapshot(data: Path, domain: str, copy: Path, database: Path, *, root_s
     If the domain changes during the copy, the copy starts over. Without that retry, the snapshot could combine new key
     records with an old version of the domain, in which their domain key is not usable.
     """
-    _wait_for_domain_documents(data, domain)
+    wait_for_domain_documents(data, domain)
     for _ in range(_MAX_COPY_ATTEMPTS):
         started_at, documents = system.HostClock().now(), _read_files((data / DOMAIN_DIRECTORY).resolve())
         copy.mkdir(mode=0o700, exist_ok=True)
@@ -364,7 +364,7 @@ def complete_copy(data: Path, copy: Path, database: Path, *, root_slots: bool) -
     _remove_database_url_from_backup(DataDirectory(copy))
 
 
-def _wait_for_domain_documents(data: Path, domain: str) -> None:
+def wait_for_domain_documents(data: Path, domain: str) -> None:
     """Wait until this host's domain files are as new as the shared database; raises OperatorError on timeout.
 
     If another host made the latest domain change, the new files may not have been copied to this host yet.

@@ -5,6 +5,9 @@ from typing import Final
 
 import msgspec
 
+from keystead.host.config.pods import COMMAND_DATA_DIRECTORY
+from keystead.host.config.production import STATE_DIRECTORY
+
 MACHINE_ID_FILE: Final = Path("/etc/machine-id")
 TRANSIENT_MACHINE_ID_FILE: Final = Path("/run/machine-id")
 """If ``/etc`` is read-only, systemd mounts this file there, with an ID that may change at every boot."""
@@ -33,6 +36,8 @@ class Origin(msgspec.Struct, frozen=True):
 
 def identify_origin(data: Path) -> Origin:
     """Return the place of a data directory on this machine."""
+    if data == COMMAND_DATA_DIRECTORY:
+        data = STATE_DIRECTORY
     try:
         is_transient = TRANSIENT_MACHINE_ID_FILE.exists() and TRANSIENT_MACHINE_ID_FILE.samefile(MACHINE_ID_FILE)
         machine = "" if is_transient else MACHINE_ID_FILE.read_text(errors="replace").strip()

@@ -8,6 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead import __version__
+from keystead.backup.state.state_files import SETTINGS_FILE
 from keystead.bootstrap.pod import volumes
 from keystead.bootstrap.pod.waiting import wait_for
 from keystead.errors import UsageError
@@ -19,7 +20,7 @@ from keystead.host.data_directory import INSTALLATION_FILE
 _CONFIGURATION: Final = production.CONFIGURATION_DIRECTORY.relative_to("/")
 _RUNTIME: Final = production.RUNTIME_DIRECTORY.relative_to("/")
 _SOCKET_DIRECTORIES: Final = (
-    *("link", "audit", "archiver", "events", "fetcher", "metrics"),
+    *("link", "audit", "archiver", "events", "fetcher", "metrics", "backup"),
     production.SOCKET_DIRECTORY_FOR_IAM_AUDIT,
 )
 _COORDINATOR_SECRET_DIRECTORY: Final = Path("/etc/keystead-coordinator")
@@ -43,6 +44,7 @@ def prepare_pod(root: Path, service: str, values: PodValues, has_run_before: Cal
     _copy_link_key(root, pods.format_host_name(service))
     volumes.fill_domain_volume(root / "volumes/domain", root / "seed/domain", initial.get("domain-size.json"))
     _prepare_state(root, service, values, files[INSTALLATION_FILE.stem].domain, has_run_before)
+    _prepare_backups(root, values)
     for name in (pods.get_canonical_service_name(service), *_SOCKET_DIRECTORIES):
         volumes.create_directory(root / _RUNTIME / name)
 
@@ -91,6 +93,13 @@ def _prepare_state(
         volumes.write_files(volume, volumes.read_files(root / "seed/password"))
     else:  # the volume is in memory
         volumes.write_files(volume, volumes.read_files(secrets))
+
+
+def _prepare_backups(root: Path, values: PodValues) -> None:
+    for volume in root.glob("volumes/backup-*"):  # a kubelet would create it with a mode that lets every user write
+        volumes.create_directory(volume / "private", 0o700)
+    if not values.backups:  # the coordinator would go on shipping to its last target
+        (root / "volumes/domain" / service_names.COORDINATOR_SERVICE / SETTINGS_FILE).unlink(missing_ok=True)
 
 
 def _prepare_archiver(root: Path) -> None:

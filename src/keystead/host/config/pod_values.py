@@ -53,6 +53,7 @@ class PodValues(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only
     events: bool = False
     fetcher: FetcherValues | None = None
     metrics: bool = False
+    backups: bool = False
     trusted_proxies: tuple[str, ...] = ()
     config: dict[str, dict[str, Any]] = {}
     """Fields that the operator sets, by the name of the configuration file."""

@@ -29,6 +29,10 @@ _CORES_PER_POD: Final = 1
 """Pods have no CPU limit, so a service would otherwise start workers for all cores of the node. Add pods to scale."""
 TLS_DIRECTORY: Final = "/etc/keystead-tls"
 """Where a client-facing service finds its certificate, under the file names that Kubernetes uses."""
+BACKUP_SERVICE: Final = "backup"
+"""The container that backs up a pod's volume, or that writes the full backups in the coordinator's pod."""
+COMMAND_DATA_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "data"
+"""What operators' commands take as the data directory in the coordinator's pod. It consists of links."""
 PROBE_PORT: Final = 7602
 CONTACTS_DIRECTORY: Final = production.DOMAIN_DIRECTORY / "contacts"
 """Where the coordinator's link records which pods have run, and so have used their first files."""
@@ -145,7 +149,10 @@ def _configure_link_service(
     to_modules = [_build_peer(entry, [entry]) for entry in modules]
     to_authentication = [_build_peer(entry, [service_names.AUTHENTICATION_SERVICE]) for entry in others]
     peers = {
-        service_names.COORDINATOR_SERVICE: [*to_modules, *(_build_peer(entry, []) for entry in others)],
+        service_names.COORDINATOR_SERVICE: [
+            *(_build_peer(entry, [entry, BACKUP_SERVICE]) for entry in modules),
+            *(_build_peer(entry, [BACKUP_SERVICE]) for entry in others),
+        ],
         service_names.AUTHENTICATION_SERVICE: [*to_modules, *to_authentication],
         service_names.FRONT_END_SERVICE: [
             *(_build_peer(entry, [entry, *beside_module]) for entry in modules),
@@ -155,7 +162,8 @@ def _configure_link_service(
         **{name: [*to_modules, *to_authentication] for name in TLS_SERVERS},
     }
     offered: dict[str, list[str]] = {entry: [] for entry in (service_names.FRONT_END_SERVICE, *OPTIONAL_POD_SERVICES)}
-    offered |= {entry: [entry, *beside_module] for entry in modules}
+    offered |= {entry: [entry, *beside_module, BACKUP_SERVICE] for entry in modules}
+    offered |= {entry: [service_names.AUTHENTICATION_SERVICE, BACKUP_SERVICE] for entry in AUTHENTICATION_SERVICES}
     # A module's pod calls no other service. It still connects to the coordinator's pod, to get the new domain tokens
     # that say which pods may connect to it.
     wanted = peers.get(get_canonical_service_name(service), [_build_peer(service_names.COORDINATOR_SERVICE, [])])

@@ -70,6 +70,17 @@ def test_a_job_deletes_only_its_own_backups_and_only_after_a_good_one(site):
     assert kept in map(str, site.target.iterdir())
 
 
+def test_a_failed_job_leaves_no_file_that_retention_counts(site):
+    host = site.create_host()
+    good = host.run_job()["file"]
+    host.execute("DELETE FROM key_tokens")
+    host.run_job(status=ExitStatus.FAILED)
+    host.delete_rows(host.first_key)
+    newest = host.run_job("--keep", 2)["file"]
+    assert set(map(str, site.target.glob("keystead-*"))) == {good, newest}
+    assert len(list(site.target.glob("failed-*"))) == 1
+
+
 def test_setup_checks_the_target_before_it_needs_the_service(site):
     words = ("--to", "ftp://backups", "--recovery-key", "new.key", "--data", site.create_host().data)
     site.run_command("backup", "setup", *words, status=ExitStatus.USAGE)

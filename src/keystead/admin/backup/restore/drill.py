@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import chdir, suppress
 from pathlib import Path
 from typing import Final
@@ -23,6 +23,7 @@ from keystead.core.backup.catalog import Proof
 from keystead.errors import OperatorError, UsageError
 from keystead.host.terminal import ExitStatus, print_message
 from keystead.output.formatting import format_command
+from keystead.primitives import age
 
 UPLOAD_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -41,30 +42,41 @@ def run_drill(
     with suppress(OSError, OperatorError):  # a drill also works on a host without an installation
         directories = list_domains(data)
     is_own_target = _is_own_target(data, source)
-    known = {domain: _read_host(path, source, is_expected=is_own_target) for domain, path in directories.items()}
+    known = {domain: read_host(path, source, is_expected=is_own_target) for domain, path in directories.items()}
     read_at = time.monotonic()
     for directory in directories.values():
         if _is_own_target(directory, source):
-            _wait_for_upload(directory, read_at)
+            wait_for_upload(directory, read_at)
     options = RestoreOptions(source=source, recovery_key=recovery_key, backups=backups)
     preferred = next(iter(directories), None) if is_own_target else None
+    for domain in drill_target(options, identity, known, preferred, as_json=as_json):
+        record_drill(directories[domain], recovery_keys.compute_fingerprint(identity.recipient))
+    return ExitStatus.DONE
+
+
+def drill_target(
+    options: RestoreOptions,
+    identity: age.Identity,
+    known: Mapping[str, HostKnowledge],
+    preferred: str | None,
+    *,
+    as_json: bool,
+) -> list[str]:
+    """Print the result of a drill, and return the known domains that ship to this target; raises OperatorError."""
     with restore_regions(options, identity, create_scratch, known, preferred) as (report, _):
         print_report(report, as_json=as_json)
     if report.gaps or report.damaged:
         raise OperatorError(
             "the drill failed",
-            f"check the target, and follow {format_command('status', data=data)}; "
-            f"then, on its host: {format_command('backup', 'now', data=data)}",
+            f"check the target, and follow {format_command('status')}; "
+            f"then, on its host: {format_command('backup', 'now')}",
         )
     regions = [report, *report.regions]
-    for region in regions:
-        if region.domain in known and known[region.domain].uploaded:
-            _record_drill(directories[region.domain], recovery_keys.compute_fingerprint(identity.recipient))
     if any(region.proof is not Proof.PROVED for region in regions):
         print_message("the drill found no gap, but opened no key")
     else:
         print_message(f"the drill succeeded{', apart from what is left out' * bool(report.left_out)}")
-    return ExitStatus.DONE
+    return [region.domain for region in regions if region.domain in known and known[region.domain].uploaded]
 
 
 def require_own_target(data: Path) -> ReplayOptions:
@@ -87,7 +99,8 @@ def _is_own_target(data: Path, source: ReplayOptions) -> bool:
     return settings is not None and settings.target.rstrip("/") in names
 
 
-def _read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKnowledge:
+def read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKnowledge:
+    """Return what an installation knows that a target should have."""
     uploaded = {}
     if _is_own_target(data, source):
         progress = continuous_files.read_state_file(data, state_files.PROGRESS_FILE, state_files.BackupProgress)
@@ -100,7 +113,7 @@ def _read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostK
         return HostKnowledge(uploaded=uploaded, is_expected=is_expected)
 
 
-def _wait_for_upload(data: Path, since: float) -> None:
+def wait_for_upload(data: Path, since: float) -> None:
     """Give a working coordinator the time to upload what the host had at a monotonic time."""
     settings = _read_settings(data)
     # A round reads the changes a little before the time that it reports.
@@ -113,7 +126,8 @@ def _wait_for_upload(data: Path, since: float) -> None:
         time.sleep(_POLL_INTERVAL_SECONDS)
 
 
-def _record_drill(data: Path, fingerprint: str) -> None:
+def record_drill(data: Path, fingerprint: str) -> None:
+    """Record that a recipient's key has restored the backups; raises OSError."""
     policy = continuous_files.read_policy(data)
     if policy is not None and fingerprint in set(policy.recipients) - set(policy.drilled):
         continuous_files.write_policy(data, replace(policy, drilled=(*policy.drilled, fingerprint)))

@@ -20,6 +20,7 @@ from keystead.backup.settings.value import InstallationSettings, read_settings_f
 from keystead.backup.state.known_keys import record_restoring_key
 from keystead.backup.state.plan import BackupPlan, read_bucket_certificates
 from keystead.errors import ForbiddenError, PeerUnavailable
+from keystead.host.advice import is_cluster_selected
 from keystead.host.data_directory import REGIONS_DIRECTORY, find_main_data_directory, read_region_installations
 from keystead.host.restore_marker import is_staging_directory
 from keystead.host.terminal import ExitStatus, print_message
@@ -61,11 +62,16 @@ def restore_from_target(
         if is_staged and "/" in report.backup:
             _record_target(restored, options)
         adoption.adopt_databases([restored / directory for directory in results], options.survivor, data)
-    print_message("stored objects are not in a backup; see docs/how-to/store-objects.md")
-    if not is_staged or "/" not in report.backup:
-        _suggest_new_backups(options, report, data)
-    _suggest_start(dict(zip(results, [report, *report.regions], strict=True)), data, options.recovery_key)
+    if not is_cluster_selected():  # there, the directory is only a step towards the objects
+        _suggest_next_steps(options, report, list(results), data)
     return ExitStatus.DONE
+
+
+def _suggest_next_steps(options: RestoreOptions, report: RestoreReport, regions: list[Path], data: Path) -> None:
+    print_message("stored objects are not in a backup; see docs/how-to/store-objects.md")
+    if not is_staging_directory(data.absolute()) or "/" not in report.backup:
+        _suggest_new_backups(options, report, data)
+    _suggest_start(dict(zip(regions, [report, *report.regions], strict=True)), data, options.recovery_key)
 
 
 def _record_target(restored: Path, options: RestoreOptions) -> None:
@@ -107,7 +113,9 @@ def restore_regions(
         reports: list[RestoreReport] = []
         results = {}
         for region, domain in choose_regions(found, options, preferred).items():
-            restore = RegionRestore(found, domain, options, Unpacker(source, open_scratch, stack), surroundings)
+            restore = RegionRestore(
+                found, domain, options, Unpacker(source, identity, open_scratch, stack), surroundings
+            )
             if not reports or restore.has_backup:
                 result = restore.choose()
                 results[REGIONS_DIRECTORY / region if reports else Path()] = result

@@ -139,7 +139,9 @@ def _search_backups(
             f"the recovery key opens no backup of this region in {source.target}", "use another recovery key or target"
         )
     states: dict[Fingerprint, WholeKey] = {}
-    for rebuilt in _rebuild_from_each_backup(Unpacker(source, create_scratch, ExitStack()), streams, list(outdated)):
+    for rebuilt in _rebuild_from_each_backup(
+        Unpacker(source, identity, create_scratch, ExitStack()), streams, list(outdated)
+    ):
         states = rebuilt | states
         if all(key.current[-1] in states for key in outdated.values()):
             break

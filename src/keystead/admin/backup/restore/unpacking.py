@@ -12,6 +12,7 @@ from keystead.admin.backup.restore import contents
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.survey import FoundBackup, Stream, build_target_error
 from keystead.backup.full import encrypted_file
+from keystead.backup.full.parts import open_parts
 from keystead.backup.full.scratch import Scratch
 from keystead.backup.target.targets import SegmentStore
 from keystead.core.backup.inventory import Inventory, summarize_entry
@@ -19,6 +20,7 @@ from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_time
+from keystead.primitives import age
 
 _BYTES_PER_MEGABYTE: Final = 1_000_000
 
@@ -51,10 +53,15 @@ class Unpacker:
     """Reads the streams of one target. Its methods raise OperatorError, and OSError if a local disk is full."""
 
     def __init__(
-        self, source: ReplayOptions, create_scratch: Callable[[], AbstractContextManager[Scratch]], stack: ExitStack
+        self,
+        source: ReplayOptions,
+        identity: age.Identity,
+        create_scratch: Callable[[], AbstractContextManager[Scratch]],
+        stack: ExitStack,
     ) -> None:
         """The candidates stay unpacked until ``stack`` is closed."""
         self._source = source
+        self._identity = identity
         self._create_scratch = create_scratch
         self._stack = stack
         self._inventories: dict[str, list[Inventory]] = {}
@@ -121,6 +128,7 @@ class Unpacker:
         pieces = show_progress(_download(backup), lambda size: f"decrypted {size // _BYTES_PER_MEGABYTE} MB", len)
         try:
             manifest = encrypted_file.unpack_file(pieces, backup.opened, *scratch)
+            manifest = open_parts(scratch.directory, manifest, self._identity)
         except Refusal as refusal:
             self.damaged[backup.path] = str(refusal)
             return None

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.backup.pods.recipients import pin_new_volumes
 from keystead.admin.cluster.admission import plan, pod_keys
 from keystead.admin.cluster.kubectl import Cluster, get_selected_cluster
 from keystead.admin.cluster.mirror import open_mirror
@@ -44,6 +45,7 @@ def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: in
     request = None
     try:
         _install_changes(cluster, state, changes, approval, timeout_seconds)
+        pin_new_volumes(cluster)
     except SignaturesMissingError as missing:
         request = str(missing.request)
         missing.print_next_steps()

@@ -10,6 +10,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 import msgspec
 
+from keystead.admin.backup.pods.objects import load_recovery_key, prepare_backups
 from keystead.admin.provision import up
 from keystead.admin.provision.layouts import kubernetes, systemd_units
 from keystead.admin.provision.setup import archive_directories, install_files, storage_setup
@@ -281,7 +282,10 @@ class KubernetesTarget(DeploymentTarget):
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
         """Write the Kubernetes objects to one file, instead of installing files on a host."""
-        settings = _renumber_modules(incoming, settings)
+        modules = kubernetes.renumber_modules(incoming, tuple(settings.modules))
+        settings = msgspec.structs.replace(settings, modules=dict(zip(modules, settings.modules.values(), strict=True)))
+        identities = list(map(load_recovery_key, options.recovery_keys))
+        backup_objects = [prepare_backups(incoming, identities)] if identities else []
         if settings.audit_archives:
             (incoming / service_names.AUDIT_ARCHIVER_SERVICE).mkdir(exist_ok=True)
             load_or_create_operator_key(
@@ -295,9 +299,9 @@ class KubernetesTarget(DeploymentTarget):
             certificates[kubernetes.TLS_SERVER_SECRET_NAME.format(service=service)] = create_server_certificate(
                 names, now
             )
-        content = msgspec.json.format(
-            msgspec.json.encode(kubernetes.build_objects(incoming, settings, installation, certificates))
-        )
+        objects = kubernetes.build_objects(incoming, settings, installation, certificates)
+        objects["items"] += backup_objects
+        content = msgspec.json.format(msgspec.json.encode(objects))
         HostDisk(options.root).write(KUBERNETES_OBJECTS_FILE, content)
         HostDisk(options.state_directory).write(
             str(data_directory.INSTALLATION_FILE), toml_io.dump(installation).encode()
@@ -325,15 +329,6 @@ def _check_kubernetes_tls_options(options: HostOptions) -> None:
             raise UsageError(
                 f"on Kubernetes, the certificate must be in the Secret {secret}", f"omit --{name}-tls-cert"
             )
-
-
-def _renumber_modules(incoming: Path, settings: production.ProductionSettings) -> production.ProductionSettings:
-    """Renumber the modules from 1 to match the chart's pods. After a recovery they can have other numbers."""
-    names = service_names.list_initial_modules(len(settings.modules))
-    for name, former in zip(names, settings.modules, strict=True):
-        if name != former and (incoming / former).is_dir():
-            (incoming / former).rename(incoming / name)
-    return msgspec.structs.replace(settings, modules=dict(zip(names, settings.modules.values(), strict=True)))
 
 
 DEPLOYMENT_TARGETS: Final[Mapping[production.DeploymentLayout, DeploymentTarget]] = {

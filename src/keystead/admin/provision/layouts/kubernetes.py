@@ -73,14 +73,8 @@ def build_objects(
         texts[production.ARCHIVER_PUBLIC_KEY_FILE.name] = (
             archiver / f"{service_names.OPERATOR_KEY_FILE}.pub"
         ).read_text()
-    documents = _read_files_as_base64(incoming / DOMAIN_DIRECTORY)
-    domain_maps = _build_domain_config_maps(documents)
-    texts[_FILE_WITH_COUNT_OF_DOMAIN_DOCUMENTS] = json.dumps(
-        {"documents": len(documents), "config_maps": len(domain_maps)}
-    )
     items = [
-        _build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts),
-        *domain_maps,
+        *build_config_maps(incoming, texts),
         *(
             _build_secret_with_initial_files(host, _read_initial_files(incoming, service))
             if service in {*settings.modules, *pods.AUTHENTICATION_SERVICES}
@@ -116,6 +110,36 @@ def issue_https_certificates(names: Sequence[str], now: int, *, has_identity: bo
     if has_identity or in_cluster:
         pairs[IDENTITY_TLS_SECRET_NAME] = authority.issue(tuple(dict.fromkeys((*names, *in_cluster, host))), now)
     return {secret: (pair.chain, pair.key) for secret, pair in pairs.items()}
+
+
+def build_config_maps(data: Path, texts: Mapping[str, str]) -> list[dict[str, Any]]:
+    """Return the ConfigMap with these configuration files, and those with the documents of a data directory."""
+    documents = _read_files_as_base64(data / DOMAIN_DIRECTORY)
+    domain_maps = _build_domain_config_maps(documents)
+    size = json.dumps({"documents": len(documents), "config_maps": len(domain_maps)})
+    texts = {**texts, _FILE_WITH_COUNT_OF_DOMAIN_DOCUMENTS: size}
+    return [_build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts), *domain_maps]
+
+
+def build_secret_from_files(name: str, files: Mapping[str, bytes]) -> dict[str, Any]:
+    """Return a Secret."""
+    kind = "kubernetes.io/tls" if {"tls.crt", "tls.key"} <= files.keys() else "Opaque"
+    return _build_secret(name, {file: _encode_base64(content) for file, content in files.items()}, kind)
+
+
+def build_first_files(service: str, files: Mapping[str, bytes]) -> dict[str, Any]:
+    """Return the Secret that fills the volume of a service."""
+    encoded = {file: _encode_base64(content) for file, content in files.items()}
+    return _build_secret_with_initial_files(pods.format_host_name(service), encoded)
+
+
+def renumber_modules(data: Path, modules: Sequence[str]) -> tuple[str, ...]:
+    """Number the modules' directories from 1 to match the chart's pods. After a recovery they have other numbers."""
+    names = service_names.list_initial_modules(len(modules))
+    for name, former in zip(names, modules, strict=True):
+        if name != former and (data / former).is_dir():
+            (data / former).rename(data / name)
+    return names
 
 
 def build_objects_of_added_service(

@@ -61,7 +61,7 @@ def initialize_host(
     keys = [key.absolute() for key in operator_keys]
     credentials = None if credentials is None else credentials.absolute()
     operators = _index_key_files_by_operator(keys, options)
-    for path in (*keys, *([] if credentials is None else [credentials])):
+    for path in (*keys, *options.recovery_keys, *([] if credentials is None else [credentials])):
         state = options.state_directory
         if path.is_relative_to(state) or path.resolve().is_relative_to(state.resolve()):
             raise UsageError(

@@ -1,0 +1,1 @@
+"""Automatic backups on Kubernetes, where no single process can read all volumes."""

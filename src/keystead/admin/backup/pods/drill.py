@@ -1,0 +1,72 @@
+"""``keystead --namespace NAME backup drill``: restores on the operator's computer, and compares with the cluster."""
+
+import dataclasses
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+
+from keystead.admin.backup.restore import drill
+from keystead.admin.backup.restore.options import RestoreOptions
+from keystead.admin.backup.restore.region import HostKnowledge
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.cluster.kubectl import Cluster
+from keystead.admin.cluster.pipe import Message, Pipe
+from keystead.backup.full import recovery_keys
+from keystead.backup.full.create import require_installation
+from keystead.backup.state.plan import read_bucket_certificates
+from keystead.backup.state.state_files import S3Settings
+from keystead.host import service_names
+from keystead.host.config import pods
+from keystead.host.terminal import ExitStatus
+
+
+class DrillRequest(Message, frozen=True):
+    """Asks what a target must have; empty for the installation's own."""
+
+    target: str
+
+
+class _Expectation(Message, frozen=True):
+    domain: str
+    knowledge: HostKnowledge
+    target: str
+    s3: S3Settings | None
+    certificates: str | None
+
+
+class DrillRecord(Message, frozen=True):
+    """Says that a drill has succeeded with this recovery key."""
+
+    fingerprint: str
+
+
+def run_drill(
+    cluster: Cluster, source: ReplayOptions | None, recovery_key: Path, backups: Sequence[str], *, as_json: bool
+) -> int:
+    """Restore into a scratch directory and use the keys; raises OperatorError if anything is missing or damaged."""
+    identity = recovery_keys.read_recovery_key(recovery_key)
+    pod = cluster.find_pod(service_names.COORDINATOR_SERVICE).name
+    with cluster.connect(pod, pods.BACKUP_SERVICE) as pipe:
+        expected = pipe.call(DrillRequest("" if source is None else source.target), _Expectation)
+    with NamedTemporaryFile() as bundle:
+        Path(bundle.name).write_text(expected.certificates or "")
+        s3 = expected.s3 and dataclasses.replace(expected.s3, ca_bundle=bundle.name if expected.certificates else None)
+        source = source or ReplayOptions(expected.target, s3)
+        options = RestoreOptions(source=source, recovery_key=recovery_key, backups=backups)
+        known = {expected.domain: expected.knowledge}
+        drilled = drill.drill_target(options, identity, known, expected.domain, as_json=as_json)
+    if drilled:
+        with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
+            pipe.call(DrillRecord(recovery_keys.compute_fingerprint(identity.recipient)), bool)
+    return ExitStatus.DONE
+
+
+def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str) -> None:
+    """Answer a ``DrillRequest`` in the writer's container. Only ``command_data`` has the coordinator's sockets."""
+    own = drill.require_own_target(data)
+    is_own = target.rstrip("/") in {"", own.target.rstrip("/")}
+    knowledge = drill.read_host(data, own if is_own else ReplayOptions(target, None), is_expected=is_own)
+    drill.wait_for_upload(command_data, time.monotonic())
+    domain = require_installation(data).domain
+    pipe.send(_Expectation(domain, knowledge, own.target, own.s3, read_bucket_certificates(own.s3)))

@@ -1,0 +1,167 @@
+"""``keystead --namespace NAME backup setup`` and ``recipient``. Recovery keys stay on the operator's computer."""
+
+import os
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.admin.backup.pods import keys, objects
+from keystead.admin.backup.settings.setup import SetupOptions
+from keystead.admin.cluster.kubectl import Cluster
+from keystead.admin.cluster.pipe import Message
+from keystead.admin.cluster.pod_facts import collect_pod_facts
+from keystead.admin.cluster.remote_command import run_in_pod
+from keystead.backup.full import recovery_keys
+from keystead.backup.full.recovery_keys import WriterKeys
+from keystead.backup.state.continuous_files import read_policy
+from keystead.backup.state.state_files import decode_state_file
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UnreachableError, UsageError
+from keystead.host import service_names
+from keystead.host.advice import format_command
+from keystead.host.config import pods
+from keystead.host.terminal import print_message
+
+_ROLES_WITH_PINS: Final = (service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE)
+_SECRET_TIMEOUT_SECONDS: Final = 150
+"""A kubelet can take two minutes to update a mounted Secret."""
+
+
+class PinRequest(Message, frozen=True):
+    """Asks for a volume's pin, after replacing it if one is given."""
+
+    pin: keys.Pin | None = None
+
+
+class WaitRequest(Message, frozen=True):
+    """Waits until the writer uses the keys with this digest. The answer is what keeps it from that."""
+
+    digest: str
+
+
+def set_up_backups(cluster: Cluster, options: SetupOptions, *, as_json: bool) -> int:
+    """Pin the recipients on every volume, and take a backup; raises OperatorError."""
+    if options.target or options.s3_settings or options.keep or options.keep_days is not None:
+        raise UsageError(
+            "on Kubernetes, the target and the retention are values of the chart",
+            "omit --to, --s3-settings, --keep and --keep-days; see docs/how-to/kubernetes.md#back-up",
+        )
+    secret, pins = _read_secret(cluster), _read_all_pins(cluster)
+    chosen = _select_pinned_keys(secret, pins)
+    if (file := options.recovery_key) is not None:
+        has_key = bool(secret.keys.recipients) or any(pins.values())
+        if has_key and not os.path.lexists(file) and not options.is_new_key_wanted:
+            raise ForbiddenError(
+                f"there is no file {file}, but this installation already has a recovery key",
+                "give --recovery-key the key from your safe place, or add --new-recovery-key if you want another one",
+            )
+        chosen = _add_key(chosen, file)
+    elif chosen != secret.keys:
+        raise ForbiddenError(
+            f"the Secret {keys.SECRET_NAME} differs from what the modules have pinned",
+            "find out who changed it, and repeat this with --recovery-key",
+        )
+    if options.root_secrets is not None:
+        chosen = replace(chosen, root_secrets=options.root_secrets)
+    return _use_keys(cluster, secret, chosen, list(pins), as_json=as_json)
+
+
+def change_recipients(cluster: Cluster, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> int:
+    """Add a recovery key, remove recipients (all others for None), or both; raises OperatorError."""
+    secret, pins = _read_secret(cluster), _read_all_pins(cluster)
+    known = secret.keys.fingerprints
+    for fingerprint in set(removed or ()) - set(known):
+        raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(known)}")
+    leaving = known if removed is None else removed
+    chosen = _select_pinned_keys(secret, pins)
+    chosen = replace(chosen, recipients=tuple(one for one in chosen.recipients if one.fingerprint not in leaving))
+    if new_key is not None:
+        chosen = _add_key(chosen, new_key)
+    return _use_keys(cluster, secret, chosen, list(pins), as_json=as_json)
+
+
+def pin_new_volumes(cluster: Cluster) -> None:
+    """Give volumes without a pin the recipients that the modules have pinned; raises OperatorError."""
+    running = [pod for pod in cluster.list_pods() if pods.BACKUP_SERVICE in pod.containers]
+    pins = {pod.name: _exchange_pin(cluster, pod.name) for pod in running if pod.role in _ROLES_WITH_PINS}
+    unpinned = [name for name, pin in pins.items() if pin is None]
+    if not unpinned:
+        return
+    secret = _read_secret(cluster)
+    if not secret.keys.recipients or _select_pinned_keys(secret, pins) != secret.keys:
+        command = format_command("backup", "setup", "--recovery-key", "FILE")
+        print_message(f"warning: backups leave out {', '.join(unpinned)}; next: {command}")
+        return
+    for name in unpinned:
+        _exchange_pin(cluster, name, secret.build_pin(pods.parse_pod_name(name)))
+
+
+def _add_key(chosen: WriterKeys, file: Path) -> WriterKeys:
+    return recovery_keys.add_recipient(chosen, objects.load_recovery_key(file))
+
+
+def _use_keys(
+    cluster: Cluster, former: keys.WriterSecret, chosen: WriterKeys, names: Sequence[str], *, as_json: bool
+) -> int:
+    if not chosen.recipients:
+        raise UsageError("backups need at least one recovery key", "name its file with --recovery-key")
+    coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
+    secret = former.replace_keys(chosen)
+    for name in names:
+        _exchange_pin(cluster, name, secret.build_pin(pods.parse_pod_name(name)))
+    cluster.apply([objects.build_writer_secret(secret)])
+    for fingerprint in set(former.keys.fingerprints) - set(chosen.fingerprints):
+        print_message(f"{fingerprint} is no longer a recipient, but still opens the backups that were made for it")
+    digest = secret.public_keys.digest
+    with suppress(OperatorError):  # any change of a pod makes its kubelet update the Secret sooner
+        cluster.run("annotate", "--overwrite", "pod", coordinator.name, f"keystead/backup-keys={digest}")
+    print_message(f"pinned {', '.join(chosen.fingerprints)} on {len(names)} volumes; waiting for a backup")
+    with cluster.connect(coordinator.name, coordinator.role) as pipe:
+        if problem := pipe.call(WaitRequest(digest), str):
+            raise UnreachableError(
+                f"no backup was taken: {problem}", f"correct that, and see {format_command('status')}"
+            )
+    return run_in_pod(cluster, coordinator.role, ["backup", "now", *["--json"] * as_json], (), "")
+
+
+def _read_secret(cluster: Cluster) -> keys.WriterSecret:
+    files = cluster.read_object("secret", keys.SECRET_NAME) or {}
+    with suppress(FormatError):
+        return decode_state_file(keys.SECRET_NAME, files.get(keys.SECRET_FILE, b""), keys.WriterSecret)
+    return keys.WriterSecret()
+
+
+def _read_all_pins(cluster: Cluster) -> dict[str, keys.Pin | None]:
+    holders = [pod for pod in cluster.list_pods() if pod.role in _ROLES_WITH_PINS]
+    # A volume that is left out would keep a removed recipient.
+    if absent := [pod.name for pod in holders if pods.BACKUP_SERVICE not in pod.containers]:
+        raise UnreachableError(
+            f"no backup container runs in {', '.join(absent)}",
+            "set backup.target, and wait until all pods run; see docs/how-to/kubernetes.md#back-up",
+        )
+    return {pod.name: _exchange_pin(cluster, pod.name) for pod in holders}
+
+
+def _select_pinned_keys(secret: keys.WriterSecret, pins: Mapping[str, keys.Pin | None]) -> WriterKeys:
+    # An authentication service can write its own pin, and must not choose who gets the modules' root secrets.
+    modules = [pin for name, pin in pins.items() if service_names.is_security_module_name(pods.parse_pod_name(name))]
+    return keys.select_pinned_keys(secret.keys, list(filter(None, modules)))
+
+
+def _exchange_pin(cluster: Cluster, pod: str, pin: keys.Pin | None = None) -> keys.Pin | None:
+    with cluster.connect(pod, pods.BACKUP_SERVICE) as pipe:
+        return pipe.call(PinRequest(pin), tuple[keys.Pin | None])[0]
+
+
+def wait_for_writer(data: Path, digest: str) -> str:
+    """Answer a ``WaitRequest`` in the coordinator's pod."""
+    for _ in range(_SECRET_TIMEOUT_SECONDS):
+        policy = read_policy(data)
+        if policy is not None and policy.keys_digest.startswith(digest):
+            return ""
+        time.sleep(1)
+    report = collect_pod_facts(service_names.COORDINATOR_SERVICE).reports.get(pods.BACKUP_SERVICE)
+    return "the writer does not run" if report is None else report.problem or "the writer still has the old Secret"

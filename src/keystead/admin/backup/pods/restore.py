@@ -1,0 +1,164 @@
+"""``keystead --namespace NAME restore``: fills the database, and prints the objects of the restored installation."""
+
+import asyncio
+import re
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import redirect_stdout
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from keystead.admin.backup.pods import objects
+from keystead.admin.cluster.kubectl import Cluster
+from keystead.admin.provision import up
+from keystead.admin.provision.layouts import kubernetes
+from keystead.admin.provision.setup.production_host import build_pgpass_content
+from keystead.backup.full.create import require_installation
+from keystead.backup.full.recovery_keys import read_recovery_key
+from keystead.backup.full.scratch import create_scratch
+from keystead.bootstrap.pod.volumes import read_files, write_files
+from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UsageError
+from keystead.host import service_names, terminal
+from keystead.host.config import pods, production, toml_io
+from keystead.host.data_directory import INSTALLATION_FILE, SQLITE_FILE
+from keystead.persistence.engines import copying, engine, sqlite
+
+_GUIDE: Final = "docs/how-to/kubernetes.md#restore"
+_DATABASE_FIELD_PATTERN: Final = re.compile(r"^(repository|register) *=.*\n?", re.MULTILINE)
+_CLAIMS: Final = (
+    *("state-keystead-module-1", "state-keystead-module-2", "domain-keystead-coordinator-0"),
+    *("state-keystead-authentication-0", "state-keystead-authentication-1"),
+)
+_DATABASE_CLIENTS: Final = (
+    service_names.COORDINATOR_SERVICE,
+    service_names.FRONT_END_SERVICE,
+    service_names.KMIP_SERVICE,
+)
+
+
+class Destination(msgspec.Struct, frozen=True):
+    """Where the installation continues, and for whom it is backed up from then on."""
+
+    cluster: Cluster
+    database: str
+    password_file: Path | None
+    recovery_key: Path
+
+
+def restore_into_namespace(destination: Destination, source: Path | Callable[[Path], object]) -> int:
+    """Print the objects for ``kubectl apply``; raises OperatorError.
+
+    ``source`` is a restored data directory, or a function that creates one.
+    """
+    _check_destination(destination)
+    identity = read_recovery_key(destination.recovery_key)
+    password = {}
+    if destination.password_file is not None:
+        password[production.PASSWORD_FILE] = build_pgpass_content(destination.password_file)
+    with create_scratch() as scratch, redirect_stdout(sys.stderr):  # noqa: TID251 - the output is for kubectl
+        if isinstance(source, Path):
+            data = source
+        else:
+            data = scratch.directory / "restored"
+            source(data)
+        stored = _require_backup_of_pods(data)
+        modules = _renumber_modules(data)
+        for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
+            write_files(data / service, password)
+        items = [
+            objects.prepare_backups(data, [identity]),
+            *kubernetes.build_config_maps(data, _use_database(stored.configuration, destination.database)),
+            *_build_secrets(stored, password),
+            *_build_first_files(data, modules),
+        ]
+        _fill_database(data, destination.database)  # last, because it is the only change
+    namespace = destination.cluster.namespace
+    for item in items:
+        item["metadata"]["namespace"] = namespace
+    items.insert(0, {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
+    terminal.print_json({"apiVersion": "v1", "kind": "List", "items": items})
+    terminal.print_message(
+        f"next: create the bucket's Secret, and install the chart with modules.count={len(modules)}; see {_GUIDE}",
+        f"the pods use {engine.format_display_name(destination.database)}, unless you set database.url",
+        f"new backups open only with {destination.recovery_key}",
+        "for a rehearsal, set another backup.target, archiver.destinations and database.url than the original has",
+    )
+    return terminal.ExitStatus.DONE
+
+
+def _check_destination(destination: Destination) -> None:
+    up.check_database_url(destination.database)
+    if terminal.is_output_a_terminal():
+        raise UsageError("the output has every secret", "append: | kubectl apply --server-side --filename -")
+    for claim in _CLAIMS:
+        # Its pod would ignore the restored files, and a running installation would be pointed at another database.
+        if destination.cluster.fetch_object("persistentvolumeclaim", claim) is not None:
+            raise ForbiddenError(
+                f"the namespace {destination.cluster.namespace} still has the volume {claim}",
+                f"restore into another namespace, or replace only what is lost: {pods.ADMISSION_ADVICE}",
+            )
+
+
+def _require_backup_of_pods(data: Path) -> objects.Objects:
+    stored = objects.read_stored_objects(data)
+    if stored is None:
+        raise ForbiddenError(
+            "this backup has no Kubernetes objects, because it was not taken for the value backup.target",
+            f"restore it without --namespace, and continue with keystead init; see {_GUIDE}",
+        )
+    if not any(data.glob(f"module-*/{service_names.ROOT_SECRET_FILE_PATTERN}")):
+        raise ForbiddenError("this backup has no root secrets", f"first use the recovery member; see {_GUIDE}")
+    return stored
+
+
+def _renumber_modules(data: Path) -> tuple[str, ...]:
+    names = kubernetes.renumber_modules(data, service_names.read_module_list(data))
+    service_names.write_module_list(data, names)
+    return names
+
+
+def _use_database(configuration: Mapping[str, bytes], url: str) -> dict[str, str]:
+    """Return the configuration with another database. A rehearsal must not write to that of the original."""
+    texts = {name: content.decode() for name, content in configuration.items()}
+    for name, text in texts.items():
+        service = service_names.COORDINATOR_SERVICE if name == INSTALLATION_FILE.name else name.removesuffix(".toml")
+        directory = production.STATE_DIRECTORY / pods.get_canonical_service_name(service)
+        for match in _DATABASE_FIELD_PATTERN.finditer(text):
+            line = toml_io.format_fields({match[1]: production.add_credentials_to_url(url, directory)})
+            texts[name] = texts[name].replace(match[0], line)
+    return texts
+
+
+def _build_secrets(stored: objects.Objects, password: dict[str, bytes]) -> Iterator[dict[str, Any]]:
+    for name, files in stored.secrets.items():
+        is_client = pods.parse_pod_name(name) in _DATABASE_CLIENTS
+        yield kubernetes.build_secret_from_files(name, files | password if is_client else files)
+
+
+def _build_first_files(data: Path, modules: tuple[str, ...]) -> Iterator[dict[str, Any]]:
+    for service in (*modules, *pods.AUTHENTICATION_SERVICES):
+        # Only the first authentication service's store has the changes since the full backup.
+        files = read_files(data / pods.get_canonical_service_name(service))
+        files |= {path.name: path.read_bytes() for path in data.glob(f"{service}/{service_names.OPERATOR_KEY_FILE}*")}
+        if files:
+            yield kubernetes.build_first_files(service, files)
+        else:
+            terminal.print_message(f"the backup lacks {service}, which needs an admission: {pods.ADMISSION_ADVICE}")
+
+
+def _fill_database(data: Path, url: str) -> None:
+    if require_installation(data).repository is not None:  # adopted
+        return
+    directory = data.absolute() / service_names.COORDINATOR_SERVICE
+    url = production.add_credentials_to_url(url, directory if (directory / production.PASSWORD_FILE).exists() else None)
+    try:
+        sqlite.upgrade(data / SQLITE_FILE)
+        count = asyncio.run(copying.move_to_postgresql(data / SQLITE_FILE, url))
+    except RepositoryUnavailable as error:
+        raise OperatorError(
+            f"nothing was restored, because this computer cannot use the database: {error}",
+            f"check its address, its password and PGSSLROOTCERT; see {_GUIDE}",
+        ) from None
+    terminal.print_message(f"copied {count} keys to the database")

@@ -1,0 +1,228 @@
+"""Beside the coordinator: gives it the settings of the chart, and writes the full backups that it asks for."""
+
+import asyncio
+import dataclasses
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.backup import writer
+from keystead.admin.backup.pods import keys, objects
+from keystead.admin.backup.pods.assembly import Assembly, Contents
+from keystead.admin.backup.settings import predecessors
+from keystead.admin.backup.settings.continuous import read_s3_settings
+from keystead.backup.full import create, parts, recovery_keys
+from keystead.backup.full.scratch import Scratch
+from keystead.backup.shipping.shipper import run_in_thread
+from keystead.backup.state import continuous_files, full_files, state_files
+from keystead.backup.state.full_files import WriterReport, WriterRequest
+from keystead.backup.state.origin import identify_origin
+from keystead.backup.state.state_files import BackupSettings
+from keystead.backup.target.locations import open_stream
+from keystead.backup.target.targets import parse_segment_number
+from keystead.core.backup.catalog import BackupPolicy, Proof
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import KeysteadError, NotFoundError, OperatorError
+from keystead.host.advice import format_command, select_cluster
+from keystead.host.config import pods, production
+from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import print_message
+from keystead.persistence.domain.domain_directory import read_data_format_level
+from keystead.transport.monitoring import ReportSender
+from keystead.transport.unix import UnixNetwork
+
+_SECRET_FILE: Final = Path("etc/keystead-backup-writer", keys.SECRET_FILE)
+_BUCKET_FILE: Final = Path("etc/keystead-bucket/s3.toml")
+_CONTENTS_FILE: Final = "full-backups.contents"
+_POLL_INTERVAL_SECONDS: Final = 1.0
+_RETRY_INTERVAL_SECONDS: Final = 10.0
+
+
+class BackupValues(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What ``templates/_backup.tpl`` passes."""
+
+    namespace: str
+    target: str
+    keep: int
+    keep_days: int
+    services: tuple[str, ...]
+
+
+class WriterService:
+    """The state of the writer's container."""
+
+    def __init__(self, root: Path, values: BackupValues, retry_seconds: float = _RETRY_INTERVAL_SECONDS) -> None:
+        self._root = root
+        self._data = root / production.STATE_DIRECTORY.relative_to("/")
+        self._values = values
+        self._retry_seconds = retry_seconds
+        self._next_probe = 0.0
+        self._has_pod_returned = False
+        self.problem = "starting"
+
+    def run_round(self) -> bool:
+        """Apply the settings, and write any backup that is asked for; return False after an error."""
+        with select_cluster(("--namespace", self._values.namespace)):
+            try:
+                secret = self._read_secret()
+                self._apply_settings(self._build_settings(secret), secret)
+                self._apply_policy(secret)
+                writer.serve_requests(self._data, self._write_backup)
+            except OperatorError as error:
+                self._report(f"{error.problem}: {error.next_step}")
+            except (KeysteadError, OSError) as error:
+                self._report(str(error))
+            else:
+                self._report(self._describe_lacking_parts())
+                return True
+        return False
+
+    def _report(self, problem: str) -> None:
+        if problem != self.problem:
+            print_message(problem or f"backups go to {self._values.target}")
+        self.problem = problem
+
+    def _read_secret(self) -> keys.WriterSecret:
+        if read_data_format_level(HostDisk(self._data / DOMAIN_DIRECTORY)) < parts.MIN_FORMAT_LEVEL_FOR_PARTS:
+            raise OperatorError(
+                "backups wait for the coordinator, or for an upgrade", format_command("upgrade", "status")
+            )
+        file = self._root / _SECRET_FILE
+        if not file.exists():
+            raise NotFoundError(
+                "backups have no recovery key", format_command("backup", "setup", "--recovery-key", "FILE")
+            )
+        return state_files.decode_state_file(keys.SECRET_NAME, file.read_bytes(), keys.WriterSecret)
+
+    def _build_settings(self, secret: keys.WriterSecret) -> BackupSettings:
+        target, file = self._values.target, self._root / _BUCKET_FILE
+        if "://" in target and not file.exists():
+            raise NotFoundError(
+                f"{target} needs credentials", f"put {file.name} into the Secret of backup.bucketSecret"
+            )
+        s3 = read_s3_settings(file if file.exists() else None)
+        return BackupSettings(secret.stream_key, target, s3, HostClock().now(), origin=identify_origin(self._data))
+
+    def _apply_settings(self, settings: BackupSettings, secret: keys.WriterSecret) -> None:
+        former = continuous_files.read_state_file(self._data, state_files.SETTINGS_FILE, BackupSettings)
+        if former is not None and dataclasses.replace(former, written=settings.written) == settings:
+            return
+        if former is None or former.target != settings.target:
+            # On a new volume, the coordinator would take its old documents for a rollback.
+            create.wait_for_domain_documents(self._data, create.require_installation(self._data).domain)
+            predecessors.record_predecessors(self._data, secret.predecessors)
+            try:
+                predecessors.require_stopped_predecessors(self._data, settings)
+            except OperatorError as error:
+                advice = "give a test copy another backup.target, or stop the original and restore again"
+                raise OperatorError(error.problem, advice) from None
+        continuous_files.write_state_file(self._data, state_files.SETTINGS_FILE, settings)
+
+    def _apply_policy(self, secret: keys.WriterSecret) -> None:
+        public = secret.public_keys
+        command_data = self._root / pods.COMMAND_DATA_DIRECTORY.relative_to("/")
+        if recovery_keys.read_writer_keys(command_data / recovery_keys.KEYS_FILE) != public:
+            recovery_keys.write_writer_keys(command_data, public)
+        # The coordinator takes a backup whenever this differs from the digest of its last one.
+        digest = f"{public.digest} outdated" if self._is_outdated(secret) else public.digest
+        former = continuous_files.read_policy(self._data) or BackupPolicy("", ())
+        policy = replace(
+            former,
+            keys_digest=digest,
+            recipients=public.fingerprints,
+            drilled=former.drilled if set(former.recipients) <= set(public.fingerprints) else (),
+            keep=self._values.keep,
+            keep_days=self._values.keep_days,
+        )
+        if policy != former:
+            continuous_files.write_policy(self._data, policy)
+
+    def _is_outdated(self, secret: keys.WriterSecret) -> bool:
+        """Whether a Secret has changed since the last backup, or a pod that it lacks has returned."""
+        last = next(iter(self._read_last_contents().values()), None)
+        if last is None:
+            return False
+        absent = [service for service, result in last.lacking.items() if not result.unreadable]
+        if absent and time.monotonic() >= self._next_probe:
+            answers = map(Assembly(self._root, secret, ()).fetch_part, absent)
+            self._has_pod_returned = any(part.result.proof is not Proof.FAILED for part in answers)
+            self._next_probe = time.monotonic() + self._retry_seconds
+        if absent and self._has_pod_returned:
+            return True
+        return last.objects_digest != objects.read_mounted_objects(self._root).digest
+
+    def _read_last_contents(self) -> dict[str, Contents]:
+        """Return the contents of the last backup that reached the target, by its ID."""
+        catalog = continuous_files.read_catalog(self._data)
+        recorded = continuous_files.read_state_file(self._data, _CONTENTS_FILE, dict[str, Contents]) or {}
+        entries = () if catalog is None else catalog.entries[-1:]
+        return {entry.id: recorded.get(entry.id, Contents()) for entry in entries}
+
+    def _describe_lacking_parts(self) -> str:
+        lacking = [item for contents in self._read_last_contents().values() for item in contents.lacking.items()]
+        if not lacking:
+            return ""
+        reasons = ", ".join(f"{service} ({result.problem})" for service, result in lacking)
+        return f"the last backup lacks {reasons}. If that pod is ready, run {format_command('backup', 'setup')}"
+
+    def _write_backup(
+        self, data: Path, backup_id: str, request: WriterRequest, database: IO[bytes], directory_fd: int
+    ) -> WriterReport:
+        secret = self._read_secret()
+        settings = self._build_settings(secret)
+        assembly = Assembly(self._root, secret, self._values.services)
+
+        def fill_copy(copy: Scratch, *, root_slots: bool) -> writer.BackupTest:
+            test = assembly.fill_copy(copy, root_slots=root_slots)
+            # An upload that the coordinator has given up may still arrive.
+            ends = {name: max(_list_segments(settings, name), default=0) + 1 for name in secret.former_streams}
+            predecessors.record_predecessors(copy.directory, secret.predecessors | ends)
+            return test
+
+        source = writer.BackupSource(secret.keys, fill_copy, None)
+        report = writer.write_backup(data, backup_id, request, database, directory_fd, source)
+        if report.entry is None:
+            return report
+        contents = self._read_last_contents() | {backup_id: assembly.contents}
+        continuous_files.write_state_file(data, _CONTENTS_FILE, contents)
+        self._has_pod_returned = False
+        with suppress(KeysteadError, OSError):  # the coordinator reports a target that forbids deleting
+            self._delete_forgotten_backups(settings)
+        return replace(report, entry=replace(report.entry, keys_digest=secret.public_keys.digest))
+
+    def _delete_forgotten_backups(self, settings: BackupSettings) -> None:
+        """Delete the backups whose catalog was lost with a volume, once retention has deleted their segments."""
+        catalog = continuous_files.read_catalog(self._data)
+        stream_id = settings.place.stream_id
+        known = [] if catalog is None else [entry for entry in catalog.entries if entry.stream_id == stream_id]
+        if sum(entry.is_usable for entry in known) < self._values.keep:
+            return
+        first_segment = min(_list_segments(settings, stream_id), default=0)
+        limit = min(known[0].name, full_files.format_backup_name(first_segment, 0))
+        stream = open_stream(settings, stream_id)
+        for name in filter(full_files.NAME_PATTERN.fullmatch, stream.list_names("")):
+            if name < limit:
+                stream.remove(name)
+
+
+def _list_segments(settings: BackupSettings, stream_id: str) -> list[int]:
+    return list(filter(None, map(parse_segment_number, open_stream(settings, stream_id).list_names(""))))
+
+
+async def serve_writer(root: Path, values: str) -> None:
+    """Run forever, and tell ``keystead status`` what is wrong."""
+    service = WriterService(root, msgspec.json.decode(values, type=BackupValues))
+
+    async def read_report() -> MonitoringReport:
+        return MonitoringReport(service.problem, ())
+
+    address = production.format_monitoring_address(pods.BACKUP_SERVICE)
+    await UnixNetwork(group_may_connect=True).listen(address, lambda: ReportSender(read_report))
+    while True:
+        is_working = await run_in_thread(service.run_round)
+        await asyncio.sleep(_POLL_INTERVAL_SECONDS if is_working else _RETRY_INTERVAL_SECONDS)

@@ -1,0 +1,69 @@
+"""A restore prints all that a new namespace needs, and a drill compares the target with the running one."""
+
+from base64 import b64decode
+
+import msgspec
+import pytest
+
+from keystead.admin.backup.pods import keys
+from keystead.backup.state.continuous_files import read_policy
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.service import get_postgresql_server
+from tests.simulators.backup_host import site
+from tests.simulators.backup_pods import TLS_FILES, pods
+
+__all__ = ["pods", "site"]
+pytestmark = pytest.mark.slow
+
+
+def create_database():
+    server = get_postgresql_server()
+    return server.format_url(server.create_database())
+
+
+def restore(site, url, *source, status=0):
+    options = ("--recovery-key", "recovery.key", "--database", url)
+    source = source or ("--from", site.target)
+    printed = site.run_command("--namespace", "kms", "restore", *source, *options, status=status)
+    return printed and {item["metadata"]["name"]: item.get("data") for item in printed["items"]}
+
+
+def test_the_objects_keep_what_clients_trust_and_name_the_new_database(pods, site):
+    (entry,) = pods.start()
+    url = create_database()
+    objects = restore(site, url)
+    assert "copied 1 keys" in site.messages
+    assert next(iter(objects)) == "kms"
+    assert {name: b64decode(text) for name, text in objects["keystead-kmip-tls"].items()} == TLS_FILES
+    assert objects["keystead-configuration"]["coordinator.toml"].startswith(f'repository = "{url}')
+    secret = msgspec.json.decode(b64decode(objects[keys.SECRET_NAME]["keys"]), type=keys.WriterSecret)
+    assert secret.stream_key != pods.secret.stream_key
+    assert entry.stream_id in secret.predecessors
+    for service in pods.services:
+        pin = b64decode(objects[f"keystead-{service}-first-files"][f"keystead-{service}.{keys.PIN_FILE}"])
+        assert msgspec.json.decode(pin, type=keys.Pin) == secret.build_pin(service)
+    assert restore(site, url, status=ExitStatus.REFUSED) is None
+
+
+def test_a_restored_directory_without_one_module_becomes_objects(pods, site):
+    pods.unpin("module-1")
+    pods.start()
+    site.restore("--data", "restored")
+    objects = restore(site, create_database(), "restored")
+    assert "keystead-module-1-first-files" not in objects
+    assert "the backup lacks module-1" in site.messages
+
+
+def test_a_namespace_with_volumes_is_left_alone(pods, site):
+    pods.namespace.put("persistentvolumeclaim", "state-keystead-module-2", {})
+    assert restore(site, "postgresql://keystead@db.example/keystead", status=ExitStatus.REFUSED) is None
+    assert "still has the volume" in site.messages
+
+
+def test_a_drill_names_a_key_that_only_the_cluster_has(pods, site):
+    drill = ("--namespace", "kms", "backup", "drill", "--recovery-key", "recovery.key")
+    pods.start()
+    assert site.run_command(*drill)["proof"] == "proved"
+    assert read_policy(pods.host.data).drilled
+    key = pods.host.create_key()
+    assert key in str(site.run_command(*drill, status=ExitStatus.FAILED)["gaps"])

@@ -1,0 +1,44 @@
+"""A new volume gets only the recipients that the modules have pinned."""
+
+import dataclasses
+
+import pytest
+
+from keystead.admin.backup.pods import keys
+from keystead.admin.backup.pods.recipients import pin_new_volumes
+from keystead.admin.cluster.kubectl import Cluster
+from keystead.host.terminal import ExitStatus
+from tests.simulators.backup_host import site
+from tests.simulators.backup_pods import pods
+
+__all__ = ["pods", "site"]
+pytestmark = pytest.mark.slow
+
+SETUP = ("--namespace", "kms", "backup", "setup")
+
+
+def test_a_replacement_inherits_the_recipients(pods):
+    pods.unpin("module-1")
+    pin_new_volumes(Cluster("kms"))
+    assert keys.read_pin(pods.host.data / "module-1") == pods.secret.build_pin("module-1")
+
+
+def test_a_changed_secret_is_never_pinned(pods, site):
+    pods.unpin("module-1")
+    pods.put_secret(dataclasses.replace(pods.secret, keys=site.create_writer_keys("other.key")))
+    pods.pin("authentication", "authentication-1")
+    pin_new_volumes(Cluster("kms"))
+    site.run_command(*SETUP, status=ExitStatus.REFUSED)
+    assert keys.read_pin(pods.host.data / "module-1") is None
+
+
+def test_a_mistyped_file_becomes_no_second_recovery_key(pods, site):
+    site.run_command(*SETUP, "--recovery-key", "typo.key", status=ExitStatus.REFUSED)
+    assert not (site.folder / "typo.key").exists()
+
+
+def test_recipients_do_not_change_while_a_volume_is_away(pods, site):
+    words = ("backup", "recipient", "replace", "--recovery-key", "new.key")
+    result = pods.namespace.run(*words, cwd=site.folder, pending=["keystead-module-2"])
+    assert "no backup container runs in keystead-module-2" in result.stderr
+    assert keys.read_pin(pods.host.data / "module-1") == pods.secret.build_pin("module-1")

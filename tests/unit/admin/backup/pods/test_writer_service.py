@@ -1,0 +1,136 @@
+"""The backups of pods restore, whichever volume is lost, and only for the pinned recipients."""
+
+import dataclasses
+import shutil
+
+import pytest
+from msgspec.structs import replace
+
+from keystead.admin.backup.pods import keys
+from keystead.errors import PeerUnavailable
+from keystead.host.system import HostDisk
+from keystead.persistence.domain.domain_directory import publish_data_format_level
+from tests.simulators.backup_host import site
+from tests.simulators.backup_pods import pods
+
+__all__ = ["pods", "site"]
+pytestmark = pytest.mark.slow
+
+
+def test_a_backup_is_proved_and_restores_later_keys(pods, site):
+    (entry,) = pods.start()
+    assert (entry.proof, entry.has_root_secrets, pods.writer.problem) == ("proved", True, "")
+    pods.host.create_key()
+    pods.host.ship()
+    report = site.restore("--data", "restored")
+    assert (report["proof"], report["opened_keys"], report["gaps"]) == ("proved", 2, [])
+    assert not list(site.folder.glob(f"restored/*/{keys.PIN_FILE}"))
+    assert pods.run_round() == (entry,)
+
+
+@pytest.mark.parametrize("service", ["module-1", "authentication"])
+def test_backups_go_on_without_a_volume_and_include_it_when_it_returns(pods, site, service):
+    pods.unpin(service)
+    pods.start()
+    assert f"the last backup lacks {service} " in pods.writer.problem
+    assert site.drill()["proof"] == "proved"
+    assert len(pods.run_round()) == 1
+    pods.pin(service)
+    pods.run_round()
+    assert (len(pods.run_round()), pods.writer.problem) == (2, "")
+
+
+def test_a_module_whose_files_open_nothing_is_left_out(pods, site):
+    for file in pods.host.data.glob("module-1/root-slot-*"):
+        file.write_bytes(bytes(file.stat().st_size))
+    pods.start()
+    assert "module-1 cannot start" in pods.writer.problem
+    assert site.drill()["proof"] == "proved"
+
+
+def test_nothing_is_stored_without_any_module(pods, site):
+    pods.unpin(*pods.modules)
+    with pytest.raises(PeerUnavailable, match="module-1: it does not answer"):
+        pods.start()
+    assert not list(site.target.rglob("*.age"))
+
+
+def test_a_backup_with_a_key_that_does_not_open_does_not_count(pods):
+    pods.host.execute("UPDATE key_tokens SET token = zeroblob(length(token))")
+    assert not pods.start()[-1].is_usable
+
+
+def test_the_secret_alone_adds_no_recipient(pods, site):
+    pods.put_secret(dataclasses.replace(pods.secret, keys=site.create_writer_keys("other.key")))
+    pods.pin("authentication")
+    with pytest.raises(PeerUnavailable, match="module-1: its volume pins other recipients"):
+        pods.start()
+
+
+def test_the_secret_alone_adds_no_root_secrets(pods):
+    original = pods.secret
+    pods.put_secret(original.replace_keys(replace(original.keys, root_secrets=False)))
+    pods.pin(*pods.services)
+    (entry,) = pods.start()
+    assert (entry.proof, entry.has_root_secrets) == ("checked", False)
+    pods.put_secret(original)
+    with pytest.raises(PeerUnavailable, match="keeps its root secret out"):
+        pods.run_round()
+
+
+def test_one_pod_cannot_answer_for_another(pods):
+    keys.write_pin(pods.host.data / "module-1", pods.secret.build_pin("authentication"))
+    pods.start()
+    assert "lacks module-1" in pods.writer.problem
+
+
+def test_a_renewed_certificate_is_backed_up_at_once(pods):
+    pods.start()
+    pods.put_object("keystead-tls", {"tls.crt": b"renewed"})
+    assert len(pods.run_round()) == 2
+
+
+def test_no_backup_is_taken_without_a_secret_that_a_restore_needs(pods):
+    shutil.rmtree(pods.root / "objects/keystead-cryptography")
+    with pytest.raises(PeerUnavailable, match="has lost keystead-cryptography"):
+        pods.start()
+
+
+def test_a_new_coordinator_volume_continues_the_stream_and_its_retention(pods, site):
+    (forgotten,) = pods.start()
+    pods.lose_coordinator_volume()
+    pods.host.create_key()
+    pods.start(keep=1, keep_days=0)
+    pods.host.idle()
+    pods.host.back_up()
+    assert (pods.host.stream / forgotten.name).exists()
+    pods.host.idle()
+    newest = pods.host.back_up()
+    assert list(site.target.rglob("*.age")) == [newest]
+    assert site.drill()["opened_keys"] == 2
+
+
+def test_a_replaced_recovery_key_begins_a_stream_without_a_gap(pods, site):
+    pods.start()
+    pods.put_secret(pods.secret.replace_keys(site.create_writer_keys("new.key")))
+    pods.pin(*pods.services)
+    first, second = pods.start()
+    assert first.stream_id != second.stream_id
+    assert site.restore(recovery_key="new.key")["gaps"] == []
+
+
+def test_a_rehearsal_stays_out_of_the_target_of_a_running_original(pods):
+    (entry,) = pods.start()
+    pods.host.idle()
+    pods.lose_coordinator_volume()
+    pods.put_secret(keys.WriterSecret(pods.secret.keys, predecessors={entry.stream_id: entry.segment_number}))
+    writer = pods.create_writer()
+    assert not writer.run_round()
+    assert "another backup.target" in writer.problem
+
+
+def test_nothing_is_written_that_the_previous_version_could_not_restore(pods):
+    publish_data_format_level(HostDisk(pods.host.data / "domain", public=True), 5)
+    writer = pods.create_writer()
+    assert not writer.run_round()
+    assert "keystead --namespace kms upgrade status" in writer.problem
