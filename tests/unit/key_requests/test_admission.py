@@ -124,3 +124,13 @@ def test_an_unauthenticated_request_does_not_count_against_a_quota() -> None:
         assert not is_throttled(await describe(at))
 
     asyncio.run(script())
+
+
+def test_a_running_front_end_takes_a_smaller_share_of_the_quota() -> None:
+    async def script() -> None:
+        at = make_front_end(DescribeKey=6.0)
+        await at.store_key()
+        at.admission.set_rates({"DescribeKey": 2.0})
+        assert [is_throttled(await describe(at)) for _ in range(3)] == [False, False, True]
+
+    asyncio.run(script())

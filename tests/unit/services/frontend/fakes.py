@@ -203,7 +203,7 @@ class FrontEnd:
         randomness = CountingRandomness()
         cache = RecordsCache(self.repository, self.clock, CacheVersionTable(randomness), self.standbys)
         modules = KeyStoreRelay(self.modules, NoKeyStores())
-        admission = AdmissionController(self.clock, self.rates)
+        admission = self.admission = AdmissionController(self.clock, self.rates)
         locator = KeyRecordLoader(self.repository, cache)
         execution = RequestExecutor(locator, cache, modules, self.repository, admission, randomness)
         health = HealthCheck(
