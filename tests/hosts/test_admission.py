@@ -1,5 +1,4 @@
 """``keystead host add`` over real SSH: with prompts and broken connections, and for hosts of the last release."""
-# ruff: noqa: T201
 
 import json
 import shlex
@@ -50,10 +49,8 @@ def test_interrupted_commands_resume_and_a_replacement_takes_the_lost_name(site:
     laptop.write("unreliable", _UNRELIABLE_SSH, 0o755)
     for _ in range(4):
         broken = laptop.try_run(f"{adding} --yes --ssh ./unreliable")
-        print(broken.stdout)
         assert "the connection to root@" in broken.stdout, broken.stdout
     asked = laptop.run(f"script --quiet --return --command {shlex.quote(adding)} /dev/null", b"yes\n" * 3)
-    print(asked)
     assert asked.count("Do the fingerprints match?") == 3
     site.wait_until_served("host-b", "host-c")
 
@@ -62,14 +59,12 @@ def test_interrupted_commands_resume_and_a_replacement_takes_the_lost_name(site:
     removing, replacing = pages.read_commands(joining.PAGE, "Replace a lost host")
     replacing = f"{replacing.replace('host-d', 'host-a')} --yes {_JOIN_OPTIONS}"
     too_early = laptop.try_run(replacing)
-    print(too_early.stdout)
     assert too_early.returncode == ExitStatus.UNREACHABLE
     assert "remove lost hosts first" in too_early.stdout
-    print(laptop.run(f"{removing} --yes && rm .ssh/known_hosts"))
+    laptop.run(f"{removing} --yes && rm .ssh/known_hosts")
     replacement = create_host(site, "host-a")
-    print(laptop.run(replacing))
+    laptop.run(replacing)
     site.wait_until_served("host-a")
-    print(replacement.try_run("keystead status").stdout)
     assert sorted(own_database.read_standings(replacement).values()) == ["primary", "standby", "synchronous"]
     laptop.copy("operator_key", second)
     second.run("keystead rotation begin --key operator_key")
@@ -90,11 +85,9 @@ def test_a_host_that_joined_under_the_last_release_gains_the_settings(
     retry_until_success(lambda: first.run("keystead upgrade finish --yes"))
     for key in ("ada", "ben"):
         first.copy(key, laptop)
-    print(second.try_run("keystead status").stdout)
 
-    print(laptop.run("keystead host add --via root@host-a.example --key ada --key ben --yes root@host-b.example"))
+    laptop.run("keystead host add --via root@host-a.example --key ada --key ben --yes root@host-b.example")
 
-    print(second.try_run("keystead status").stdout)
     for service in ("kmip", "events", "identity", "audit"):
         retry_until_success(lambda name=service: second.run(f"keystead health --config /etc/keystead/{name}.toml"))
     assert second.read("/etc/keystead/kmip.pem") == first.read("/etc/keystead/kmip.pem")

@@ -1,15 +1,22 @@
 """Nothing is signed for a host that the operator has not confirmed, or that cannot become a member."""
 
+from pathlib import Path
+
 import pytest
 
-from keystead.admin.domain.approval import Approval
+from keystead.admin.domain.approval import Approval, SignaturesMissingError
+from keystead.admin.domain.operators import sign_request
 from keystead.admin.provision.admission.commands import check_applicants
 from keystead.admin.provision.admission.host_keys import HostKeys
 from keystead.admin.provision.admission.remote_host import RemoteHost
 from keystead.admin.provision.admission.ssh import Ssh
+from keystead.core.domain.change_request import AddOperator
 from keystead.core.domain.fingerprints import FingerprintCheck
+from keystead.core.domain.quorum import QuorumRules
 from keystead.errors import ForbiddenError, OperatorError
-from tests.simulators.parties import make_person
+from keystead.host.system import HostDisk
+from keystead.persistence.domain.domain_directory import DomainDirectory, publish_genesis_document
+from tests.simulators.parties import Parties, make_person, make_quorum_rule
 from tests.simulators.three_hosts import Domain
 
 CHECKS = [FingerprintCheck("the host", "SHA256:one", ""), FingerprintCheck("its request", "SHA256:two", "")]
@@ -46,3 +53,34 @@ def test_a_host_that_cannot_become_a_member_is_refused(name: str, keys: HostKeys
     host = RemoteHost.parse(Ssh(("false",), "keystead"), name)
     with pytest.raises(OperatorError, match=words):
         check_applicants(domain.state, make_keys("host-a"), [(host, keys)])
+
+
+@pytest.fixture
+def documents(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DomainDirectory:
+    """Return a domain that needs both ada and ben, whose keys are in the working directory."""
+    monkeypatch.chdir(tmp_path)
+    people = [make_person(name) for name in ("ada", "ben")]
+    for person in people:
+        Path(person.operator.name).write_bytes(person.key.dump())
+    parties, disk = Parties(people, ["module-1"], QuorumRules(make_quorum_rule(2, *people))), HostDisk(tmp_path)
+    publish_genesis_document(disk, parties.genesis)
+    return DomainDirectory(disk, parties.state.domain)
+
+
+def sign_apart(documents: DomainDirectory, change: AddOperator) -> Approval:
+    """Return ada's options once ben has signed the request that her first attempt wrote."""
+    with pytest.raises(SignaturesMissingError) as missing:
+        Approval(keys=(Path("ada"),)).approve(documents, change)
+    sign_request(missing.value.request, Path("ben"), None, Path("ben.sig"), as_json=False)
+    return Approval(keys=(Path("ada"),), signatures=(Path("ben.sig"),))
+
+
+def test_a_signature_from_another_computer_completes_the_quorum(documents: DomainDirectory) -> None:
+    change = AddOperator(make_person("cy").operator)
+    assert len(sign_apart(documents, change).approve(documents, change).signatures) == 2
+
+
+def test_a_saved_request_for_another_change_is_not_signed(documents: DomainDirectory) -> None:
+    approval = sign_apart(documents, AddOperator(make_person("eve").operator))
+    with pytest.raises(ForbiddenError, match="already exists"):
+        approval.approve(documents, AddOperator(make_person("cy").operator))
