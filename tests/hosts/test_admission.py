@@ -58,11 +58,12 @@ def test_interrupted_commands_resume_and_a_replacement_takes_the_lost_name(site:
     first.lose_power()
     removing, replacing = pages.read_commands(joining.PAGE, "Replace a lost host")
     replacing = f"{replacing.replace('host-d', 'host-a')} --yes {_JOIN_OPTIONS}"
-    too_early = laptop.try_run(replacing)
-    assert too_early.returncode == ExitStatus.UNREACHABLE
-    assert "remove lost hosts first" in too_early.stdout
-    laptop.run(f"{removing} --yes && rm .ssh/known_hosts")
     replacement = create_host(site, "host-a")
+    laptop.run("rm .ssh/known_hosts")
+    too_early = laptop.try_run(replacing)
+    assert too_early.returncode == ExitStatus.REFUSED
+    assert "remove that host first" in too_early.stdout
+    laptop.run(f"{removing} --yes")
     laptop.run(replacing)
     site.wait_until_served("host-a")
     assert sorted(own_database.read_standings(replacement).values()) == ["primary", "standby", "synchronous"]

@@ -84,7 +84,7 @@ def add_hosts(  # noqa: PLR0913, options of a command
         join_options=split_words("--join-options", join_options),
     )
     member = RemoteHost(connection, via)
-    raise typer.Exit(commands.change_hosts(member, approval, change, needs_members=True, as_json=as_json))
+    raise typer.Exit(commands.change_hosts(member, approval, change, as_json=as_json))
 
 
 @app.command("admit")
@@ -141,7 +141,7 @@ def remove_hosts(  # noqa: PLR0913, options of a command
     )
     change = partial(commands.remove_hosts, names=names, also=also or (), lost=lost, loses_keys=lose_keys)
     member = RemoteHost(Ssh.from_options(ssh, remote_command), via)
-    raise typer.Exit(commands.change_hosts(member, approval, change, needs_members=not lost, as_json=as_json))
+    raise typer.Exit(commands.change_hosts(member, approval, change, as_json=as_json))
 
 
 @app.command("fingerprints")

@@ -19,13 +19,11 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageErr
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 
-def change_hosts(
-    via: RemoteHost, approval: Approval, change: Callable[[RemoteDomain], None], *, needs_members: bool, as_json: bool
-) -> int:
+def change_hosts(via: RemoteHost, approval: Approval, change: Callable[[RemoteDomain], None], *, as_json: bool) -> int:
     """Add or remove hosts, share the right to rotate domain keys, and print the result; raises OperatorError."""
     approval.check_files()
     with TemporaryDirectory() as scratch:
-        domain = RemoteDomain(via, approval, Path(scratch), needs_members=needs_members)
+        domain = RemoteDomain(via, approval, Path(scratch))
         print_message(f"{domain.via_keys.name} belongs to the domain {domain.via_keys.domain}")
         request = None
         try:
@@ -46,6 +44,10 @@ def add_hosts(domain: RemoteDomain, hosts: Sequence[RemoteHost], join_options: S
     """Set up, admit and start hosts. Those that are members already only receive the settings."""
     found = [(host, host.find_keys()) for host in hosts]
     check_applicants(domain.documents.state, domain.via_keys, found)
+    for host, keys in found:
+        if keys is not None:  # it may have rebooted since an earlier run
+            host.call(steps.StartModules())
+    domain.wait_for_members()
     settings = sealed_settings.describe_settings(domain.via.call(steps.FingerprintSettings(), str))
     _approve_keys(domain, domain.via_keys, settings)
     # A host that cannot be set up stops the command before any host is admitted.
@@ -95,6 +97,7 @@ def _join(via: RemoteHost, host: RemoteHost, options: Sequence[str]) -> None:
     invitation = via.call(steps.Invite(), bytes)
     words = ("join", "/dev/stdin", "--name", host.name, "--address", host.address, *options)
     host.ssh.run(host.destination, *words, stdin=invitation, only_warnings=True)
+    host.call(steps.StartModules())
 
 
 def _admit(domain: RemoteDomain, host: RemoteHost, settings_fingerprint: str) -> str:
@@ -103,7 +106,6 @@ def _admit(domain: RemoteDomain, host: RemoteHost, settings_fingerprint: str) ->
     if domain.documents.state.find_operator(keys.link.id) is None:
         if (keys.name, keys.address) != (host.name, host.address):
             print_message(f"warning: {host.destination} was set up as {keys.name} at {keys.address}, and stays so")
-        host.call(steps.StartModules())
         host.call(steps.Connect(domain.via_keys.address))
         domain.via.call(steps.Connect(keys.address))
     request = host.call(steps.RequestSettings(), bytes)
@@ -142,6 +144,8 @@ def remove_hosts(
         )
     except FormatError as error:
         raise NotFoundError(str(error), "check the names") from None
+    if not lost:
+        domain.wait_for_members()
     preview = requests.preview_request(documents, requests.build_request(documents, change, 0))
     print_message(preview.summary, *preview.warnings)
     domain.approval.confirm("Remove these hosts?")

@@ -15,13 +15,17 @@ from keystead.persistence.domain.domain_directory import DomainDirectory
 class RemoteDomain:
     """A domain that is read and changed through one of its hosts."""
 
-    def __init__(self, via: RemoteHost, approval: Approval, scratch: Path, *, needs_members: bool) -> None:
+    def __init__(self, via: RemoteHost, approval: Approval, scratch: Path) -> None:
         """Fetch the domain's documents into ``scratch``, and verify them; raises OperatorError."""
         self.via = via
         self.approval = approval
         self.via_keys = via.fetch_keys()
         self._scratch = scratch
-        self.documents = self._fetch(needs_members=needs_members)
+        self.documents = self._fetch(needs_members=False)
+
+    def wait_for_members(self) -> None:
+        """Raise UnreachableError unless all modules respond, since a change would wait for them."""
+        self.documents = self._fetch(needs_members=True)
 
     def install(self, change: DomainChange) -> None:
         """Sign and install a change that the operator has confirmed; raises SignaturesMissingError or OperatorError."""

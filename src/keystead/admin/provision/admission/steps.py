@@ -68,7 +68,9 @@ class ReadDocuments(_Step, frozen=True):
     def run(self, root: Path) -> dict[str, bytes]:
         """Run the step."""
         state = prepend_root_directory(root, production.STATE_DIRECTORY)
-        advice = f"run {format_command('domain', 'status')}. Start what is missing, or remove lost hosts first"
+        advice = (
+            f"run {format_command('domain', 'status')}. Start what is missing, or first remove lost hosts with --lost"
+        )
         _wait(partial(self._find_obstacle, state, needs_members=False), FAILOVER_TIMEOUT_SECONDS, advice)
         if self.needs_members:
             _wait(partial(self._find_obstacle, state, needs_members=True), CONNECT_TIMEOUT_SECONDS, advice)
