@@ -8,6 +8,7 @@ failures, such as a deadlock or a failover, are retried for a few seconds.
 import asyncio
 import os
 import re
+import socket
 import ssl
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
@@ -43,6 +44,9 @@ SECONDS_BEFORE_TRYING_NEXT_SERVER: Final = 0.5
 """Time to wait for a connection to one server before also trying the next."""
 SCAN_TIMEOUT_SECONDS: Final = 60.0
 """Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
+KEEPALIVE_INTERVAL_SECONDS: Final = 5
+DEAD_CONNECTION_SECONDS: Final = 30
+"""A connection ends if the server's host acknowledges nothing for this long, even in a statement without a timeout."""
 INITIAL_RETRY_DELAY_SECONDS: Final = 0.01
 MAX_RETRY_DELAY_SECONDS: Final = 0.5
 PASSWORD_FILE_VARIABLE: Final = "KEYSTEAD_DATABASE_PASSWORD_FILE"  # noqa: S105 - not a secret
@@ -229,6 +233,11 @@ class _PooledConnection(asyncpg.Connection):  # type: ignore[misc]  # asyncpg ha
         # write that has already committed.
         with suppress(*TRANSIENT_ERRORS):
             await super().close(timeout=timeout)
+
+    async def _cleanup_stmts(self) -> None:
+        # asyncpg closes expired prepared statements in the middle of a query, and exempts that from every timeout.
+        async with asyncio.timeout(STATEMENT_TIMEOUT_SECONDS):
+            await super()._cleanup_stmts()
 
 
 async def _skip_connection_reset(_: Connection) -> None:
@@ -560,11 +569,23 @@ class PrimaryConnector:
 async def _open_session(**arguments: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
     connection = await asyncpg.connect(**arguments)
     try:
+        _enable_keepalives(connection)
         await connection.execute(_SESSION_SETTINGS, timeout=STATEMENT_TIMEOUT_SECONDS)
     except BaseException:
         connection.terminate()
         raise
     return connection
+
+
+def _enable_keepalives(connection: Connection) -> None:
+    """Notice a session that the server has ended during a partition. A client that only waits is never told."""
+    channel = connection._transport.get_extra_info("socket")  # noqa: SLF001 - asyncpg has no option for keepalives
+    if channel is None or channel.family == socket.AF_UNIX:
+        return
+    channel.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    channel.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_INTERVAL_SECONDS)
+    channel.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_SECONDS)
+    channel.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_CONNECTION_SECONDS * 1000)
 
 
 def _build_invalid_url_error() -> OperatorError:

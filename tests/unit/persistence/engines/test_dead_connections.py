@@ -1,0 +1,47 @@
+"""Nothing waits forever on a connection that the server gave up during a partition."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from keystead.errors import RepositoryUnavailable
+from keystead.persistence.engines import postgresql
+from keystead.persistence.engines.copying import copy_to_sqlite
+from keystead.persistence.engines.engine import open_database_context
+from tests.simulators.database_relay import DatabaseRelay
+
+pytestmark = pytest.mark.slow
+
+FOREVER_SECONDS = 40
+MORE_STATEMENTS_THAN_ARE_CACHED = 110
+
+
+def test_a_query_survives_a_partition_while_the_driver_closes_an_old_statement(server):
+    relay = DatabaseRelay(server, lambda message: message.startswith(b"C"), answers_keepalives=True)
+
+    async def query():
+        async with relay.listen(server.create_database()) as url, open_database_context(url) as database:
+            for number in range(MORE_STATEMENTS_THAN_ARE_CACHED):
+                with suppress(RepositoryUnavailable):  # a busy machine may have no time left for a retry
+                    await database.fetch(f"SELECT {number}")
+            return await database.fetch("SELECT 1")
+
+    assert asyncio.run(asyncio.wait_for(query(), FOREVER_SECONDS))
+    assert relay.has_cut
+
+
+def test_the_copy_for_a_full_backup_fails_if_its_connection_is_dead(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(postgresql, "KEEPALIVE_INTERVAL_SECONDS", 1)
+    monkeypatch.setattr(postgresql, "DEAD_CONNECTION_SECONDS", 2)
+    relay = DatabaseRelay(server, lambda message: b"FROM key_tokens" in message, answers_keepalives=False)
+
+    async def copy():
+        async with relay.listen(server.create_database()) as url:
+            task = asyncio.create_task(copy_to_sqlite(url, tmp_path / "copy"))
+            await asyncio.wait([task], timeout=FOREVER_SECONDS)
+            assert task.done()
+            return task.exception()
+
+    assert isinstance(asyncio.run(copy()), RepositoryUnavailable)
+    assert relay.has_cut
