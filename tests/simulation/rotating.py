@@ -9,6 +9,7 @@ from keystead.core.domain_key_rotation.repository import RewrapOutcome, Rewrappe
 from keystead.core.domain_key_rotation.rotation import RotationLimits
 from keystead.core.keys.record import KeyChange
 from keystead.core.ports import Clock, Network
+from keystead.identifiers import KeyId
 from keystead.services.coordinator.domain_key_rotation.machine_operator import AutomaticChangeSubmitter
 from keystead.services.coordinator.domain_key_rotation.orders import RotationCommandHandler
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper, RewrapRateLimiter
@@ -54,6 +55,10 @@ class ObservedRewrapWriter(RewrappedKeyWriter):
         """Take the writer, and the callback for writes."""
         self._writer = writer
         self._seen = seen
+
+    async def unmark_left_behind(self, key_id: KeyId) -> None:
+        """Pass the call on."""
+        await self._writer.unmark_left_behind(key_id)
 
     async def rewrap(self, rotation: int, moved: Sequence[RewrapOutcome], now: int) -> RewrapResult:
         """Report the changes, and write them."""

@@ -191,11 +191,22 @@ class MemoryKeyRepository(
 
     async def list_keys_under_domain_key(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         """Return a page ordered by id."""
+        return self._list_page(_LIVE, domain_key, after, limit)
+
+    async def list_keys_left_behind(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
+        """Return a page ordered by id."""
+        return self._list_page(_LEFT_BEHIND, domain_key, after, limit)
+
+    async def unmark_left_behind(self, key_id: KeyId) -> None:
+        """List the key for rewrapping again."""
+        self._left_behind.pop(key_id, None)
+
+    def _list_page(self, kind: str, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         keys = self._state.keys
         ids = (
             listed_id
             for listed_id in sorted(keys)
-            if listed_id > after and self._classify_key(listed_id, domain_key) == _LIVE
+            if listed_id > after and self._classify_key(listed_id, domain_key) == kind
         )
         records = [(listed_id, keys[listed_id][1]) for listed_id in islice(ids, limit)]
         return [

@@ -256,6 +256,10 @@ def test_a_key_left_behind_is_not_listed_again_until_it_changes(ports: Any) -> N
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(2, 0)
         await ports.rewrap.rewrap(1, [RewrapOutcome(again, None, left_behind=True)], 8)
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(1, 1)
+        assert await ports.resting.list_keys_left_behind(OLD, START_MARKER, 9) == [again]
+        assert await ports.resting.list_keys_left_behind(OLD, KEY, 9) == []
+        await ports.rewrap.unmark_left_behind(KEY)
+        assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(2, 0)
 
     run(ports, script)
 

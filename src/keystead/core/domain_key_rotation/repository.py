@@ -64,12 +64,18 @@ class KeysToRewrapReader(Protocol):
         changed. The material of such a key is not rewrapped, so dropping the old domain key destroys it.
         """
 
+    async def list_keys_left_behind(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
+        """Return a page of the keys that ``list_keys_under_domain_key`` omits as marked for shredding."""
+
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> RemainingKeyCounts:
         """Count the keys that depend on a domain key. Takes time proportional to the result."""
 
 
 class RewrappedKeyWriter(Protocol):
     """Writes rewrapped key records to the repository."""
+
+    async def unmark_left_behind(self, key_id: KeyId) -> None:
+        """Make a key count as needing a rewrap again; raises RepositoryUnavailable."""
 
     async def rewrap(self, rotation: int, moved: Sequence[RewrapOutcome], now: int) -> RewrapResult:
         """Store a batch of rewrapped records in one transaction, skipping keys whose metadata changed meanwhile.

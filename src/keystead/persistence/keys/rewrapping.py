@@ -38,20 +38,21 @@ SELECT key_id FROM (
     UNION SELECT * FROM ({SELECT_KEYS_WHOSE_MATERIAL_NEEDS_REWRAP}) AS by_token
 ) AS both_lists ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
-SELECT_KEYS_PAGE: Final = f"""
-WITH listed AS ({SELECT_KEY_IDS})
+_SELECT_LISTED_RECORDS: Final = """
 SELECT keys.key_id, keys.head, key_tokens.version, key_tokens.token
 FROM listed JOIN keys ON keys.key_id = listed.key_id LEFT JOIN key_tokens ON key_tokens.key_id = listed.key_id
 ORDER BY keys.key_id, key_tokens.version
-"""  # noqa: S608 - constants of ours
-COUNT_KEYS_TO_REWRAP_SQL: Final = f"SELECT count(*), max(key_id) FROM ({SELECT_KEY_IDS}) AS listed"  # noqa: S608 - a constant of ours
-COUNT_KEYS_SKIPPED_BY_REWRAP_SQL: Final = """
-SELECT count(*), max(key_id) FROM (
-    SELECT key_id FROM keys_left_behind WHERE domain_key = ? AND key_id > ?
-    AND head_hash = (SELECT keys.head_hash FROM keys WHERE keys.key_id = keys_left_behind.key_id)
-    ORDER BY key_id LIMIT ?
-) AS listed
 """
+SELECT_KEYS_PAGE: Final = f"WITH listed AS ({SELECT_KEY_IDS}) {_SELECT_LISTED_RECORDS}"
+COUNT_KEYS_TO_REWRAP_SQL: Final = f"SELECT count(*), max(key_id) FROM ({SELECT_KEY_IDS}) AS listed"  # noqa: S608 - a constant of ours
+_SELECT_SKIPPED_KEY_IDS: Final = """
+SELECT key_id FROM keys_left_behind WHERE domain_key = ? AND key_id > ?
+AND head_hash = (SELECT keys.head_hash FROM keys WHERE keys.key_id = keys_left_behind.key_id)
+ORDER BY key_id LIMIT ?
+"""
+_SELECT_SKIPPED_KEYS_PAGE: Final = f"WITH listed AS ({_SELECT_SKIPPED_KEY_IDS}) {_SELECT_LISTED_RECORDS}"
+COUNT_KEYS_SKIPPED_BY_REWRAP_SQL: Final = f"SELECT count(*), max(key_id) FROM ({_SELECT_SKIPPED_KEY_IDS}) AS listed"  # noqa: S608 - a constant of ours
+_UNMARK_SKIPPED_KEY: Final = "DELETE FROM keys_left_behind WHERE key_id = ?"
 MAX_KEYS_COUNTED_PER_QUERY: Final = 20_000
 """Number of keys that one statement counts. PostgreSQL cancels statements that take too long."""
 SELECT_DOMAIN_KEYS_USED_BY_METADATA: Final = """
@@ -129,6 +130,13 @@ class SqlKeysToRewrapReader(repository.KeysToRewrapReader):
         rows = await self._database.scan(SELECT_KEYS_PAGE, _build_key_page_parameters(domain_key, after, limit))
         return [_build_key_to_rewrap(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
 
+    async def list_keys_left_behind(
+        self, domain_key: DomainKeyId, after: KeyId, limit: int
+    ) -> list[repository.KeyToRewrap]:
+        """Return a page of the keys that the database lists as left under a domain key to be shredded."""
+        rows = await self._database.scan(_SELECT_SKIPPED_KEYS_PAGE, (domain_key, after, limit))
+        return [_build_key_to_rewrap(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
+
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> repository.RemainingKeyCounts:
         """Count the keys under a domain key. Other processes may change keys during the count."""
         live = await self._count_in_batches(
@@ -163,6 +171,11 @@ class SqlRewrapWriter(repository.RewrappedKeyWriter):
     def __init__(self, database: Database) -> None:
         self._database = database
         self._recorder = ChangeRecorder()
+
+    async def unmark_left_behind(self, key_id: KeyId) -> None:
+        """Make a key count as needing a rewrap again."""
+        with mark_durable_write(DurableWriteKind.RESEALING):
+            await self._database.write(lambda transaction: transaction.execute(_UNMARK_SKIPPED_KEY, (key_id,)))
 
     async def rewrap(
         self, rotation: int, moved: Sequence[repository.RewrapOutcome], now: int

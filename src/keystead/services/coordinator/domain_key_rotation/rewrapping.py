@@ -6,7 +6,7 @@ number of keys, because every queue is bounded.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from math import inf
 from typing import Final
 
@@ -41,6 +41,8 @@ _IDLE_TO_WORK_RATIO_UNDER_LOAD: Final = 4
 
 The delay applies to idle modules too, because they may share the host's CPUs with busy ones.
 """
+_CONFIRMATION_TIMEOUT_SECONDS: Final = 5.0
+"""For one page of keys left behind. No other change of the domain is installed in the meantime."""
 _MAX_REPORTED_KEYS: Final = 8
 """Maximum number of rejected keys to name in the status."""
 _THROTTLE_DURATION_SECONDS: Final = 0.1
@@ -228,6 +230,25 @@ class Rewrapper:
                 return False
         return True
 
+    async def requeue_live_keys(self, old: Iterable[DomainKeyId]) -> list[KeyId]:
+        """Have the next pass rewrap the keys left behind that no module confirms as shredded, and name the first ones.
+
+        Raises the errors of ``run_pass``, and TimeoutError.
+        """
+        found: list[KeyId] = []
+        module_slots = asyncio.Semaphore()
+        for domain_key in old:
+            after = MIN_KEY_ID
+            while page := await self._reader.list_keys_left_behind(domain_key, after, KEYS_PER_BATCH_WHILE_IDLE):
+                after = page[-1].key_id
+                async with asyncio.timeout(_CONFIRMATION_TIMEOUT_SECONDS):
+                    outcomes = zip(page, await self._rewrap(page, module_slots), strict=True)
+                found += [record.key_id for record, outcome in outcomes if not outcome.left_behind]
+        # This comes last, so that a retry after a module's failure finds the same keys.
+        for key_id in found:
+            await self._writer.unmark_left_behind(key_id)
+        return found[:_MAX_REPORTED_KEYS]
+
     async def run_pass(self, rotation: int, old: Sequence[DomainKeyId], may_continue: Callable[[], bool]) -> None:
         """Go once through the KMS keys that are encrypted under the ``old`` domain keys, and rewrap them.
 
@@ -271,8 +292,6 @@ class Rewrapper:
         ):
             await self.pace.acquire(len(page))
             outcomes = await self._rewrap(page, module_slots)
-            if len(outcomes) != len(page):
-                raise FormatError("the module returned a wrong number of records")
             rewrapped = [
                 _build_rewrap_outcome(record, outcome)
                 for record, outcome in zip(page, outcomes, strict=True)
@@ -306,6 +325,8 @@ class Rewrapper:
                 delay = (now - begun) * _IDLE_TO_WORK_RATIO_UNDER_LOAD
         finally:
             asyncio.get_running_loop().call_later(delay, module_slots.release)
+        if len(response.outcomes) != len(page):
+            raise FormatError("the module returned a wrong number of records")
         return response.outcomes
 
 

@@ -26,13 +26,23 @@ from keystead.core.domain_key_rotation.rotation import (
 from keystead.core.keys.repository import WriteFenceForDomainKeys
 from keystead.core.metrics import Sample
 from keystead.core.ports import Clock
-from keystead.errors import ConflictError, DropDenied, KeysteadError, QuorumNotMet, RotationDenied
-from keystead.identifiers import DomainKeyId
+from keystead.errors import (
+    ConflictError,
+    DropDenied,
+    KeysteadError,
+    PeerUnavailable,
+    QuorumNotMet,
+    RotationDenied,
+    SessionExpired,
+)
+from keystead.identifiers import DomainKeyId, KeyId
 from keystead.services.coordinator.domain_key_rotation.machine_operator import AutomaticChangeSubmitter
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper
 from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
 from keystead.services.coordinator.installation.ledger import DomainTokenInstallation
 
+_MAX_CONFIRMATION_ATTEMPTS: Final = 3
+"""Sessions with modules take a moment to begin, after a start or a jump of the clock."""
 POLL_INTERVAL_SECONDS: Final = 1.0
 """Polling detects changes that nothing signals, such as elapsed time and the number of remaining keys."""
 
@@ -205,12 +215,29 @@ class Rotator:
             raise DropDenied("no rotation has replaced the domain key: begin one")
         if reasons := await self._list_reasons_to_keep_old_keys(rotation):
             raise DropDenied("; ".join(reasons))
+        await self._require_only_shredded_keys_left(tuple(gone))
 
     async def _require_safe_to_retire_domain_keys(self, retired: tuple[DomainKeyId, ...], before: DomainState) -> None:
         if not await self._rewrapper.is_complete(retired):
             raise DropDenied("keys still depend on the domain key that would be retired: wait until all are rewrapped")
         if (wait := await self._compute_retirement_wait_ms(before)) > 0:
             raise DropDenied(f"sessions may depend on the domain key for {-(-wait // 1000)} s more")
+        await self._require_only_shredded_keys_left(retired)
+
+    async def _require_only_shredded_keys_left(self, old: tuple[DomainKeyId, ...]) -> None:
+        # Whoever can write to the database can list a live key as left behind. Only a module can tell.
+        if live := await self._requeue_live_keys(old):
+            raise DropDenied(
+                f"the database lists keys as shredded that no module confirms, such as {', '.join(live)}: "
+                "wait until the rotation has rewrapped them"
+            )
+
+    async def _requeue_live_keys(self, old: tuple[DomainKeyId, ...]) -> list[KeyId]:
+        for _ in range(_MAX_CONFIRMATION_ATTEMPTS):
+            with suppress(PeerUnavailable, SessionExpired, TimeoutError):
+                return await self._rewrapper.requeue_live_keys(old)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
+        raise DropDenied("no module answers to confirm which keys are shredded: start one, and try again")
 
     async def _compute_retirement_wait_ms(self, state: DomainState) -> int:
         """Return how long to wait until no session or authentication proof depends on the old domain keys."""

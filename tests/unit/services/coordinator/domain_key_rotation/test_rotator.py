@@ -16,7 +16,7 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.domain_key_rotation.repository import RemainingKeyCounts
+from keystead.core.domain_key_rotation.repository import RemainingKeyCounts, RewrapOutcome
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.keys.metadata import decode_metadata, encode_metadata
 from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
@@ -110,12 +110,12 @@ class RotationScenario:
         await self.world.keys.apply(KeyTransaction((change,)))
         return key
 
-    async def rewrite_metadata(self, key: KeyId) -> None:
+    async def rewrite_metadata(self, key: KeyId, **changes: object) -> None:
         """Have a module write the next generation of a key's metadata record."""
         record = await self.world.keys.get_record(key)
         assert record is not None
         vault = self.world.domain.hosts[0].module.vault
-        metadata = decode_metadata(vault.decrypt_metadata(record.head))
+        metadata = replace(decode_metadata(vault.decrypt_metadata(record.head)), **changes)
         sealed = vault.encrypt_metadata(encode_metadata(replace(metadata, generation=metadata.generation + 1)))
         change = KeyChange(key, metadata.account, metadata.region, sha256(record.head), sealed.head, sealed.domain_key)
         await self.world.keys.apply(KeyTransaction((change,)))
@@ -191,6 +191,77 @@ def test_a_drop_requires_a_backup_after_the_rewrap() -> None:
         rotation.kept.backups.append((now, frozenset({world.state.newest_key_id})))
         await rotation.drop(old)
         await rotation.wait_for_stage("dropped")
+
+    run_coordination_scenario(scenario)
+
+
+async def leave_live_key_behind(rotation: RotationScenario) -> DomainKeyId:
+    """Rotate past a live key that the database lists as shredded, and return the old domain key."""
+    old = await rotation.install(AddDomainKey())
+    await rotation.store_records()
+    await rotation.install(AddDomainKey())
+    keys = rotation.world.keys
+    (key,) = await keys.list_keys_under_domain_key(old, KeyId(""), 1)
+    await rotation.rewrite_metadata(key.key_id)
+    await mark_as_left_behind(keys, old)
+    return old
+
+
+async def mark_as_left_behind(keys: MemoryKeyRepository, old: DomainKeyId) -> None:
+    (key,) = await keys.list_keys_under_domain_key(old, KeyId(""), 1)
+    await keys.rewrap(1, [RewrapOutcome(key, None, left_behind=True)], 0)
+
+
+def test_a_live_key_that_is_listed_as_left_behind_is_rewrapped_before_the_retirement() -> None:
+    async def scenario(world: CoordinationWorld) -> None:
+        rotation = await start_rotation_scenario(world)
+        old = await leave_live_key_behind(rotation)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
+        with pytest.raises(DropDenied, match="no module confirms"):
+            await rotation.retire(old)
+        await rotation.send_command(RotationAction.BEGIN)
+        await rotation.install(AddDomainKey())
+        assert (await rotation.wait_for_stage("resealed")).left_behind == 0
+        await rotation.retire(old)
+
+    run_coordination_scenario(scenario)
+
+
+async def rotate_until_droppable(rotation: RotationScenario, old: DomainKeyId) -> None:
+    world = rotation.world
+    await rotation.send_command(RotationAction.BEGIN)
+    await rotation.install(AddDomainKey())
+    await rotation.wait_for_stage("resealed")
+    await rotation.retire(old)
+    await rotation.wait_for_stage("retired")
+    world.domain.clock.time += world.state.parameters.retirement_ms
+    rotation.kept.backups.append((world.domain.clock.now(), frozenset({world.state.newest_key_id})))
+
+
+def test_a_live_key_that_is_listed_as_left_behind_stops_the_drop() -> None:
+    async def scenario(world: CoordinationWorld) -> None:
+        rotation = await start_rotation_scenario(world)
+        old = await rotation.install(AddDomainKey())
+        key = await rotation.store_shredded_key()
+        await rotate_until_droppable(rotation, old)
+        await rotation.rewrite_metadata(key, shredded=False)
+        await mark_as_left_behind(world.keys, old)
+        with pytest.raises(DropDenied, match=f"no module confirms, such as {key}"):
+            await rotation.drop(old)
+
+    run_coordination_scenario(scenario)
+
+
+def test_a_drop_is_denied_while_no_module_can_confirm_the_keys_left_behind() -> None:
+    async def scenario(world: CoordinationWorld) -> None:
+        rotation = await start_rotation_scenario(world)
+        old = await rotation.install(AddDomainKey())
+        await rotation.store_shredded_key()
+        await rotate_until_droppable(rotation, old)
+        for process in world.modules.values():
+            process.kill()
+        with pytest.raises(DropDenied, match="no module answers"):
+            await rotation.drop(old)
 
     run_coordination_scenario(scenario)
 
