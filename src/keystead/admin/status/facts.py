@@ -21,6 +21,7 @@ from keystead.admin.status.erasures import ErasuresReport, check_erasures
 from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import HostReport
 from keystead.core import emergency_mode, metrics
+from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.domain.state import DomainState
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
@@ -44,6 +45,7 @@ from keystead.persistence.history import lost_changes, rolled_back_keys
 from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.persistence.keys.kmip_index import PendingObject, list_objects_pending_deletion
 from keystead.persistence.keys.rewrapping import list_domain_keys_used_by_metadata
+from keystead.persistence.stores.stream_reports import read_stream_reports
 from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import (
@@ -114,6 +116,7 @@ class DatabaseFacts(msgspec.Struct, frozen=True, kw_only=True):
     journal: journal_reach.JournalReport | None = None
     last_backup: BackupReport | None = None
     backup_warnings: list[str] = []
+    stream_reports: list[StreamReport] | None = None
     kmip_deletions: list[PendingObject] = []
 
 
@@ -179,7 +182,10 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
         except RepositoryError as error:
             database = DatabaseFacts(error=error)
         backups = await _read_backups(directory, endpoint, services, backup_command)
-        has_proved_backup = _has_proved_backup(backups.automatic, database.last_backup)
+        lacks_own_backups = is_left_out_of_backups(
+            services, database, backups, has_units=service_checks.is_systemd_host()
+        )
+        has_proved_backup = not lacks_own_backups and _has_proved_backup(backups.automatic, database.last_backup)
         return HostFacts(
             data=data,
             now=HostClock().now(),
@@ -353,6 +359,7 @@ async def _read_database(repository: str, data: Path, backup_command: str) -> Da
             journal=await journal_reach.read_journal_reach(database, HostClock().now()),
             last_backup=last_backup,
             backup_warnings=backup_warnings,
+            stream_reports=await read_stream_reports(database),
             kmip_deletions=kmip_deletions,
         )
 
@@ -401,6 +408,18 @@ async def _read_backups_of_further_regions() -> dict[str, automatic_status.Autom
             continuous = await read_continuous_backup_status()
             reports[region], _, _ = automatic_status.check_automatic_backups(Path.cwd(), continuous)
     return reports
+
+
+def is_left_out_of_backups(
+    services: ServiceFacts, database: DatabaseFacts, backups: BackupFacts, *, has_units: bool
+) -> bool:
+    """Whether the last encrypted backup is that of another host, and so says nothing about changes on this one."""
+    if backups.automatic is not None or backups.continuous is not None:
+        return False
+    if database.last_backup is None or not database.last_backup.encrypted:
+        return False
+    # Pods have no backups of their own, because a job covers all of them.
+    return has_units and bool(services.hosts or backups.restore_warnings)
 
 
 def _has_proved_backup(automatic: automatic_status.AutomaticBackupReport | None, last: BackupReport | None) -> bool:

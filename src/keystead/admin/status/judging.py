@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from keystead.admin.backup.status import automatic_status
+from keystead.admin.backup.status import automatic_status, other_hosts
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.status import database_servers, differing_hosts, next_steps, service_warnings
 from keystead.admin.status.database_servers import ServerReport
-from keystead.admin.status.facts import HostFacts
+from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
 from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import DomainReport, ModuleReport, StatusReport
 from keystead.core.domain.change_preview import list_state_warnings
@@ -49,6 +49,7 @@ def build_report(facts: HostFacts) -> StatusReport:
         emergency_mode_until=facts.emergency_mode_until,
         journal=database.journal,
         not_backed_up=facts.backups.uncovered,
+        lacks_own_backups=_lacks_own_backups(facts),
         erasures=facts.erasures,
     )
 
@@ -70,6 +71,20 @@ def list_failed_checks(facts: HostFacts) -> list[str]:
 
 def _is_healthy(facts: HostFacts) -> bool:
     return facts.services.is_serving and not facts.database.key_problems
+
+
+def _lacks_own_backups(facts: HostFacts) -> bool:
+    return is_left_out_of_backups(facts.services, facts.database, facts.backups, has_units=facts.has_units)
+
+
+def _find_hosts_without_backups(facts: HostFacts) -> Iterator[str]:
+    if _lacks_own_backups(facts) and not facts.backups.restore_warnings:
+        yield other_hosts.NO_BACKUPS_WARNING
+    if facts.has_units:
+        hosts = [host.name for host in facts.services.hosts]
+        yield from other_hosts.find_host_warnings(
+            hosts, facts.database.stream_reports, facts.backups.automatic, facts.now
+        )
 
 
 def _describe_backup_gap(facts: HostFacts) -> str | None:
@@ -115,6 +130,7 @@ def _find_faults(facts: HostFacts) -> Iterator[str]:
     if facts.backups.automatic is None:
         yield from facts.database.backup_warnings
     yield from facts.backups.restore_warnings
+    yield from _find_hosts_without_backups(facts)
     if facts.full_object_store is not None:
         yield f"the disk of {facts.full_object_store} is too full for new objects: free space, or enlarge it"
     yield from service_warnings.find_faults(facts)

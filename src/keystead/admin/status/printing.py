@@ -91,6 +91,8 @@ def _print_keys_and_backups(report: StatusReport) -> None:
     backup = full_status.describe_backup(report.backup, HostClock().now())
     if report.automatic_backup is not None:
         backup = automatic_status.describe_automatic_backups(report.automatic_backup, HostClock().now())
+    elif report.lacks_own_backups:
+        backup = "none on this host"
     continuous = continuous_status.describe_continuous_backup(report.continuous_backup)
     console.print(f"backup     {_UNKNOWN_VALUE_TEXT if report.keys is None else backup}{continuous}")
     if report.automatic_backup is not None:

@@ -78,6 +78,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """The IDs of the rolled-back keys, if they are the only reason why ``healthy`` is false."""
     not_backed_up: list[str] = []
     """What a restore from this host's backups would not bring back."""
+    lacks_own_backups: bool = False
+    """Whether ``backup`` is that of another host, and this one takes none."""
     erasures: ErasuresReport | None = None
     """None while keys cannot be used."""
     failed_checks: list[str] | None = None

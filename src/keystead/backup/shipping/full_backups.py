@@ -67,6 +67,15 @@ class FullBackups:
             is_unusable = any(not entry.is_usable for entry in self._catalog.entries[-1:])
             yield metrics.FULL_BACKUP_FAILING_METRIC.sample(is_unusable or bool(self._catalog.failure))
 
+    def list_working_recipients(self, shipper: JournalShipper) -> tuple[str, ...]:
+        """Return the recovery keys that open the last backup; none if that is unusable, or the next one has failed."""
+        if self._read(full_files.POLICY_FILE, BackupPolicy) is None:
+            return ()
+        catalog = self._get_catalog(shipper)
+        if catalog.failure or not catalog.entries or not catalog.entries[-1].is_usable:
+            return ()
+        return catalog.entries[-1].recipients
+
     async def run(self, get_shipper: Callable[[], JournalShipper | None]) -> None:
         """Run until cancelled. ``get_shipper`` returns the continuous backup while that works."""
         self._catalog = previous_policy = None

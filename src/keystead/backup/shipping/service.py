@@ -13,7 +13,7 @@ from keystead.backup.state import state_files
 from keystead.backup.state.state_files import BackupFailure, BackupProgress, BackupSettings
 from keystead.core import metrics
 from keystead.core.ports import Clock, Disk
-from keystead.errors import FormatError
+from keystead.errors import FormatError, KeysteadError
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.installation.coordinator import EventLogger
 
@@ -34,6 +34,8 @@ class ContinuousBackup:
         clock: Clock,
         report: EventLogger,
         full_backups: FullBackups | None = None,
+        *,
+        is_database_shared: bool = False,
     ) -> None:
         """``disk`` is the coordinator's directory."""
         self._disk = disk
@@ -41,6 +43,7 @@ class ContinuousBackup:
         self._clock = clock
         self._report = report
         self._full_backups = full_backups
+        self._is_database_shared = is_database_shared
         self._is_up_to_date = False
         self._settings: bytes | None = None
         self._complete_at_start = 0
@@ -74,7 +77,9 @@ class ContinuousBackup:
             if tasks and self._full_backups is not None:
                 tasks.append(asyncio.create_task(self._full_backups.run(self._get_working_shipper)))
             try:
-                await self._wait_for_change(state_files.SETTINGS_FILE, settings)
+                # A cancellation that leaks out of a library ends a task without an error. Both then start again.
+                while self._read(state_files.SETTINGS_FILE) == settings and not any(task.done() for task in tasks):  # noqa: ASYNC110 - another process writes it
+                    await asyncio.sleep(POLL_INTERVAL_SECONDS)
             finally:
                 for task in tasks:
                     task.cancel()
@@ -92,6 +97,7 @@ class ContinuousBackup:
             async with asyncio.timeout(FINAL_UPLOAD_TIMEOUT_SECONDS):
                 while not await self._upload_next_segment(settings):
                     pass
+                await self._publish_report()
         except Exception as error:  # noqa: BLE001 - whatever a target provokes, the coordinator must still stop
             self._report("continuous_backup_incomplete", reason=describe_failure(error))
 
@@ -108,6 +114,7 @@ class ContinuousBackup:
             self._is_failing = failure is not None
             self._is_up_to_date = failure is None and not has_backlog
             await self._publish_failure(failure)
+            await self._publish_report()
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_INTERVAL_SECONDS if has_backlog else SHIP_INTERVAL_SECONDS):
                     await self._wait_for_change(state_files.LAST_FULL_BACKUP_FILE, last_full_backup)
@@ -125,6 +132,12 @@ class ContinuousBackup:
 
     async def _check_for_gap(self) -> bool:
         return self._shipper is not None and await self._shipper.check_for_gap()
+
+    async def _publish_report(self) -> None:
+        shipper = self._shipper
+        if self._is_database_shared and shipper is not None and self._full_backups is not None:
+            with suppress(KeysteadError):  # the other hosts notice an old report
+                await shipper.publish_report(self._full_backups.list_working_recipients(shipper))
 
     async def _publish_failure(self, failure: BackupFailure | None) -> None:
         """Store the outcome of a round where commands can read it."""

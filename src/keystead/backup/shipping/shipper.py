@@ -30,6 +30,7 @@ from keystead.core.backup.segments import (
     SegmentChain,
     derive_stream_id,
 )
+from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, KeysteadError
@@ -38,12 +39,16 @@ from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FI
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal, contains_checkpoint
 from keystead.persistence.stores.sealed_file import parse_header
+from keystead.persistence.stores.stream_reports import write_stream_report
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.coordinator.installation.coordinator import EventLogger
 
 T = TypeVar("T")
 
 _MAX_REASON_CHARACTERS: Final = 500
+_MAX_FILE_READINGS: Final = 4
+_MAX_SEQUENCING_ATTEMPTS: Final = 8
+"""A slow host can lose every race with the other coordinators, and must still ship the entries that they append."""
 HEARTBEAT_INTERVAL_MS: Final = 60_000
 """An idle host writes an empty backup segment this often, so that a restore can tell inactivity from lost segments."""
 TARGET_SEGMENT_BYTES: Final = 8 * 1024 * 1024
@@ -65,6 +70,17 @@ class JournalShipperDependencies(msgspec.Struct, frozen=True, kw_only=True):
     clock: Clock
     randomness: Randomness
     report: EventLogger
+
+
+class _FileSnapshot(msgspec.Struct, frozen=True):
+    """The files for one segment. See ``Segment`` for the fields."""
+
+    time: int
+    domain_digest: bytes
+    domain_version: int
+    documents: dict[str, bytes]
+    registers: dict[str, bytes]
+    is_complete: bool
 
 
 class JournalShipper:
@@ -103,6 +119,7 @@ class JournalShipper:
         self._last: StoredSegment | None = None
         """The segment that the next one continues; None if the next one starts a chain."""
         self._next_number = 1
+        self._published: StreamReport | None = None
         self._shipped_files: dict[str, bytes] = {}
         """The last uploaded content of each file that is overwritten when it changes, by file name."""
 
@@ -133,23 +150,41 @@ class JournalShipper:
         if not was_synchronized or not await self._is_chain_intact():
             await self._require_open_stream()
             await self._synchronize()
-        segment = await self._build_segment()
+        try:
+            files = await self._read_files()
+        except (KeysteadError, OSError):
+            await self._upload_keys_without_files()
+            raise
+        # The journal is read after the segment's time, so that it has every change up to then.
+        segment = await self._build_segment(files.time)
         if segment is None:
             return False
-        try:
-            # Add the files only once all journal entries are included, so that a restore never combines newer users
-            # with older keys.
-            segment = await self._add_changed_files_to_segment(segment) if segment.is_complete else segment
-        except (KeysteadError, OSError):
-            if segment.entries:  # keys are saved even while the files cannot be read
-                await self._write(replace(segment, is_complete=False))
-            raise
+        # Add the files only once all journal entries are included, so that a restore never combines newer users with
+        # older keys.
+        if segment.is_complete:
+            segment = self._add_changed_files_to_segment(segment, files)
         if self._is_segment_due(segment):
             await self._write(segment)
         if segment.is_complete:
             self.complete_at = segment.time
         self._is_synchronized = True
         return segment.is_complete
+
+    async def publish_report(self, recipients: tuple[str, ...]) -> None:
+        """Tell the other hosts how far the stream has got, and which keys restore it; raises RepositoryError."""
+        # Otherwise the database may have lost what the last segment has.
+        if not self._is_synchronized:
+            return
+        report = StreamReport(
+            stream_id=self._progress.stream_id,
+            host=self._context.host,
+            segment_number=self._progress.segment.number,
+            complete_at=self._progress.complete_at,
+            target=self.settings.target,
+            recipients=() if self.was_rolled_back else recipients,
+        )
+        if report != self._published and await write_stream_report(self._context.database, report):
+            self._published = report
 
     async def check_for_gap(self) -> bool:
         """Read back some of the segments that the last full backup needs, and return whether one is unusable.
@@ -315,20 +350,18 @@ class JournalShipper:
             )
         self._has_reported_loss = False
 
-    async def _build_segment(self) -> Segment | None:
+    async def _build_segment(self, now: int) -> Segment | None:
         """Return the next backup segment, filled with the new entries of the change journal.
 
         The domain documents and encrypted files are added later, in a separate step. Returns None if the journal no
         longer contains the entry at which the previous segment ended.
         """
         last = None if self._last is None else self._last.segment
-        while await self._journal.sequence_pending_changes(self._context.clock.now()):
-            pass
+        is_sequenced = await self._sequence_pending_changes()
         batch = await self._read_entries(None if last is None else last.checkpoint)
         if batch is None:
             return None
         after, entries, is_complete = batch
-        now = self._context.clock.now()
         return Segment(
             chain=SegmentChain(self._next_number, now, after.position, self._rollback_found)
             if last is None
@@ -337,31 +370,53 @@ class JournalShipper:
             time=now,
             after=after,
             entries=entries,
-            is_complete=is_complete,
+            is_complete=is_complete and is_sequenced,
             domain_version=0 if last is None else last.domain_version,
             generations={} if last is None else last.generations,
             documents={},
             registers={},
         )
 
-    async def _add_changed_files_to_segment(self, segment: Segment) -> Segment:
-        """Add the changed domain documents, identity store and key store registry to a backup segment.
+    async def _upload_keys_without_files(self) -> None:
+        segment = await self._build_segment(self._context.clock.now())
+        if segment is not None and segment.entries:
+            await self._write(replace(segment, is_complete=False))
 
-        They are read after the journal entries, so that the documents contain every domain key that the entries are
-        encrypted under.
-        """
-        version, documents, is_complete = self._read_documents(segment.domain_version)
-        registers = (
-            self._select_changed_files(await self.files.read_identity_and_key_store_files()) if is_complete else {}
-        )
+    async def _sequence_pending_changes(self) -> bool:
+        """Move the committed changes into the journal; return False if some may be left for the next segment."""
+        for _ in range(_MAX_SEQUENCING_ATTEMPTS):
+            if not await self._journal.sequence_pending_changes(self._context.clock.now()):
+                return True
+        return False
+
+    async def _read_files(self) -> _FileSnapshot:
+        """Return the files that have changed since the last segment, and a time at which they had this content."""
+        domain_digest = self.files.hash_domain_files()
+        shipped_version = 0 if self._last is None else self._last.segment.domain_version
+        version, documents, is_complete = self._read_documents(shipped_version)
+        registers: dict[str, bytes] = {}
+        # A time between two equal readings is neither too late for a restore's report, nor too early for --until.
+        for _ in range(_MAX_FILE_READINGS):
+            earlier = registers
+            time = self._context.clock.now()
+            registers = self._select_changed_files(await self.files.read_identity_and_key_store_files())
+            if registers == earlier:
+                break
+        else:
+            time = self._context.clock.now()
+        return _FileSnapshot(time, domain_digest, version, documents, registers if is_complete else {}, is_complete)
+
+    def _add_changed_files_to_segment(self, segment: Segment, files: _FileSnapshot) -> Segment:
+        """Add the changed domain documents, identity store and key store registry to a backup segment."""
+        if self.files.hash_domain_files() != files.domain_digest:
+            return replace(segment, is_complete=False)  # the entries may need a domain key that the documents lack
         return replace(
             segment,
-            time=self._context.clock.now(),
-            is_complete=is_complete,
-            domain_version=version,
-            generations=segment.generations | _read_versions_of_encrypted_files(registers),
-            documents=documents,
-            registers=registers,
+            is_complete=files.is_complete,
+            domain_version=files.domain_version,
+            generations=segment.generations | _read_versions_of_encrypted_files(files.registers),
+            documents=files.documents,
+            registers=files.registers,
         )
 
     async def _read_entries(self, after: Checkpoint | None) -> tuple[Checkpoint, tuple[JournalEntry, ...], bool] | None:

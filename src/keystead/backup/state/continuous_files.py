@@ -144,7 +144,7 @@ def build_full_backup_record(
         taken=taken,
         checkpoint=read_journal_checkpoint(copy),
         domain_parts=state_files.list_ids_in_domain_state(state),
-        register_keys=state_files.get_key_ids_of_encrypted_files(dict(_read_encrypted_store_files(copy))),
+        register_keys=state_files.get_key_ids_of_encrypted_files(dict(read_encrypted_store_files(copy))),
         segment_number=start.segment.number,
     )
 
@@ -191,7 +191,8 @@ def read_catalog(data: Path) -> full_files.Catalog | None:
     return catalog
 
 
-def _read_encrypted_store_files(data: Path) -> Iterator[tuple[str, bytes]]:
+def read_encrypted_store_files(data: Path) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and content of each sealed store in a data directory."""
     for name, service in OWNERS_OF_ENCRYPTED_FILES.items():
         if (path := data / service / format_sealed_file_name(name)).exists():
             yield name, path.read_bytes()

@@ -67,4 +67,11 @@ def build_continuous_backup(
     exchange = directory / full_files.DIRECTORY
     writer = WriterClient(exchange, HostDisk(exchange), partial(copy_database, configuration.repository), context.clock)
     full_backups = FullBackups(writer, open_store, context)
-    return ContinuousBackup(context.disk, build_shipper, context.clock, context.report, full_backups)
+    return ContinuousBackup(
+        context.disk,
+        build_shipper,
+        context.clock,
+        context.report,
+        full_backups,
+        is_database_shared=is_postgresql_url(configuration.repository),
+    )

@@ -71,15 +71,8 @@ def _compare_keys(result: HostHistory, other: HostHistory) -> Omissions:
     return Omissions({material for material in found.material if material[0] not in lost}, found.changed_keys - lost)
 
 
-def choose_history(histories: Mapping[str, HostHistory]) -> str | None:
-    """Return the first history that can replace all others; None if only an operator can choose."""
-    for name, candidate in histories.items():
-        if all(other is candidate or _can_replace(candidate, other) for other in histories.values()):
-            return name
-    return None
-
-
-def _can_replace(candidate: HostHistory, other: HostHistory) -> bool:
+def can_replace(candidate: HostHistory, other: HostHistory) -> bool:
+    """Whether a restore may prefer the candidate to another history without asking an operator."""
     if list_differences(candidate, other):
         return False
     if candidate.keys.follows(other.keys.database) and not other.has_outlived_restore:

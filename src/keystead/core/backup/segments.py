@@ -52,7 +52,7 @@ class Segment(msgspec.Struct, frozen=True, array_like=True):
     chain: SegmentChain
     previous: SegmentReference
     time: int
-    """When its content was read, in milliseconds since the Unix epoch."""
+    """A complete segment has every change up to this time, in milliseconds since the Unix epoch."""
     after: Checkpoint
     entries: tuple[JournalEntry, ...]
     is_complete: bool

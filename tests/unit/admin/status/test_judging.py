@@ -5,15 +5,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
+from keystead.admin.backup.status.automatic_status import AutomaticBackupReport, RecipientReport
 from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.status.erasures import ErasuresReport, PendingErasure
 from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
 from keystead.admin.status.judging import build_report, list_failed_checks
 from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.readiness import MissingItem
+from keystead.admin.status.report import HostReport
 from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS
+from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.protocols.coordination import DomainStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable
@@ -77,3 +79,48 @@ def test_recommendations_and_pending_erasures_pass_the_check() -> None:
     facts = replace(SOUND, erasures=erasures, recovery_key_warnings=["move the key"])
     assert build_report(facts).warnings == ["move the key"]
     assert list_failed_checks(facts) == []
+
+
+OWN_BACKUPS = AutomaticBackupReport(
+    target="/mnt", recipients=[RecipientReport("key", 0, drilled=True)], restorable=True
+)
+STREAM = StreamReport(
+    stream_id="", host="b", segment_number=1, complete_at=SOUND.now, target="/mnt", recipients=("key",)
+)
+
+
+def with_second_host(own: AutomaticBackupReport | None, reports: list[StreamReport] | None) -> HostFacts:
+    last = BackupReport(0, restorable=True, has_root_secrets=True, encrypted=True)
+    return replace(
+        SOUND,
+        has_units=True,
+        services=replace(SOUND.services, hosts=[HostReport("b", connected=True)]),
+        database=DatabaseFacts(keys=1, last_backup=last, stream_reports=reports),
+        backups=BackupFacts(automatic=own),
+    )
+
+
+@pytest.mark.parametrize(
+    ("reports", "reason"),
+    [
+        ([], "takes no backups"),
+        ([replace(STREAM, complete_at=0)], "has no working backups"),
+        ([replace(STREAM, recipients=())], "has no working backups"),
+        ([replace(STREAM, target="/other")], "backs up to another target"),
+        ([replace(STREAM, recipients=("key", "stolen"))], "backs up for other recovery keys"),
+    ],
+)
+def test_a_host_without_the_same_backups_is_named(reports: list[StreamReport], reason: str) -> None:
+    (failure,) = list_failed_checks(with_second_host(OWN_BACKUPS, reports))
+    assert failure.startswith(f"b can change keys, but {reason}")
+
+
+def test_only_the_newest_stream_of_a_host_counts() -> None:
+    assert not list_failed_checks(with_second_host(OWN_BACKUPS, [STREAM, replace(STREAM, complete_at=0)]))
+
+
+def test_another_host_s_backup_does_not_pass_for_this_one_s() -> None:
+    facts = with_second_host(None, [STREAM])
+    (failure,) = list_failed_checks(facts)
+    assert failure.startswith("this host can change keys, but takes no backups")
+    assert build_report(facts).lacks_own_backups

@@ -1,19 +1,21 @@
 """Restores one region: chooses among its histories, and compares the result with all that is known of the region."""
 
 from collections.abc import Iterator, Sequence
+from functools import cached_property, partial
 from typing import Final
 
 import msgspec
 
 from keystead.admin.backup import advice, commands
 from keystead.admin.backup.proof import ProofResult, prove_backup
-from keystead.admin.backup.restore import contents, unreadable
+from keystead.admin.backup.restore import contents, peers, unreadable
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.report import RestoreReport
 from keystead.admin.backup.restore.survey import Stream, Survey, is_single_file
 from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Unpacker
 from keystead.admin.backup.settings.predecessors import record_predecessors
 from keystead.core.backup import histories
+from keystead.core.backup.catalog import Proof
 from keystead.core.backup.histories import HostHistory, HostSettings
 from keystead.core.backup.inventory import Inventory, RestoredKeys
 from keystead.core.domain.backup_secrets import has_secret_outside_hosts
@@ -53,6 +55,7 @@ class RegionRestore:
         compared = [stream for stream in [*self._streams, *surroundings] if stream.newest.domain == domain]
         self._evidence = [found for stream in compared for found in unpacker.collect_evidence(stream)]
         self._known = [found.inventory for found in self._evidence]
+        self._proofs: dict[str, ProofResult] = {}
 
     @property
     def has_backup(self) -> bool:
@@ -76,14 +79,37 @@ class RegionRestore:
         if not self._candidates:
             damage = "; ".join(f"{path}: {reason}" for path, reason in self._unpacker.damaged.items())
             raise ForbiddenError(f"every backup is damaged: {damage}", "use another copy of the target")
-        ordered = sorted(self._candidates.values(), key=lambda found: (bool(found.stop_reason), -found.stream.end_time))
-        if len(ordered) == 1:
-            return ordered[0]
-        found = {candidate.stream.id: self._build_history(candidate) for candidate in ordered}
-        chosen = histories.choose_history(found)
-        if chosen is None:
-            raise self._ask_for_choice(found)
-        return self._candidates[chosen]
+        first = None
+        for candidate in self._list_complete_candidates():
+            if self._prove(candidate).proof is not Proof.FAILED:
+                return candidate
+            first = first or candidate
+        if first is None:
+            raise self._ask_for_choice(self._histories)
+        return first
+
+    def _list_complete_candidates(self) -> Iterator[Candidate]:
+        """Yield each candidate that can replace all others once it has caught up with its peers, the best first."""
+        histories_before = list(self._histories.items()) if len(self._candidates) > 1 else []
+        selected = [stream for stream in self._streams if stream.id in self._selected]
+        for own in sorted(self._candidates.values(), key=partial(_rank_candidate, selected)):
+            candidate = peers.catch_up(own, selected, self._options.source)
+            # Catching up must not have cost the candidate anything of its own either.
+            others = [other for name, other in histories_before if name != own.stream.id or candidate is not own]
+            if not others or all(map(partial(histories.can_replace, self._build_history(candidate)), others)):
+                yield candidate
+
+    @cached_property
+    def _histories(self) -> dict[str, HostHistory]:
+        """What each stream restores by itself. Read this before a candidate catches up."""
+        return {name: self._build_history(candidate) for name, candidate in self._candidates.items()}
+
+    def _prove(self, candidate: Candidate) -> ProofResult:
+        name = candidate.stream.id
+        if name not in self._proofs:
+            print_message("opening the keys")
+            self._proofs[name] = prove_backup(candidate.scratch.directory, candidate.summary.manifest.domain)
+        return self._proofs[name]
 
     def _build_history(self, candidate: Candidate) -> HostHistory:
         stream = candidate.stream
@@ -113,15 +139,15 @@ class RegionRestore:
     def complete(self, result: Candidate, host: HostKnowledge) -> RestoreReport:
         """Test the chosen history, name what it lacks, and record the other histories as its predecessors."""
         manifest, state, changes = result.summary.manifest, result.summary.state, result.summary.changes
-        print_message("opening the keys")
-        proof = prove_backup(result.scratch.directory, manifest.domain)
+        proof = self._prove(result)
+        included = peers.read_included_segments(result)
         # The host's rows can be ahead of its journal, so they never count as the result's past.
         keys = RestoredKeys(result.inventories[0], [*self._known, *host.inventories[1:]], proof.destroyed)
         missing, left_out = self._compare(result, keys, host)
         until = self._options.source.until
         is_chosen = self._is_named or until is not None
-        closed = unreadable.find_closed_directories(self._survey, result.stream, is_chosen=is_chosen)
-        unread = [*self._find_unread_changes(result, keys, host), *closed.values()]
+        closed = unreadable.find_closed_directories(self._survey, result.stream, included, is_chosen=is_chosen)
+        unread = [*self._find_unread_changes(result, keys, host, included), *closed.values()]
         if until is not None and (changes is None or changes.keys_until >= until):
             left_out += unread
             unread = []
@@ -142,7 +168,7 @@ class RegionRestore:
             external_keys=proof.external_keys,
             also_needs=None if manifest.has_root_secrets else advice.describe_needed_secrets(state, manifest.version),
             gaps=gaps,
-            left_out=[*left_out, *self._describe_ignored_directories(result, list(closed))],
+            left_out=[*left_out, *self._describe_ignored_directories(result, list(closed), included)],
             damaged=self._list_newer_damage(result),
         )
 
@@ -178,22 +204,18 @@ class RegionRestore:
     def _merge_predecessors(self, result: Candidate) -> dict[str, int]:
         return unreadable.merge_predecessors([one for one in self._streams if one.epoch == result.stream.epoch])
 
-    def _find_unread_changes(self, result: Candidate, keys: RestoredKeys, host: HostKnowledge) -> Iterator[str]:
+    def _find_unread_changes(
+        self, result: Candidate, keys: RestoredKeys, host: HostKnowledge, included: dict[str, int]
+    ) -> Iterator[str]:
         recorded = self._merge_predecessors(result)
         for stream in self._streams:
             is_predecessor = stream is not result.stream and stream.last_number <= recorded.get(stream.id, -1)
             if is_predecessor or stream.id not in self._selected:
                 continue
-            yield from unreadable.find_missing_end(self._survey, stream, host.uploaded.get(stream.id, 0))
-            other = self._candidates.get(stream.id)
-            if other is None:
-                yield f"{stream.path} has no intact full backup, and may have later changes"
-            elif other is not result and (reason := other.stop_reason) and stream.end_time > result.stream.end_time:
-                yield f"{stream.path} may have later changes: {reason}"
-            backup = self._selected[stream.id][0]
-            point = Inventory(checkpoint=backup.description.checkpoint, time=backup.description.taken)
-            if stream.directory is not None and backup.path in self._unpacker.damaged and not keys.follows(point):
-                yield f"{backup.path} has later changes: {self._unpacker.damaged[backup.path]}"
+            uploaded = host.uploaded.get(stream.id, 0)
+            if stream is result.stream or max(stream.last_number, uploaded) > included.get(stream.id, -1):
+                yield from unreadable.find_missing_end(self._survey, stream, uploaded)
+            yield from self._find_unrestored_changes(result, keys, stream)
         for stream_id in host.uploaded.keys() - {stream.id for stream in self._streams}:
             yield f"the recovery key opens no backup in {stream_id}, which is this host's directory"
         if not self._is_earlier_state(result):
@@ -201,8 +223,22 @@ class RegionRestore:
             yield from unreadable.find_later_job_files(unusable, result.stream, result.backup.description.name)
         yield from _find_rollback(result, self._options.source.until)
 
-    def _describe_ignored_directories(self, result: Candidate, reported: Sequence[str]) -> Iterator[str]:
-        for name in unreadable.find_closed_directories(self._survey, result.stream, is_chosen=False):
+    def _find_unrestored_changes(self, result: Candidate, keys: RestoredKeys, stream: Stream) -> Iterator[str]:
+        if stream is not result.stream and not peers.has_all_of(result, keys, stream, self._options.source):
+            other = self._candidates.get(stream.id)
+            if other is None:
+                yield f"{stream.path} has no intact full backup, and may have later changes"
+            elif (reason := other.stop_reason) and stream.end_time > result.stream.end_time:
+                yield f"{stream.path} may have later changes: {reason}"
+        backup = self._selected[stream.id][0]
+        point = Inventory(checkpoint=backup.description.checkpoint, time=backup.description.taken)
+        if stream.directory is not None and backup.path in self._unpacker.damaged and not keys.follows(point):
+            yield f"{backup.path} has later changes: {self._unpacker.damaged[backup.path]}"
+
+    def _describe_ignored_directories(
+        self, result: Candidate, reported: Sequence[str], included: dict[str, int]
+    ) -> Iterator[str]:
+        for name in unreadable.find_closed_directories(self._survey, result.stream, included, is_chosen=False):
             if name not in reported:
                 yield f"{name}, which {self._survey.closed[name].reason}"
         recorded = self._merge_predecessors(result)
@@ -233,6 +269,12 @@ class RegionRestore:
         # Without these, the directories that other hosts have accounted for would be gaps once those hosts are gone.
         record_predecessors(result.scratch.directory, unreadable.merge_predecessors(self._streams))
         record_predecessors(result.scratch.directory, numbers)
+
+
+def _rank_candidate(streams: Sequence[Stream], candidate: Candidate) -> tuple[int, ...]:
+    lacks_root_secrets = not candidate.summary.manifest.has_root_secrets
+    is_behind = bool(peers.list_peers_ahead(candidate, streams))
+    return bool(candidate.stop_reason), lacks_root_secrets, is_behind, -candidate.stream.end_time
 
 
 def _was_rejected(found: Evidence, epoch: int, recorded: dict[str, int]) -> bool:

@@ -121,10 +121,35 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions, s
         numbers = _list_segments_after_backup(store, start, source.target)
         report = asyncio.run(_replay_backup_segments(directory, manifest, store, numbers, start.segment, source.until))
         if report.stopped_by is None and (source.until is None or report.keys_until < source.until):
-            report = msgspec.structs.replace(report, stopped_by=_describe_end(start.stream_key, stream))
+            report = msgspec.structs.replace(report, stopped_by=describe_end(start.stream_key, stream))
         sqlite.merge_wal(directory / SQLITE_FILE)
         record_predecessors(directory, {derive_stream_id(start.stream_key): max(numbers, default=start.segment.number)})
     return report
+
+
+def replay_peer(
+    directory: Path, manifest: Manifest, earlier: ReplayReport, store: SegmentStore, first: StoredSegment
+) -> ReplayReport:
+    """Continue a replay with another host's segments, as far as they fit. The caller names what is still missing."""
+
+    async def apply_segments() -> ReplayReport:
+        async with engine.open_database_context(str(directory / SQLITE_FILE)) as database:
+            files = BackupFileUpdater(directory, DomainId(bytes.fromhex(manifest.domain)))
+            replay = _SegmentReplayer(database, files, None)
+            await replay.read_last_journal_position(manifest.taken)
+            numbers = store.list_numbers(first.link.number - 1)
+            with suppress(ReplayStoppedError):
+                await replay.apply_chain(_read_segment_chain(store, numbers, first.segment.previous), None)
+            return await replay.finish(None)
+
+    later = asyncio.run(apply_segments())
+    sqlite.merge_wal(directory / SQLITE_FILE)
+    return msgspec.structs.replace(
+        later,
+        key_changes=earlier.key_changes + later.key_changes,
+        keys_until=max(earlier.keys_until, later.keys_until),
+        users_until=max(earlier.users_until, later.users_until),
+    )
 
 
 @contextmanager
@@ -141,7 +166,7 @@ def convert_target_errors(source: ReplayOptions) -> Iterator[None]:
         raise OperatorError(f"cannot write the restored database: {error}", "check the disk, and try again") from None
 
 
-def _describe_end(stream_key: bytes, directory: BackupTarget) -> str | None:
+def describe_end(stream_key: bytes, directory: BackupTarget) -> str | None:
     """Return where the host's later changes are, if it has left this stream or target."""
     notice = read_latest_notice(directory, derive_notice_key(stream_key))
     if notice is None or notice.end is None:
@@ -244,8 +269,11 @@ def _describe_gap(number: int) -> str:
 class _SegmentReplayer:
     """Applies segments to the database and files of an unpacked backup, and tracks its progress."""
 
-    def __init__(self, database: Database, files: BackupFileUpdater, times_before_backup: range) -> None:
-        """``times_before_backup`` runs from the last segment that the full backup knows of to that backup."""
+    def __init__(self, database: Database, files: BackupFileUpdater, times_before_backup: range | None) -> None:
+        """``times_before_backup`` runs from the last segment that the full backup knows of to that backup.
+
+        It is None for another host's segments, whose files only their generations can place.
+        """
         self._times_before_backup = times_before_backup
         self._is_past_backup = False
         self._database = database
@@ -324,7 +352,8 @@ class _SegmentReplayer:
 
     async def _apply_segment(self, segment: Segment) -> None:
         # An upload that was never confirmed is unknown to the full backup, but has older files than that backup.
-        if self._pending_entries or segment.time not in self._times_before_backup:
+        earlier = self._times_before_backup
+        if earlier is not None and (self._pending_entries or segment.time not in earlier):
             self._is_past_backup = True
         try:
             self._files.apply(segment.documents, segment.registers, is_later=self._is_past_backup)

@@ -28,15 +28,19 @@ def find_missing_end(survey: Survey, stream: Stream, uploaded: int = 0) -> Itera
             yield f"{path} may have later changes: {reason}"
 
 
-def find_closed_directories(survey: Survey, stream: Stream, *, is_chosen: bool) -> dict[str, str]:
+def find_closed_directories(
+    survey: Survey, stream: Stream, included: Mapping[str, int], *, is_chosen: bool
+) -> dict[str, str]:
     """Return a message for each directory that does not open, unless it is a predecessor or of another domain.
 
-    An operator who has chosen the stream has ruled out those that show no connection to it.
+    An operator who has chosen the stream has ruled out those that show no connection to it. The result is known to
+    have the content of the segments up to those in ``included``.
     """
     recorded = merge_predecessors(survey.streams)
     messages = {}
     for name, directory in survey.closed.items():
-        is_accounted_for = directory.last_number is not None and directory.last_number <= recorded.get(name, -1)
+        known = max(recorded.get(name, -1), included.get(name, -1))
+        is_accounted_for = directory.last_number is not None and directory.last_number <= known
         is_foreign = bool(directory.domains) and not stream.newest.domain.startswith(tuple(directory.domains))
         is_successor = directory.predecessors.get(stream.id, -1) >= stream.last_number
         if is_accounted_for or is_foreign:

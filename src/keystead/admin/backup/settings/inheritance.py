@@ -1,6 +1,6 @@
 """Gives an admitted or restored host the installation's backups, in a stream of its own.
 
-This needs no running service, so that backups begin with the host (``spec/encrypted-backups.md``, section 1).
+This needs no running service, so that backups begin with the host (``spec/encrypted-backups.md``, section 9).
 """
 
 import dataclasses

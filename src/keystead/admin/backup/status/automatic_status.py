@@ -145,6 +145,8 @@ def describe_automatic_backups(report: AutomaticBackupReport, now: int) -> str:
     """Return the text about the last full backup."""
     if report.taken is None:
         return "no full backup yet"
+    if report.proof is Proof.PROVED and report.proved_at != report.taken:
+        return "the last full backup is missing or damaged, cannot be restored up to now"
     text = f"encrypted, {report.proof} {format_elapsed(report.taken, now)} ago"
     if report.proof is not Proof.PROVED and report.proved_at is not None:
         text += f", last proved {format_elapsed(report.proved_at, now)} ago"

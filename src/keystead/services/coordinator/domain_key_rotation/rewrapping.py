@@ -41,7 +41,7 @@ _IDLE_TO_WORK_RATIO_UNDER_LOAD: Final = 4
 
 The delay applies to idle modules too, because they may share the host's CPUs with busy ones.
 """
-_CONFIRMATION_TIMEOUT_SECONDS: Final = 5.0
+_CONFIRMATION_TIMEOUT_SECONDS: Final = 3.0
 """For one page of keys left behind. No other change of the domain is installed in the meantime."""
 _MAX_REPORTED_KEYS: Final = 8
 """Maximum number of rejected keys to name in the status."""

@@ -234,9 +234,12 @@ class Rotator:
 
     async def _requeue_live_keys(self, old: tuple[DomainKeyId, ...]) -> list[KeyId]:
         for _ in range(_MAX_CONFIRMATION_ATTEMPTS):
-            with suppress(PeerUnavailable, SessionExpired, TimeoutError):
+            try:
                 return await self._rewrapper.requeue_live_keys(old)
-            await asyncio.sleep(POLL_INTERVAL_SECONDS)
+            except (PeerUnavailable, SessionExpired):
+                await asyncio.sleep(POLL_INTERVAL_SECONDS)
+            except TimeoutError:
+                break  # the operator's command would not wait for another attempt
         raise DropDenied("no module answers to confirm which keys are shredded: start one, and try again")
 
     async def _compute_retirement_wait_ms(self, state: DomainState) -> int:

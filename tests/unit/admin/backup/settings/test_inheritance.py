@@ -14,9 +14,10 @@ from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.system import HostDisk
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
-from tests.simulators.backup_host import host, site
+from tests.simulators import backup_host
 
-__all__ = ["host", "site"]
+pytestmark = pytest.mark.slow
+site, host = backup_host.site, backup_host.host
 
 CERTIFICATE = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 

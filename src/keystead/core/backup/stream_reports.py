@@ -1,0 +1,43 @@
+"""What the hosts of one database tell each other about their backups. No setting is ever taken from it."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import msgspec
+
+MIN_FORMAT_LEVEL_FOR_STREAM_REPORTS: Final = 6
+MAX_REPORT_AGE_MS: Final = 180_000
+"""A working host reports every minute. The rest allows for clocks that differ."""
+
+
+class StreamReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of one host's directory in a target."""
+
+    stream_id: str
+    host: str
+    segment_number: int
+    """A database with this report has all that is in this segment, and in those before it."""
+    complete_at: int
+    target: str
+    recipients: tuple[str, ...]
+    """The fingerprints of the recovery keys that restore the stream; none while its backups fail."""
+
+
+def find_unprotected_hosts(
+    hosts: Iterable[str], reports: Sequence[StreamReport], target: str | None, recipients: Iterable[str], now: int
+) -> dict[str, str]:
+    """Return the hosts whose backups could not stand in for those with this target and recipients, and why."""
+    newest = {report.host: report for report in sorted(reports, key=lambda report: report.complete_at)}
+    expected = set(recipients)
+    found = {}
+    for host in hosts:
+        report = newest.get(host)
+        if report is None:
+            found[host] = "takes no backups"
+        elif not report.recipients or abs(now - report.complete_at) > MAX_REPORT_AGE_MS:
+            found[host] = "has no working backups"
+        elif target is not None and report.target.rstrip("/") != target.rstrip("/"):
+            found[host] = "backs up to another target"
+        elif expected and set(report.recipients) != expected:
+            found[host] = "backs up for other recovery keys"
+    return found

@@ -1,0 +1,92 @@
+"""What a segment claims if the host changes while it is being built."""
+
+import asyncio
+from datetime import UTC, datetime
+
+import pytest
+
+from keystead.backup.shipping.service import ContinuousBackup
+from keystead.host.system import HostDisk
+from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.stores.stream_reports import read_stream_reports
+from tests.simulators import backup_host
+
+pytestmark = pytest.mark.slow
+site, host = backup_host.site, backup_host.host
+
+
+def test_keys_are_not_reported_as_restored_up_to_a_time_after_the_journal_was_read(site, host, monkeypatch):
+    read = SqlJournal.read_durable_entries
+    times = []
+
+    async def read_and_stall(self, after):
+        entries = await read(self, after)
+        times.append(host.clock.now())
+        host.clock.offset += 30_000
+        return entries
+
+    host.create_key()
+    monkeypatch.setattr(SqlJournal, "read_durable_entries", read_and_stall)
+    host.ship()
+    assert site.restore()["keys_until"] <= times[-1]
+
+
+def test_an_earlier_state_lacks_a_change_of_users_that_was_made_during_the_round(site, host, monkeypatch):
+    read = host.shipper.files.read_identity_and_key_store_files
+    times = []
+
+    async def stall_and_read():
+        if not times:
+            times.append(host.clock.now() + 1)
+            host.clock.offset += 30_000
+            host.revoke_access_key()
+        return await read()
+
+    monkeypatch.setattr(host.shipper.files, "read_identity_and_key_store_files", stall_and_read)
+    host.ship()
+    until = datetime.fromtimestamp(times[0] / 1000, UTC).isoformat()
+    assert site.restore_host("earlier", "--until", until).open_users().identities[0].keys
+
+
+def test_a_host_that_loses_every_race_for_the_journal_still_ships(site, host, monkeypatch):
+    races = iter(range(100))
+
+    async def lose(*_):
+        next(races)
+        return True
+
+    host.create_key()
+    with monkeypatch.context() as patch:
+        patch.setattr(SqlJournal, "sequence_pending_changes", lose)
+        assert not host.run(host.shipper.upload_next_segment())
+    assert site.restore()["opened_keys"] == 2
+
+
+def test_shipping_resumes_after_a_stray_cancellation_and_is_reported(host):
+    errors = [asyncio.CancelledError]
+
+    async def build_shipper(_):
+        if errors:
+            raise errors.pop()
+        return host.shipper
+
+    async def wait_for_report():
+        disk = HostDisk(host.data / "coordinator")
+        backup = ContinuousBackup(
+            disk, build_shipper, host.clock, lambda *_, **__: None, host.backups, is_database_shared=True
+        )
+        task = asyncio.create_task(backup.run())
+        async with asyncio.timeout(30):
+            while not (reports := await read_stream_reports(host.database)):  # noqa: ASYNC110 - as status does
+                await asyncio.sleep(0.05)
+        task.cancel()
+        return reports
+
+    (report,) = host.run(wait_for_report())
+    assert (report.host, report.recipients) == ("original", host.keys.fingerprints)
+
+
+def test_nothing_is_reported_until_the_upgrade_is_finished(host):
+    host.execute("INSERT INTO alembic_version VALUES ('0014')")
+    host.run(host.shipper.publish_report(()))
+    assert not host.execute("SELECT name FROM registers")
