@@ -192,7 +192,11 @@ def _suggest_reading_log(service: str, data: Path, *, has_supervisor: bool) -> s
 
 def _find_module_problems(module: ModuleStatus, domain: DomainStatus, data: Path) -> Iterator[Problem]:
     name = _format_module_name(module)
-    if not module.reachable:
+    if is_cluster_selected() and (not module.reachable or module.version is None):
+        what = "belongs to no domain yet" if module.reachable else "cannot be reached"
+        admit = format_command("host", "admit", "--key", "FILE")
+        yield Problem(f"{name} {what}", f"check its pod; if that has a new volume: {admit}")
+    elif not module.reachable:
         lost = format_command("domain", "request", "remove-module", "--lost", name, data=data)
         step = f"start it, and read its log if it stops again; only if it is permanently lost: {lost}"
         yield Problem(f"{name} cannot be reached", step if module.name else "start it")

@@ -1,5 +1,7 @@
 """Finds the members whose secrets open a backup that was taken at some version of the domain."""
 
+from collections.abc import Iterable
+
 from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind
 
 
@@ -30,6 +32,16 @@ def list_recovery_members(state: DomainState, version: int) -> list[Member]:
     """Return the recovery members that still use the sealing key that they had at this version."""
     unchanged = {holder.module for holder in state.holders if holder.since <= version and not holder.until}
     return [member for member in state.members if member.role is MemberRole.RECOVERY and member.id in unchanged]
+
+
+def is_recovery_member_in_use(states: Iterable[DomainState]) -> bool:
+    """Whether the last of these states has an active member that was offline before, as it does after a recovery."""
+    offline: set[bytes] = set()
+    is_in_use = False
+    for state in states:
+        offline |= {member.id for member in state.members if member.role is MemberRole.RECOVERY}
+        is_in_use = not offline.isdisjoint(state.active_member_ids)
+    return is_in_use
 
 
 def _list_members_since(state: DomainState, version: int) -> list[Member]:

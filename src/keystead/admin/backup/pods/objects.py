@@ -9,10 +9,12 @@ import msgspec
 
 from keystead.admin.backup.pods import keys
 from keystead.admin.backup.settings.predecessors import read_predecessors
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.layouts import kubernetes
 from keystead.backup.full import recovery_keys
 from keystead.backup.state.state_files import decode_state_file
 from keystead.bootstrap.pod.volumes import read_files, write_files
+from keystead.core.domain.backup_secrets import is_recovery_member_in_use
 from keystead.errors import NotFoundError
 from keystead.host import service_names
 from keystead.host.config import pods
@@ -69,7 +71,9 @@ def read_stored_objects(data: Path) -> Objects | None:
 
 def prepare_backups(data: Path, identities: Sequence[age.Identity]) -> dict[str, Any]:
     """Pin these recovery keys in the directories that become first files, and return the writer's Secret."""
-    recipients = recovery_keys.WriterKeys()
+    states = (token.state for _, token in read_domain(DomainDocumentLocation(data=data)).iter_verified_tokens())
+    # The first backup is taken before the operators can mark that member as offline again.
+    recipients = recovery_keys.WriterKeys(root_secrets=False if is_recovery_member_in_use(states) else None)
     for identity in identities:
         recipients = recovery_keys.add_recipient(recipients, identity)
     secret = keys.WriterSecret(recipients, predecessors=read_predecessors(data))
