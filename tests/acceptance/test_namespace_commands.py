@@ -90,6 +90,7 @@ def test_a_kmip_client_gets_all_of_its_files(namespace: Namespace, tmp_path: Pat
     result = namespace.run("kmip", "add-client", "nas", f"--output={tmp_path}/nas", cwd=tmp_path)
     assert result.returncode == 0, result.stderr
     assert {"ca.pem", "client.key", "client.pem"} <= {path.name for path in (tmp_path / "nas").iterdir()}
+    assert "BEGIN CERTIFICATE" in (tmp_path / "nas/ca.pem").read_text()
 
 
 def test_a_change_is_signed_here_and_installed_there(namespace: Namespace, tmp_path: Path) -> None:

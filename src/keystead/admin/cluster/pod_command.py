@@ -87,6 +87,8 @@ def _move_path(argument: str, paths: list[str], root: Path) -> str:
 def _build_view(pipe: Pipe, data: Path, request: CommandRequest, trust_file: Path) -> ClusterView:
     servers = [server for service, server in request.servers.items() if service != service_names.KMIP_SERVICE]
     trust = b"".join(dict.fromkeys(server.authority for server in servers))
+    if servers and not servers[0].authority:  # any certificate would displace the front end's public authority
+        trust = b""
     trust_file.write_bytes(trust)
     endpoint = build_endpoint(request.servers, require_installation(data).region, str(trust_file) if trust else "")
 

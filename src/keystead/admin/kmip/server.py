@@ -34,7 +34,7 @@ def describe_server(data: Path) -> ServerDescription:
         server = cluster.servers.get(service_names.KMIP_SERVICE)
         if server is None:
             return ServerDescription()
-        return ServerDescription(server.port, server.host, server.authority or server.chain)
+        return ServerDescription(server.port, server.host, server.chain, server.authority or server.chain)
     configured = production.find_configuration_directory(data)
     path = (configured or data / RUN_DIRECTORY) / f"{service_names.KMIP_SERVICE}.toml"
     if not path.exists():
