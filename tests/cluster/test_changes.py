@@ -114,7 +114,7 @@ def test_modules_are_added_and_removed_by_a_quorum_of_two(cluster: Cluster) -> N
             assert change in waiting.stdout, waiting.stderr
             file = json.loads(waiting.stdout)["request"]
             cluster.type(f"keystead operator sign {file} --key ben", f"{ADMIT} --yes --signature {file}.sig", WAIT)
-            assert len(json.loads(cluster.type(f"{KEYSTEAD} domain show --json"))["members"]) == count
+            assert ("module-3" in cluster.type(f"{KEYSTEAD} domain status")) == (count == 3)
     assert failed == []
 
 

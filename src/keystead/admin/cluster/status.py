@@ -23,6 +23,7 @@ from keystead.errors import RepositoryUnavailable, UnreachableError
 from keystead.host import service_names
 from keystead.host.advice import select_cluster
 from keystead.host.config import production
+from keystead.host.config.pods import ADMISSION_ADVICE
 from keystead.host.system import HostClock
 
 
@@ -118,9 +119,10 @@ def _find_pod_problems(request: StatusRequest) -> Iterator[Problem]:
     for pod, found in request.pods:
         problems = {name: "does not answer" if one is None else one.problem for name, one in found.reports.items()}
         if reasons := "; ".join(f"{name}: {problem}" for name, problem in problems.items() if problem):
-            yield Problem(
-                f"in {pod.name}, {reasons}", request.cluster.format_command("logs", pod.name, "--all-containers")
-            )
+            advice = request.cluster.format_command("logs", pod.name, "--all-containers")
+            if pod.role in {service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE}:
+                reasons += f" (if its volume is new, {ADMISSION_ADVICE})"
+            yield Problem(f"in {pod.name}, {reasons}", advice)
         elif not pod.is_ready or not found.reports:
             what = "does not answer" if pod.is_ready else "is not ready"
             yield Problem(f"{pod.name} {what}", request.cluster.format_command("describe", "pod", pod.name))

@@ -486,6 +486,8 @@ def _is_included_file(path: Path) -> bool:
     is_trail = parent_name == schema.AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
     is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
     is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
+    # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.
+    is_left_out = is_left_out or path.parent.match("authentication/archiver")
     # The host's journal copy is excluded. It is newer than the copied database, so after a restore its extra entries
     # would be reported as lost changes.
     return (

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from keystead.backup.full.create import _list_files
 from keystead.bootstrap.pod.prepare import decode_values, prepare_pod
 from keystead.bootstrap.pod.volumes import read_files
 from keystead.errors import NotFoundError, UsageError
@@ -100,6 +101,13 @@ def test_an_archiver_gets_its_old_files_but_not_what_its_links_name(tmp_path):
     start(tmp_path, "module-1", archives=("s3://trails",))
     modes = {path.name: path.stat().st_mode & 0o777 for path in (directory, *directory.iterdir())}
     assert modes == {"archiver": 0o770, "position": 0o660, "link": 0o600}
+
+
+def test_a_backup_leaves_out_the_files_that_only_the_archiver_can_read(tmp_path):
+    start(tmp_path, "authentication", archives=("syslog+tls://collector",))
+    volume = (tmp_path / "volumes/state").rename(tmp_path / "authentication")
+    (volume / "archiver/position").touch()
+    assert {path.parent for path in _list_files(volume)} == {volume}
 
 
 def test_the_fetcher_gets_the_hosts_authorities_and_tokens_of_the_chart(tmp_path):
