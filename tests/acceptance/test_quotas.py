@@ -1,5 +1,6 @@
 """Quotas with a real client."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_client_is_throttled_at_the_configured_rate(tmp_path: Path) -> None:
-    """Other quotas are not affected."""
+    """Other quotas are not affected, and the advised option raises the quota."""
     with running_keystead(tmp_path / "data", "--request-quota", "CreateKey=0.001") as service:
         client = service.create_client(retries={"total_max_attempts": 1})
         key = client.create_key()["KeyMetadata"]["KeyId"]
@@ -21,6 +22,13 @@ def test_a_client_is_throttled_at_the_configured_rate(tmp_path: Path) -> None:
         assert refused.value.response["Error"]["Code"] == "ThrottlingException"
         assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 400
         assert client.describe_key(KeyId=key)["KeyMetadata"]["KeyId"] == key
+    message = refused.value.response["Error"]["Message"]
+    assert "The request quota CreateKey allows 0.001 per second" in message
+    (advice,) = re.findall(r"--request-quota \w+=RATE", message)
+    with running_keystead(tmp_path / "data", *advice.replace("RATE", "100").split()) as service:
+        client = service.create_client(retries={"total_max_attempts": 1})
+        for _ in range(20):
+            client.create_key()
 
 
 def test_an_account_has_at_most_the_configured_number_of_keys(tmp_path: Path) -> None:

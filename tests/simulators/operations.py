@@ -128,7 +128,7 @@ class SimulatedAuthorizer:
     def charge_evaluation_steps(self, context: OperationContext, steps: int) -> None:
         """Subtract the steps from the budget."""
         if steps > self.step_budget:
-            raise build_throttling_error()
+            raise build_throttling_error("No RSA key is ready.")
         self.step_budget -= steps
 
     def authorize_grant_retirement(

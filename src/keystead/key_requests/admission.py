@@ -13,6 +13,8 @@ from keystead.core.protocols.authentication import AuthenticatedRequest
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.proof import read_unverified_claims
+from keystead.core.throttling import describe_quota
+from keystead.errors import ServiceError
 from keystead.key_requests.ports import QuotaKey, RequestRateLimiter
 
 
@@ -76,9 +78,14 @@ class AdmissionController:
         request = decode_request(operation.name, body)
         if operation.takes_default_key:
             request = operation.apply_default_key(request, read_unverified_claims(authenticated.proof))
-        if not self._consume_quota(authenticated, operation.get_quota_name(request), operation.size(request)):
-            raise build_throttling_error()
+        quota = operation.get_quota_name(request)
+        if not self._consume_quota(authenticated, quota, operation.size(request)):
+            raise self.build_quota_error(quota)
         return AdmittedRequest(operation, body, request, authenticated, digest)
+
+    def build_quota_error(self, quota: str) -> ServiceError:
+        """Return the error for a request that exceeds this quota."""
+        return build_throttling_error(describe_quota(quota, self._rates[quota]))
 
     def try_consume_key_creation_quota(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
         """Return whether the quotas allow this change now.

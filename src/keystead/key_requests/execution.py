@@ -16,7 +16,7 @@ from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import KeyWriter
 from keystead.core.operations.access.aliases import build_alias_exists_error
 from keystead.core.operations.operation import Operation
-from keystead.core.operations.quotas import build_throttling_error
+from keystead.core.operations.quotas import CREATE_KEY_QUOTA, build_throttling_error
 from keystead.core.ports import Randomness
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.rendering import INTERNAL_ERROR_STATUS, get_error_status
@@ -207,7 +207,7 @@ class RequestExecutor:
                 unrecorded_item = item
             else:
                 outcome = await self._give_up_taken_names(admitted, item, outcome, outcome.change)
-                is_done = outcome.change is not None and await self._write(admitted, outcome, outcome.change)
+                is_done = outcome.change is not None and await self._write(admitted, outcome, outcome.change, attempt)
             if is_done:
                 is_first = outcome.code == PARTIAL_BATCH_STATUS_CODE and not done
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
@@ -283,7 +283,10 @@ class RequestExecutor:
         """Resubmit a request while the security module is not ready, such as while it generates an RSA key."""
         account = admitted.authenticated.account
         if self._waiting[account] >= MAX_WAITING_REQUESTS_PER_ACCOUNT:
-            raise build_throttling_error()
+            raise build_throttling_error(
+                f"The account has {MAX_WAITING_REQUESTS_PER_ACCOUNT} requests that wait for a security module, such as "
+                "for new RSA keys. This limit cannot be raised."
+            )
         self._waiting[account] += 1
         try:
             backoff = Backoff(_INITIAL_RETRY_DELAY_SECONDS, _MAX_RETRY_DELAY_SECONDS)
@@ -305,7 +308,9 @@ class RequestExecutor:
             if not self._waiting[account]:
                 del self._waiting[account]
 
-    async def _write(self, admitted: AdmittedRequest, outcome: WorkItemResult, change: KeyTransaction) -> bool:
+    async def _write(
+        self, admitted: AdmittedRequest, outcome: WorkItemResult, change: KeyTransaction, attempt: int
+    ) -> bool:
         """Write an outcome's change to the database, and return False if the request must be retried."""
         # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
         # that it needs.
@@ -315,6 +320,8 @@ class RequestExecutor:
         if not is_stored:
             error_code = "ConflictException" if is_admitted else "ThrottlingException"
             await self.change_results.report_refusal(outcome, error_code)
+            if not is_admitted and attempt == MAX_WRITE_ATTEMPTS - 1:
+                raise self._admission.build_quota_error(CREATE_KEY_QUOTA)
         elif not outcome.replication_message:  # otherwise the other region can still refuse the change
             await self.change_results.confirm(outcome)
         return is_stored

@@ -36,10 +36,11 @@ def is_throttled(answer: ClientResponse) -> bool:
     if answer.status == 200:
         return False
     assert answer.status == 400
-    assert json.loads(answer.body) == {
-        "__type": "ThrottlingException",
-        "message": "You have exceeded the rate at which you may call KMS. Reduce the frequency of your calls.",
-    }
+    error = json.loads(answer.body)
+    assert error["__type"] == "ThrottlingException"
+    assert error["message"].startswith(
+        "You have exceeded the rate at which you may call KMS. Reduce the frequency of your calls. The request quota "
+    )
     return True
 
 

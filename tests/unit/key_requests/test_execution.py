@@ -227,7 +227,9 @@ def test_an_implicitly_created_key_counts_against_the_create_key_quota(operation
                 {"Items": [{"CiphertextBlob": blob}]} if operation == "ReKeyBatch" else {"CiphertextBlob": blob}
             )
             headers = {"X-Amz-Target": f"Keystead.{operation}", "Content-Type": CONTENT_TYPE}
-            return (await at.call("", json.dumps(body).encode(), headers=headers)).status
+            response = await at.call("", json.dumps(body).encode(), headers=headers)
+            assert response.status == 200 or b"quota CreateKey allows 2 per second" in response.body
+            return response.status
 
         assert [await rekey(name) for name in "abc"] == [200, 200, 400]
         assert await at.repository.count_keys() == 3

@@ -9,6 +9,7 @@ from math import inf
 from types import MappingProxyType
 from typing import Final
 
+from keystead.core.throttling import describe_quota
 from keystead.errors import ServiceError
 
 STS_REQUESTS_QUOTA: Final = "StsRequests"
@@ -71,7 +72,7 @@ class RequestLimiter:
         interval = self._compute_interval_ns(quota)
         burst = self._burst_seconds[quota] * _NANOSECONDS_PER_SECOND
         if self.charge(quota, payer, 0) + interval > max(burst, interval):
-            raise ServiceError("Throttling", f"Rate exceeded: {quota}")
+            raise ServiceError("Throttling", f"Rate exceeded: {quota}. {describe_quota(quota, self._rates[quota])}")
         self.charge(quota, payer, 1)
 
     def charge(self, quota: str, payer: Hashable, requests: int) -> int:

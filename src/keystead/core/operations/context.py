@@ -314,6 +314,9 @@ def add_replay_protection_entry(
             "An identical request that was signed in the same second has already changed the key. "
             "Sign your request again and retry.",
         )
-    if len(live) >= _MAX_RECENT_UPDATES_BY_OPERATION.get(context.claims.action, MAX_RECENT_UPDATES_PER_KEY):
-        raise build_throttling_error()
+    limit = _MAX_RECENT_UPDATES_BY_OPERATION.get(context.claims.action, MAX_RECENT_UPDATES_PER_KEY)
+    if len(live) >= limit:
+        raise build_throttling_error(
+            f"The key has reached its limit of {limit} recent changes, which cannot be raised."
+        )
     return (*live, entry)

@@ -61,11 +61,11 @@ _QUOTAS_BY_ALGORITHM_PREFIX: Final = (
 _ROUNDING_TOLERANCE_SECONDS: Final = 1e-9
 
 
-def build_throttling_error() -> ServiceError:
-    """Return the error for a request over quota."""
+def build_throttling_error(limit: str) -> ServiceError:
+    """Return the error for a request over quota: the message of AWS KMS, followed by a description of the limit."""
     return ServiceError(
         "ThrottlingException",
-        "You have exceeded the rate at which you may call KMS. Reduce the frequency of your calls.",
+        f"You have exceeded the rate at which you may call KMS. Reduce the frequency of your calls. {limit}",
     )
 
 

@@ -49,6 +49,7 @@ class PolicyEvaluationBudget:
             raise ServiceError(
                 "ThrottlingException",
                 "Your account has exceeded its rate limit for evaluating policies, grants and key lists. "
+                f"The limit is {EVALUATION_STEPS_PER_MS} steps per millisecond in each module, and cannot be raised. "
                 "Retry later, or use fewer or simpler policies and grants.",
             )
         raise ServiceError(

@@ -19,6 +19,7 @@ from keystead.core.operations.quotas import (
 from keystead.core.ports import Clock
 from keystead.core.protocols import key_store_requests
 from keystead.core.protocols.signed import get_active_member_keys
+from keystead.core.throttling import describe_quota
 from keystead.errors import ServiceError
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.key_stores.administration import KeyStoreManager
@@ -139,7 +140,7 @@ class RequestHandler:
         """Count a request against the key store's quota, or raise ThrottlingException without counting it."""
         due = spend_quota(self._quota_states.get(store.id, 0.0), self._clock.monotonic(), self._rate)
         if due is None:
-            raise build_throttling_error()
+            raise build_throttling_error(describe_quota(KEY_STORE_REQUESTS_QUOTA, self._rate))
         self._quota_states[store.id] = due
 
     def _require_connected_store(self, request: key_store_requests.KeyStoreRequest) -> KeyStore:
