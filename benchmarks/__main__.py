@@ -12,6 +12,7 @@ BENCHMARK_NAMES: Final = (
     "path",
     "connections",
     "workloads",
+    "tenants",
     "batches",
     "cores",
     "stages",
@@ -45,7 +46,7 @@ def main() -> None:
         "--keys",
         type=int,
         default=100_000,
-        help="keys for memory, rotation, database, scale, console, kmip and workloads (default: 100000)",
+        help="keys for memory, rotation, database, scale, console, kmip, tenants and workloads (default: 100000)",
     )
     parser.add_argument("--json", action="store_true", help="print JSON")
     arguments = parser.parse_args()

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -10,9 +10,12 @@ import msgspec
 CONNECTION_COUNT = 32
 
 
-def send_requests(port: int, requests: Sequence[bytes], *, tls: bool = False) -> list[Any]:
+def send_requests(
+    port: int, requests: Sequence[bytes], *, tls: bool = False, decode: Callable[[bytes], Any] = msgspec.json.decode
+) -> list[Any]:
     """Return the decoded response to each request, in order; raises RuntimeError for an error response."""
-    return asyncio.run(_send_all(port, requests, make_unverified_tls_context() if tls else None))
+    bodies = asyncio.run(_send_all(port, requests, make_unverified_tls_context() if tls else None))
+    return [decode(body) for body in bodies]
 
 
 def make_unverified_tls_context() -> ssl.SSLContext:
@@ -41,11 +44,11 @@ async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | 
     return collected
 
 
-async def _read_response(reader: asyncio.StreamReader) -> tuple[Any, bool]:
+async def _read_response(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
     """Return the content of a response, and whether the connection closes after it."""
     head = (await reader.readuntil(b"\r\n\r\n")).lower()
     length = int(head.partition(b"content-length:")[2].partition(b"\r\n")[0])
     body = await reader.readexactly(length)
     if not head.startswith(b"http/1.1 200 "):
         raise RuntimeError(f"request failed: {body!r}")
-    return msgspec.json.decode(body), b"connection: close" in head
+    return body, b"connection: close" in head

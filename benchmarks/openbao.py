@@ -50,21 +50,21 @@ def run_server(*, tls: bool = False, cores: int = 0) -> Iterator[tuple[int, psut
                 process.terminate()
 
 
-def build_request(port: int, path: str, body: Mapping[str, Any]) -> bytes:
+def build_request(port: int, path: str, body: Mapping[str, Any], token: str = _TOKEN) -> bytes:
     """Return a complete HTTP request."""
     content = json.dumps(body).encode()
     lines = (
         f"POST /v1/{path} HTTP/1.1",
         f"Host: 127.0.0.1:{port}",
-        f"X-Vault-Token: {_TOKEN}",
+        f"X-Vault-Token: {token}",
         "Content-Type: application/json",
         f"Content-Length: {len(content)}",
     )
     return "\r\n".join(lines).encode() + b"\r\n\r\n" + content
 
 
-def post(port: int, path: str, body: Mapping[str, Any], *, tls: bool = False) -> None:
-    """Send one request; raises RuntimeError if it fails."""
+def post(port: int, path: str, body: Mapping[str, Any], *, tls: bool = False) -> bytes:
+    """Send one request, and return the body of the response; raises RuntimeError if it fails."""
     connection = HTTPConnection("127.0.0.1", port, timeout=10)
     if tls:
         connection = HTTPSConnection("127.0.0.1", port, timeout=10, context=make_unverified_tls_context())
@@ -72,4 +72,6 @@ def post(port: int, path: str, body: Mapping[str, Any], *, tls: bool = False) ->
     response = connection.getresponse()
     if response.status >= 300:
         raise RuntimeError(f"{path}: {response.status} {response.read().decode()}")
+    content = response.read()
     connection.close()
+    return content

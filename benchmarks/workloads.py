@@ -51,6 +51,7 @@ class KeysteadServer(Server):
     """Keystead, with the processes of its database."""
 
     def __init__(self, service: Service, *database: psutil.Process) -> None:
+        self.service = service
         self._signer = make_root_signer(service)
         self.port = self._signer.port
         self.processes = (psutil.Process(service.process.pid), *database)
@@ -108,32 +109,35 @@ Load = Callable[[], list[Result]]
 def measure(options: Options) -> list[Figure]:
     """Return the results of all workloads. Each ratio compares a server with OpenBao in the same round."""
     with ExitStack() as stack:
-        servers = _start_servers(stack)
+        servers = start_servers(stack)
         slow_disk = {f"SQLite, syncs {SYNC_DELAY_MS} ms slower": _start_keystead_on_slow_disk(stack)}
         one_key = {name: _prepare_one_key(server, options) for name, server in (servers | slow_disk).items()}
-        figures = [*_compare("one key", one_key, options)]
+        figures = [*compare("one key", one_key, options)]
 
         keys = {name: server.create_keys(min(options.keys, MAX_KEYS)) for name, server in servers.items()}
         requests = {name: server.build_encrypt_requests(keys[name]) for name, server in servers.items()}
         first_use = {name: _prepare_first_use(server, requests[name], options) for name, server in servers.items()}
-        figures += _compare("first use", first_use, options)
+        figures += compare("first use", first_use, options)
         many_keys = {name: _prepare_many_keys(server, requests[name], options) for name, server in servers.items()}
-        figures += _compare(f"{len(keys[OPENBAO]):,} keys", many_keys, options)
+        figures += compare(f"{len(keys[OPENBAO]):,} keys", many_keys, options)
 
         signing = {name: server.build_sign_request() for name, server in servers.items()}
         alone = {name: partial(_sign_alone, server, signing[name], options) for name, server in servers.items()}
-        figures += _compare("RSA-4096 alone", alone, options)
+        figures += compare("RSA-4096 alone", alone, options)
         beside = {name: _prepare_neighbors(server, signing[name], options) for name, server in servers.items()}
-        return [*figures, *_compare("beside RSA-4096", beside, options)]
+        return [*figures, *compare("beside RSA-4096", beside, options)]
 
 
-def _start_servers(stack: ExitStack) -> dict[str, Server]:
+def start_servers(stack: ExitStack, *arguments: str) -> dict[str, Server]:
+    """Start OpenBao, and Keystead on each database engine with these arguments of ``keystead up``."""
     database = stack.enter_context(running_server("fsync=on"))
     postmaster = psutil.Process(int((database.data / "postmaster.pid").read_text().split()[0]))
     url = database.format_url(database.create_database())
     return {
-        "SQLite": KeysteadServer(stack.enter_context(run_temporary_keystead())),
-        "PostgreSQL": KeysteadServer(stack.enter_context(run_temporary_keystead("--database", url)), postmaster),
+        "SQLite": KeysteadServer(stack.enter_context(run_temporary_keystead(*arguments))),
+        "PostgreSQL": KeysteadServer(
+            stack.enter_context(run_temporary_keystead("--database", url, *arguments)), postmaster
+        ),
         OPENBAO: OpenBaoServer(*stack.enter_context(openbao.run_server())),
     }
 
@@ -148,23 +152,23 @@ def _start_keystead_on_slow_disk(stack: ExitStack) -> Server:
 
 def _prepare_one_key(server: Server, options: Options) -> Load:
     requests = server.build_encrypt_requests(server.create_keys(1))
-    return partial(_run_load, server, partial(apply_load, server.port, requests, options.seconds))
+    return partial(run_load, server, partial(apply_load, server.port, requests, options.seconds))
 
 
 def _prepare_first_use(server: Server, requests: Sequence[bytes], options: Options) -> Load:
     """Each round gets its own share of the keys. Only a key's first use in an hour is written to the database."""
     shuffled = random.Random(1).sample(requests, len(requests))  # noqa: S311 - not a secret
     shares = iter([shuffled[number :: options.rounds] for number in range(options.rounds)])
-    return lambda: _run_load(server, partial(send_each_once, server.port, next(shares)))
+    return lambda: run_load(server, partial(send_each_once, server.port, next(shares)))
 
 
 def _prepare_many_keys(server: Server, requests: Sequence[bytes], options: Options) -> Load:
     chosen = random.Random(1).choices(requests, k=3 * len(requests))  # noqa: S311 - not a secret
-    return partial(_run_load, server, partial(apply_load, server.port, chosen, options.seconds))
+    return partial(run_load, server, partial(apply_load, server.port, chosen, options.seconds))
 
 
 def _sign_alone(server: Server, request: bytes, options: Options) -> list[Result]:
-    return _run_load(server, partial(apply_load, server.port, [request], options.seconds, SIGNING_CONNECTIONS))
+    return run_load(server, partial(apply_load, server.port, [request], options.seconds, SIGNING_CONNECTIONS))
 
 
 def _prepare_neighbors(server: Server, sign_request: bytes, options: Options) -> Load:
@@ -183,7 +187,8 @@ def _prepare_neighbors(server: Server, sign_request: bytes, options: Options) ->
     return run
 
 
-def _run_load(server: Server, load: Callable[[], LoadResult]) -> list[Result]:
+def run_load(server: Server, load: Callable[[], LoadResult]) -> list[Result]:
+    """Run a load, and return its rate and the server's CPU time."""
     before = _read_cpu_seconds(server)
     result = load()
     microseconds = (_read_cpu_seconds(server) - before) * 1e6
@@ -201,7 +206,7 @@ def _read_cpu_seconds(server: Server) -> float:
     return seconds
 
 
-def _compare(workload: str, loads: Mapping[str, Load], options: Options) -> Iterator[Figure]:
+def compare(workload: str, loads: Mapping[str, Load], options: Options) -> Iterator[Figure]:
     """Run the loads in turn, and yield the medians of all rounds."""
     rounds = [{server: load() for server, load in loads.items()} for _ in range(options.rounds)]
     for index, (name, _, unit) in enumerate(rounds[0][OPENBAO]):

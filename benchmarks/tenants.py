@@ -1,0 +1,137 @@
+"""Compares Encrypt on each database engine with OpenBao, for tenants that each have a key, a policy and a caller."""
+
+import json
+import random
+from base64 import b64encode
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+import boto3
+
+from benchmarks import openbao, workloads
+from benchmarks.client import send_requests
+from benchmarks.load import apply_load, send_each_once
+from benchmarks.report import Figure, Options
+from benchmarks.service import make_root_signer
+from keystead.core.objects.documents import parse_document
+from tests.acceptance.service import Service
+
+TENANT_COUNTS: Final = (500, 5_000)
+_WARM_UP_REQUESTS_PER_TENANT: Final = 8
+_IAM: Final = "arn:aws:iam::000000000000"
+_PLAINTEXT: Final = b64encode(bytes(64)).decode()
+_ADMINISTRATION: Final = "Create Describe Enable List Put Update Revoke Disable Get Delete Tag Untag Schedule Cancel"
+
+Tenant = Callable[[], list[bytes]]
+"""Returns a newly signed Encrypt request, because signatures expire."""
+
+
+def measure(options: Options) -> list[Figure]:
+    """Return rates, CPU time and memory. Each ratio compares a server with OpenBao in the same round."""
+    names = [f"tenant-{number}" for number in range(min(options.keys, max(TENANT_COUNTS)))]
+    figures: list[Figure] = []
+    with ExitStack() as stack:
+        servers = workloads.start_servers(stack, "--identity", "--identity-port", "0")
+        tenants = {label: _create_tenants(server, names) for label, server in servers.items()}
+        for count in sorted({min(count, len(names)) for count in TENANT_COUNTS}):
+            loads = {label: _warm_up(server, tenants[label][:count], options) for label, server in servers.items()}
+            figures += workloads.compare(f"{count:,} tenants", loads, options)
+    return figures
+
+
+def _create_tenants(server: workloads.Server, names: Sequence[str]) -> list[Tenant]:
+    if isinstance(server, workloads.KeysteadServer):
+        return _create_keystead_tenants(server.service, names)
+    return [_create_openbao_tenant(server.port, name) for name in names]
+
+
+def _create_keystead_tenants(service: Service, names: Sequence[str]) -> list[Tenant]:
+    root = make_root_signer(service)
+    endpoint = service.environment["AWS_ENDPOINT_URL_STS"]
+    iam = boto3.Session(root.access_key_id, root.secret_access_key).client("iam", root.region, endpoint_url=endpoint)
+    iam.create_user(UserName="application")
+    trust = {"Effect": "Allow", "Principal": {"AWS": f"{_IAM}:user/application"}, "Action": "sts:AssumeRole"}
+    for role in ("tenant", "administrator"):
+        iam.create_role(RoleName=role, AssumeRolePolicyDocument=_format_policy(trust))
+    access = iam.create_access_key(UserName="application")["AccessKey"]
+    user = replace(
+        root, endpoint=endpoint, access_key_id=access["AccessKeyId"], secret_access_key=access["SecretAccessKey"]
+    )
+
+    forms = [{"Action": "AssumeRole", "RoleArn": f"{_IAM}:role/tenant", "RoleSessionName": name} for name in names]
+    sessions = send_requests(user.port, user.sign_sts_forms(forms), decode=parse_document)
+    policies = [{"Policy": build_key_policy(name)} for name in names]
+    keys = send_requests(root.port, root.sign_requests("CreateKey", policies))
+    tenants: list[Tenant] = []
+    for name, session, key in zip(names, sessions, keys, strict=True):
+        caller = replace(
+            root,
+            access_key_id=session.findtext(".//{*}AccessKeyId"),
+            secret_access_key=session.findtext(".//{*}SecretAccessKey"),
+            session_token=session.findtext(".//{*}SessionToken"),
+        )
+        body = {"KeyId": key["KeyMetadata"]["KeyId"], "Plaintext": _PLAINTEXT, "EncryptionContext": {"tenant": name}}
+        tenants.append(partial(caller.sign_requests, "Encrypt", [body]))
+    return tenants
+
+
+def build_key_policy(tenant: str) -> str:
+    """Return a policy with the usual four statements. One of them requires the tenant's encryption context."""
+    return _format_policy(
+        _allow("Account", "root", "*"),
+        _allow("Administration", "role/administrator", *[f"{verb}*" for verb in _ADMINISTRATION.split()]),
+        _allow("Use", "role/tenant", "Encrypt", "Decrypt", "ReEncrypt*", "GenerateDataKey*", "DescribeKey")
+        | {"Condition": {"StringEquals": {"kms:EncryptionContext:tenant": tenant}}},
+        _allow("Grants", "role/tenant", "CreateGrant", "ListGrants", "RevokeGrant")
+        | {"Condition": {"Bool": {"kms:GrantIsForAWSResource": "true"}}},
+    )
+
+
+def _allow(sid: str, principal: str, *actions: str) -> dict[str, Any]:
+    return {
+        "Sid": sid,
+        "Effect": "Allow",
+        "Principal": {"AWS": f"{_IAM}:{principal}"},
+        "Action": [f"kms:{action}" for action in actions],
+        "Resource": "*",
+    }
+
+
+def _format_policy(*statements: dict[str, Any]) -> str:
+    return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2)
+
+
+def _create_openbao_tenant(port: int, name: str) -> Tenant:
+    operations = ("encrypt", "decrypt", "rewrap", "datakey/plaintext")
+    rules = {f"transit/{operation}/{name}": {"capabilities": ["update"]} for operation in operations}
+    openbao.post(port, f"transit/keys/{name}", {})
+    openbao.post(port, f"sys/policies/acl/{name}", {"policy": json.dumps({"path": rules})})
+    token = json.loads(openbao.post(port, "auth/token/create", {"policies": [name]}))["auth"]["client_token"]
+    body = {"plaintext": _PLAINTEXT, "associated_data": b64encode(name.encode()).decode()}
+    return lambda: [openbao.build_request(port, f"transit/encrypt/{name}", body, token)]
+
+
+def _warm_up(server: workloads.Server, tenants: Sequence[Tenant], options: Options) -> workloads.Load:
+    """Record each key's first use and fill the caches, and return the load to measure."""
+    order = random.Random(1)  # noqa: S311 - not a secret
+
+    def draw_requests() -> list[bytes]:
+        requests = [request for tenant in tenants for request in tenant()] * _WARM_UP_REQUESTS_PER_TENANT
+        order.shuffle(requests)
+        return requests
+
+    def run() -> list[workloads.Result]:
+        results = workloads.run_load(server, partial(apply_load, server.port, draw_requests(), options.seconds))
+        return [*results, workloads.Result("memory", _read_memory_bytes(server) / 2**20, "MiB")]
+
+    send_each_once(server.port, draw_requests())
+    return run
+
+
+def _read_memory_bytes(server: workloads.Server) -> int:
+    """Return the memory of the server without its database. Pages that its processes share count once."""
+    parent = server.processes[0]
+    return sum(process.memory_full_info().pss for process in (parent, *parent.children(recursive=True)))
