@@ -278,11 +278,15 @@ def _format_type(annotation: ast.expr) -> str:
     return ast.unparse(annotation)
 
 
+def _list_class_body(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> list[ast.stmt]:
+    private = [ast.unparse(base) for base in struct.bases if ast.unparse(base).startswith("_")]
+    return [*struct.body, *chain.from_iterable(_list_class_body(classes[name], classes) for name in private)]
+
+
 def _render_configuration_section(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> str:
     """Return the section for a class. Fields of a private base class come last, because it has no section."""
     title = (ast.get_docstring(struct) or "").rstrip(".")
-    private = [ast.unparse(base) for base in struct.bases if ast.unparse(base).startswith("_")]
-    body = [*struct.body, *chain.from_iterable(classes[name].body for name in private)]
+    body = _list_class_body(struct, classes)
     rows = []
     for index, node in enumerate(body):
         if isinstance(node, ast.AnnAssign):

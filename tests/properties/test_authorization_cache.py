@@ -11,6 +11,7 @@ from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate
 from keystead.core.policy.request import EvaluationRequest, RequestContext
 from keystead.errors import ServiceError
+from keystead.primitives.cache import CacheBudget
 from tests.properties.test_policy import CONTEXTS, EVALUATION_INPUTS, KEYS, Grants
 from tests.simulators.operations import SimulatedService
 from tests.unit.core.policy.world import Json, describe_decision, make_key_policy, make_statement
@@ -61,7 +62,7 @@ def test_a_decision_depends_only_on_the_values_that_were_read(
 @given(st.lists(POLICIES, min_size=2, max_size=2), st.lists(REQUESTS, max_size=12))
 def test_cached_decisions_equal_fresh_ones(written: list[str], asked: list[tuple[int, dict[str, str]]]) -> None:
     """For the policies of two keys and requests in any order."""
-    services = [SimulatedService(policies=PolicyAuthorizer(most)) for most in (0, 2**20)]
+    services = [SimulatedService(policies=PolicyAuthorizer(CacheBudget(most))) for most in (0, 2**20)]
     keys = [[service.create(policy=policy) for policy in written] for service in services]
 
     def verdict(place: int, key: int, context: dict[str, str]) -> str:

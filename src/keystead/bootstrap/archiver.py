@@ -12,7 +12,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
-from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -40,6 +40,7 @@ def serve(config: Path) -> int:
     """Run the archiver until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
     configuration = load(config, AuditConfiguration)
+    apply_cache_setting(configuration.cache_mib)
     disk = HostDisk(Path(configuration.directory))
     disk.lock()
     log = ServiceLog("audit", HostClock())

@@ -18,7 +18,7 @@ from keystead.bootstrap.runtime import prefork, service_config
 from keystead.bootstrap.runtime.audit_export import serve_audit_trail
 from keystead.bootstrap.runtime.loop_thread import run_on_own_thread
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
-from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core import metrics
 from keystead.core.audit.identity_events import build_event_for_local_action
@@ -58,6 +58,7 @@ def serve(config_path: Path) -> int:
     disable_memory_dumps()  # first, so that it also applies if loading the configuration fails
     configuration = other_hosts.load_config_with_peer_addresses(config_path, schema.AuthenticationConfiguration)
     process_count = cores.compute_authentication_service_count(cores.resolve_core_count(configuration.cores))
+    apply_cache_setting(configuration.cache_mib, process_count)
     process_number = prefork.start_workers(
         process_count, "authentication", configuration.listen, configuration.monitoring
     )

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
-from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.audit.archiving import RetentionPolicy
@@ -33,6 +33,7 @@ def serve(config: Path) -> int:
     """Run the event reader until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
     configuration = load(config, EventsConfiguration)
+    apply_cache_setting(configuration.cache_mib)
     domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
     HostDisk(Path(configuration.directory)).lock()
     os.nice(_NICE_INCREMENT)

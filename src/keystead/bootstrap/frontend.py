@@ -13,7 +13,7 @@ import msgspec
 from keystead import __version__
 from keystead.bootstrap.runtime import prefork, service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
-from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
+from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, serve_until_stopped
 from keystead.bootstrap.runtime.served_region import (
     SINGLE_WORKER_SETTINGS,
     ServedRegion,
@@ -94,6 +94,7 @@ def serve(config: Path) -> int:
             CacheVersionTable(SystemRandomness()),
             RequestActivity(),
         )
+    apply_cache_setting(configuration.cache_mib, count)
     number = prefork.start_workers(count, "cryptography", configuration.monitoring)
     return _run_worker(config, configuration, number, shared)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
-from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
+from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, serve_until_stopped
 from keystead.bootstrap.runtime.served_region import build_components_for_region, require_readable_key_repository
 from keystead.core import metrics
 from keystead.core.ports import Network
@@ -42,6 +42,7 @@ def serve(config: Path) -> int:
     """Run a KMIP service until a signal stops it, then finish the requests in flight; raises OperatorError."""
     harden_process(strict=False)
     configuration = other_hosts.load_config_with_peer_addresses(config, schema.KmipConfiguration)
+    apply_cache_setting(configuration.cache_mib)
     certificate = ReloadableCertificate(configuration.tls_cert, configuration.tls_key)
     identity = service_config.load_operator_identity(configuration.operator_key)
     clock, randomness, network = system.HostClock(), SystemRandomness(), UnixNetwork()

@@ -20,7 +20,7 @@ from msgspec.structs import asdict
 
 from keystead.bootstrap.runtime.audit_export import serve_audit_trail
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
-from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.process import apply_cache_setting, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.bootstrap.runtime.trust_anchors import TrustedRegions, load_trusted_key, watch_partner_domains
 from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
@@ -56,7 +56,9 @@ _DOMAIN_ID_BYTES = 32
 
 def serve(config: Path) -> int:
     """Run the security module until a signal stops it; raises OperatorError."""
-    run_module(load(config, ModuleConfiguration), SystemRandomness())
+    configuration = load(config, ModuleConfiguration)
+    apply_cache_setting(configuration.cache_mib)
+    run_module(configuration, SystemRandomness())
     return 0
 
 

@@ -13,7 +13,7 @@ from aiohttp.web import Server
 
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
-from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.served_region import (
     ServedRegion,
     build_components_for_region,
@@ -85,6 +85,7 @@ def serve(config: Path) -> int:
     """Run a storage service until a signal stops it, then finish the requests in flight; raises OperatorError."""
     harden_process(strict=False)
     configuration = other_hosts.load_config_with_peer_addresses(config, schema.StorageConfiguration)
+    apply_cache_setting(configuration.cache_mib)
     certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
     require_tls_unless_loopback(configuration.host, tls=certificate is not None)
     identity = service_config.load_operator_identity(configuration.operator_key)

@@ -71,6 +71,21 @@ OPEN_FILE_DESCRIPTORS_METRIC: Final = _define_common_metric("gauge", "process_op
 PROCESS_START_TIME_METRIC: Final = _define_common_metric(
     "gauge", "process_start_time_seconds", "Process start time, as Unix time"
 )
+CACHE_BUDGET_BYTES_METRIC: Final = _define_common_metric(
+    "gauge", "keystead_cache_budget_bytes", "Memory that all caches may use together"
+)
+CACHE_BYTES_METRIC: Final = _define_common_metric(
+    "gauge", "keystead_cache_bytes", "Upper estimate of a cache's memory", "cache"
+)
+CACHE_HITS_METRIC: Final = _define_common_metric(
+    "counter", "keystead_cache_hits_total", "Lookups that found an entry", "cache"
+)
+CACHE_MISSES_METRIC: Final = _define_common_metric(
+    "counter", "keystead_cache_misses_total", "Lookups that found no entry", "cache"
+)
+CACHE_EVICTIONS_METRIC: Final = _define_common_metric(
+    "counter", "keystead_cache_evictions_total", "Entries removed because the budget was full", "cache"
+)
 
 FRONT_END_REQUESTS_METRIC: Final = _define_front_end_metric(
     "counter",

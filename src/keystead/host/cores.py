@@ -44,18 +44,21 @@ def resolve_core_count(cores: int) -> int:
 
 def count_usable_cores(root: Path = Path("/")) -> int:
     """Return the number of cores that this process may use, given its affinity and its cgroup quotas."""
-    return max(1, int(min([len(os.sched_getaffinity(0)), *_read_cpu_quotas(root)])))
+    quotas = read_cgroup_limits(root, "cpu", _read_cgroup_v1_cpu_quota, _read_cgroup_v2_cpu_quota)
+    return max(1, int(min([len(os.sched_getaffinity(0)), *quotas])))
 
 
-def _read_cpu_quotas(root: Path) -> Iterator[float]:
-    """Yield each CPU quota that limits this process, in cores. Quotas of parent groups apply too."""
+def read_cgroup_limits(
+    root: Path, controller: str, read_v1: Callable[[Path], float], read_v2: Callable[[Path], float]
+) -> Iterator[float]:
+    """Yield the limits that a controller puts on this process: that of its own group, and then those of the parents."""
     with suppress(OSError, ValueError):  # a host without control groups, or of another kind
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
             if controllers == "":
-                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup", path, _read_cgroup_v2_cpu_quota)
-            elif "cpu" in controllers.split(","):
-                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup/cpu", path, _read_cgroup_v1_cpu_quota)
+                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup", path, read_v2)
+            elif controller in controllers.split(","):
+                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup" / controller, path, read_v1)
 
 
 def _read_cgroup_hierarchy_quotas(mounted: Path, path: str, read: Callable[[Path], float]) -> Iterator[float]:

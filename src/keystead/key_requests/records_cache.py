@@ -9,7 +9,6 @@ The records that concurrent requests lack are read with one statement.
 Any request that may be served from the cache may also be served from a database standby while there is no primary.
 """
 
-from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Final, Generic, TypeAlias, TypeVar
@@ -21,6 +20,7 @@ from keystead.errors import RepositoryUnavailable
 from keystead.identifiers import KeyId
 from keystead.key_requests.batching import Batcher
 from keystead.key_requests.ports import StandbyDatabases
+from keystead.primitives.cache import Cache
 from keystead.transport.replies import PendingReply
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 
@@ -30,8 +30,8 @@ _RecordBatcher: TypeAlias = Batcher[RecordQuery, FoundRecord | None]
 
 CACHE_TTL_SECONDS: Final = 1.0
 """A change made by a front end on another host may go unnoticed for this long."""
-MAX_CACHE_ENTRIES: Final = 8192
-"""Applies separately to key records and to aliases."""
+_LOOKUP_BYTES: Final = 1_000
+"""The memory of an entry without the record: the key ID or alias, its owner and its age."""
 DATABASE_REPLICATION_TIMEOUT_SECONDS: Final = 5.0
 """How long to wait for a record to become durable. Commits block while the database has no synchronous standby."""
 
@@ -51,8 +51,8 @@ class RecordsCache:
         """None if the database has no standby that may be read."""
         self._clock = clock
         self._stamps = stamps
-        self._records: _TtlCache[KeyId, tuple[KeyOwner | None, KeyRecord]] = _TtlCache()
-        self._aliases: _TtlCache[AliasQuery, KeyId] = _TtlCache()
+        self._records: _TtlCache[KeyId, tuple[KeyOwner | None, KeyRecord]] = _TtlCache("records")
+        self._aliases: _TtlCache[AliasQuery, KeyId] = _TtlCache("aliases")
         self._reads: _RecordBatcher = Batcher(partial(self._read_batch, reader))
         self._lagging_reads: _RecordBatcher = Batcher(self._read_lagging_batch)
         # One at a time, so that they do not take all database connections while commits are blocked.
@@ -112,7 +112,9 @@ class RecordsCache:
         for query, found in zip(queries, results, strict=True):
             if isinstance(found, FoundRecord):
                 owner = query.owner if isinstance(query, KeyIdQuery) else None
-                self._records.put(found.key_id, (owner, found.record), now, get_stamp(found.key_id))
+                self._records.put(
+                    found.key_id, (owner, found.record), now, get_stamp(found.key_id), found.record.memory_bytes
+                )
                 if isinstance(query, AliasQuery):
                     self._aliases.put(query, found.key_id, now, get_stamp(query))
         return results
@@ -126,24 +128,23 @@ class RecordsCache:
 
 
 class _TtlCache(Generic[K, V]):
-    """Values in insertion order, so that the oldest are evicted first."""
+    """Values that are valid for CACHE_TTL_SECONDS, and only while their stamp is unchanged."""
 
-    __slots__ = ("_values",)
+    __slots__ = ("_last_sweep", "_values")
 
-    def __init__(self) -> None:
-        self._values: OrderedDict[K, tuple[float, V, int]] = OrderedDict()
+    def __init__(self, name: str) -> None:
+        self._values: Cache[K, tuple[float, V, int]] = Cache(name)
+        self._last_sweep = 0.0
 
     def get(self, key: K, now: float, stamp: int) -> V | None:
+        found = self._values.peek(key)
+        if found is not None and (now - found[0] > CACHE_TTL_SECONDS or found[2] != stamp):
+            self._values.discard(key)  # so that the lookup counts as a miss
         found = self._values.get(key)
-        if found is None or now - found[0] > CACHE_TTL_SECONDS or found[2] != stamp:
-            return None
-        return found[1]
+        return None if found is None else found[1]
 
-    def put(self, key: K, value: V, now: float, stamp: int) -> None:
-        self._values.pop(key, None)
-        self._values[key] = (now, value, stamp)
-        while self._should_evict(oldest := next(iter(self._values)), now):
-            del self._values[oldest]
-
-    def _should_evict(self, oldest: K, now: float) -> bool:
-        return len(self._values) > MAX_CACHE_ENTRIES or now - self._values[oldest][0] > CACHE_TTL_SECONDS
+    def put(self, key: K, value: V, now: float, stamp: int, size_bytes: int = 0) -> None:
+        if now - self._last_sweep > CACHE_TTL_SECONDS:
+            self._last_sweep = now
+            self._values.discard_if(lambda found: now - found[0] > CACHE_TTL_SECONDS)
+        self._values.put(key, (now, value, stamp), _LOOKUP_BYTES + size_bytes)

@@ -1,6 +1,7 @@
 """How a role lets others watch it."""
 
 import asyncio
+import re
 import socket
 from pathlib import Path
 from urllib.request import urlopen
@@ -34,7 +35,7 @@ def test_metrics_are_served_on_socket_and_port_until_the_service_stops(tmp_path:
     values = {sample.metric: sample.value for sample in report.samples}
     assert (values["keystead_http_connections"], values["process_start_time_seconds"]) == (3, 5)
     assert min(values[f"process_{name}"] for name in ("cpu_seconds_total", "resident_memory_bytes", "open_fds")) > 0
-    assert {line.partition(" ")[0] for line in page.splitlines() if line[0] != "#"} == {*values, "keystead_ready"}
+    assert {re.split("[ {]", line)[0] for line in page.splitlines() if line[0] != "#"} == {*values, "keystead_ready"}
     with pytest.raises(OSError, match="refused"):
         urlopen(f"http://127.0.0.1:{port}/metrics")
 

@@ -3,15 +3,13 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-import pytest
-
 from keystead.core.keys.record import AliasChange, KeyOwner, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import AliasQuery, KeyIdQuery
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
-from keystead.key_requests import records_cache
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
+from tests.cache_memory import expect_full_charge
 from tests.simulators.simulated_host import SettableClock
 from tests.unit.services.frontend.fakes import (
     ACCOUNT,
@@ -58,16 +56,13 @@ async def make_repository() -> PausingRepository:
     return repository
 
 
-def test_the_number_of_cached_records_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The oldest go first; so memory is bounded whatever is asked."""
-    monkeypatch.setattr(records_cache, "MAX_CACHE_ENTRIES", 3)
-
+def test_cached_records_are_charged_to_the_budget() -> None:
     async def script() -> None:
         cache = RecordsCache(await make_repository(), SettableClock(), CacheVersionTable(SystemRandomness()))
-        for key_id in (*IDS[:3], IDS[0], IDS[3]):
-            await cache.read_record(KeyIdQuery(key_id))
-        kept = [cache.get_cached_record(key_id) is not None for key_id in IDS]
-        assert kept == [True, False, True, True]
+        with expect_full_charge():
+            for key_id in IDS:
+                await cache.read_record(KeyIdQuery(key_id))
+        assert not any(map(cache.get_cached_record, IDS))
 
     asyncio.run(script())
 

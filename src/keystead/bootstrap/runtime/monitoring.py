@@ -11,6 +11,7 @@ from keystead.core import metrics
 from keystead.core.metrics import Sample
 from keystead.core.ports import Clock
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.primitives.cache import PROCESS_BUDGET
 from keystead.transport.monitoring import ReadReport, ReportSender, read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address
 
@@ -37,7 +38,8 @@ async def serve_monitoring(
 
     async def report() -> MonitoringReport:
         service_report = await read()
-        return MonitoringReport(service_report.problem, (*service_report.samples, *_read_process_samples(started)))
+        samples = (*service_report.samples, *_read_process_samples(started), *_read_cache_samples())
+        return MonitoringReport(service_report.problem, samples)
 
     listener = None
     if monitoring is not None:
@@ -78,3 +80,13 @@ def _read_process_samples(started: float) -> Iterator[Sample]:
             int((_PROC_SELF_DIRECTORY / "statm").read_text().split()[1]) * PAGESIZE
         )
         yield metrics.OPEN_FILE_DESCRIPTORS_METRIC.sample(sum(1 for _ in (_PROC_SELF_DIRECTORY / "fd").iterdir()))
+
+
+def _read_cache_samples() -> Iterator[Sample]:
+    yield metrics.CACHE_BUDGET_BYTES_METRIC.sample(PROCESS_BUDGET.limit_bytes)
+    for name, statistics in list(PROCESS_BUDGET.statistics.items()):
+        if statistics.hits or statistics.misses or statistics.size_bytes:  # a service imports caches that it never uses
+            yield metrics.CACHE_BYTES_METRIC.sample(statistics.size_bytes, name)
+            yield metrics.CACHE_HITS_METRIC.sample(statistics.hits, name)
+            yield metrics.CACHE_MISSES_METRIC.sample(statistics.misses, name)
+            yield metrics.CACHE_EVICTIONS_METRIC.sample(statistics.evictions, name)

@@ -23,7 +23,9 @@ from keystead.bootstrap import ServiceName
 from keystead.core import failpoints, log_throttle, ports
 from keystead.core.printable import escape_unprintable_json
 from keystead.errors import OperatorError
+from keystead.host.memory import choose_cache_budget
 from keystead.host.terminal import convert_os_error, print_message, report_startup_error
+from keystead.primitives.cache import PROCESS_BUDGET
 
 T = TypeVar("T")
 _GC_GENERATION_0_THRESHOLD: Final = 20_000
@@ -214,6 +216,7 @@ def run_service(service: str, config: Path, supervisor: int | None = None) -> in
         arm_failpoints(os.environ)
         request_long_scheduler_slices()
         raise_file_descriptor_limit()
+        PROCESS_BUDGET.limit_bytes = choose_cache_budget(runs_alone=supervisor is None)
         entry_point = import_module(f"keystead.bootstrap.{ServiceName(service).entry_point}")
         # The collection before the event loop starts would otherwise scan all loaded modules.
         gc.freeze()
@@ -226,6 +229,14 @@ def run_service(service: str, config: Path, supervisor: int | None = None) -> in
     if supervisor is not None:
         report_startup_error(supervisor, problem)
     return 1
+
+
+def apply_cache_setting(cache_mib: int | None, workers: int = 1) -> None:
+    """Replace the default budget of the caches if the configuration sets one, or if the service has several workers."""
+    if cache_mib is not None:
+        PROCESS_BUDGET.limit_bytes = cache_mib * 2**20 // workers
+    elif workers > 1:
+        PROCESS_BUDGET.limit_bytes = choose_cache_budget(runs_alone=False)
 
 
 def raise_file_descriptor_limit() -> None:

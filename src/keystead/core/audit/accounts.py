@@ -5,7 +5,6 @@ which the caller was authorized to use. As in AWS CloudTrail, those other accoun
 """
 
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
 from math import inf
 from typing import Final, Literal
 
@@ -16,6 +15,7 @@ from keystead.core.audit.blocks import AuditRecord, AuditRecordsForAccount, Hash
 from keystead.core.audit.unstored_changes import is_correction
 from keystead.core.ports import Buffer
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, decode_caller_claims, encode_caller_claims
+from keystead.primitives.cache import cache_results
 
 MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP: Final = 3
 """Lowest format level at which modules separate audit records by account, as LookupEvents requires."""
@@ -131,17 +131,16 @@ def _append_encoded_records(uses: AuditRecordsForAccount, written: list[bytes]) 
     return HashChainHead(uses.last_sequence_number, blocks.compute_account_digest(content))
 
 
-@lru_cache(1024)
 def _get_owner_account(arn: str) -> str:
     return "".join(arn.split(":", _ARN_ACCOUNT_INDEX + 1)[_ARN_ACCOUNT_INDEX : _ARN_ACCOUNT_INDEX + 1])
 
 
-@lru_cache(1024)
+@cache_results("claims", lambda _account, claims: 200 + len(claims))
 def _get_caller_account(standing: bytes) -> str:
     return decode_caller_claims(standing).account
 
 
-@lru_cache(1024)
+@cache_results("claims", lambda reduced, claims: 200 + len(reduced) + len(claims))
 def _anonymize_claims(standing: bytes) -> bytes:
     """Reduce a caller's claims to those that other accounts may see: account, principal ID and request origin."""
     claims = decode_caller_claims(standing)

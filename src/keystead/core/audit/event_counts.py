@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Iterable
-from functools import lru_cache
 from typing import NamedTuple
 
 import msgspec
@@ -17,6 +16,7 @@ from keystead.core.protocols.event_counts import TIME_SLOT_DURATION_MS, AuditTra
 from keystead.core.protocols.proof import decode_caller_claims
 from keystead.errors import FormatError
 from keystead.identifiers import ModuleId
+from keystead.primitives.cache import cache_results
 
 
 class CounterKey(NamedTuple):
@@ -49,7 +49,7 @@ def count_records(records: AuditRecordsForAccount) -> Counter[CounterKey]:
     return changes
 
 
-@lru_cache(1024)
+@cache_results("claims", lambda _names, encoded: 700 + len(encoded))
 def _parse_caller_and_operation(encoded: bytes) -> tuple[str, str, str, str]:
     """Return the account, caller name, session name and operation from an audit record's encoded request details."""
     claims = decode_caller_claims(encoded)

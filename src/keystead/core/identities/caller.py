@@ -6,15 +6,19 @@ This is the only file of the package that the security module loads, so it must 
 from keystead.core.policy.document import PolicyKind
 from keystead.core.policy.principals import Principal, build_principal
 from keystead.core.protocols.proof import IdentityPolicyClaims
+from keystead.primitives.cache import cache_results
 
 
 def build_caller_principal(arn: str, attached: IdentityPolicyClaims | None) -> Principal:
     """Return the calling principal with all of its names; raises FormatError for an ARN that cannot make requests."""
     if attached is None:
-        return build_principal(arn)
-    return build_principal(
-        arn, role=attached.role or None, unique_id=attached.unique_id, bounded=bool(attached.boundary)
-    )
+        return _build_cached_principal(arn, "", None, False)  # noqa: FBT003 - the cache takes no keywords
+    return _build_cached_principal(arn, attached.role, attached.unique_id, bool(attached.boundary))
+
+
+@cache_results("principals", lambda _principal, arn, role, *_: 1_000 + 2 * len(arn) + len(role))
+def _build_cached_principal(arn: str, role: str, unique_id: str | None, bounded: bool) -> Principal:  # noqa: FBT001 - as above
+    return build_principal(arn, role=role or None, unique_id=unique_id, bounded=bounded)
 
 
 def list_attached_policies(

@@ -1,7 +1,7 @@
 """Detects KMIP clients whose policies cannot let them get any object."""
 
 from collections.abc import Iterable
-from functools import lru_cache
+from sys import getsizeof
 from typing import Final
 
 from keystead.core.policy.budget import PolicyEvaluationBudget
@@ -9,9 +9,9 @@ from keystead.core.policy.compiled import covers_action
 from keystead.core.policy.document import Effect, PolicyKind, parse_policy
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import ServiceError
+from keystead.primitives.cache import cache_results
 
 _ACTION_OF_GET: Final = "kms:Decrypt"
-_MAX_CACHED_POLICIES: Final = 256
 
 
 def may_get_objects(attached: IdentityPolicyClaims) -> bool:
@@ -28,7 +28,7 @@ def _has_allowing_policy(policies: Iterable[str]) -> bool:
     return any(map(_has_allowing_statement, policies))
 
 
-@lru_cache(_MAX_CACHED_POLICIES)
+@cache_results("policy_facts", lambda _result, policy: getsizeof(policy))
 def _has_allowing_statement(policy: str) -> bool:
     budget = PolicyEvaluationBudget()
     try:

@@ -5,7 +5,8 @@ that trusted the old user.
 """
 
 from collections.abc import Iterable
-from functools import lru_cache, partial
+from functools import partial
+from sys import getsizeof
 from typing import Final
 
 from keystead.core.identities.issuers import Issuers
@@ -13,7 +14,7 @@ from keystead.core.identities.policy_validation import require_valid_sids
 from keystead.core.identities.principals import PrincipalNameIndex
 from keystead.core.identities.web_trust import list_providers, reject_overbroad_oidc_trust_policy
 from keystead.core.objects.conditions import list_policy_condition_keys
-from keystead.core.policy.compiled import CompiledPolicy, compile_policy
+from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estimate_cached_policy_bytes
 from keystead.core.policy.document import PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
 from keystead.core.policy.malformed import build_malformed_policy_error, quote_value
 from keystead.core.policy.named_principals import (
@@ -21,8 +22,8 @@ from keystead.core.policy.named_principals import (
     rename_principals_in_policy,
     replace_arns_by_ids,
 )
+from keystead.primitives.cache import cache_results
 
-_MAX_CACHED_POLICIES: Final = 1_024
 TRUST_CONDITION_KEYS: Final = frozenset(
     (
         # the caller
@@ -82,13 +83,13 @@ def render_trust_policy(stored: str, names: PrincipalNameIndex) -> str:
     return rename_principals_in_policy(stored, lambda name: arns.get(name, name))
 
 
-@lru_cache(_MAX_CACHED_POLICIES)
+@cache_results("policies", estimate_cached_policy_bytes)
 def compile_trust_policy(stored: str) -> CompiledPolicy:
     """Compile a stored trust policy for evaluation."""
     return compile_policy(parse_policy(stored, PolicyKind.TRUST))
 
 
-@lru_cache(_MAX_CACHED_POLICIES)
+@cache_results("policy_facts", lambda keys, stored: sum(map(getsizeof, (stored, keys, *keys))))
 def list_condition_keys(stored: str) -> tuple[str, ...]:
     """Return the condition keys that a stored trust policy depends on."""
     return list_policy_condition_keys(parse_policy(stored, PolicyKind.TRUST))

@@ -6,7 +6,7 @@ claim that the operator has declared as proof of membership.
 
 import re
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
+from sys import getsizeof
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,8 +18,8 @@ from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement, parse_policy
 from keystead.core.policy.malformed import build_malformed_policy_error
+from keystead.primitives.cache import cache_results
 
-_MAX_CACHED_POLICIES: Final = 1_024
 _MAX_SUBJECT_CHARACTERS_IN_ERROR: Final = 100
 _FEDERATED_PREFIX: Final = "Federated "
 _PROVIDER_ARN_MARKER: Final = ":oidc-provider/"
@@ -92,7 +92,11 @@ def compile_web_trust_policy(stored: str, issuer: Issuer, withheld_keys: frozens
     return _compile_for_issuer(stored, replace(issuer, keys=(), audiences=()), withheld_keys)
 
 
-@lru_cache(_MAX_CACHED_POLICIES)
+def _estimate_entry_bytes(policy: CompiledPolicy, stored: str, issuer: Issuer, withheld_keys: frozenset[str]) -> int:
+    return policy.memory_bytes + sum(map(getsizeof, (stored, repr(issuer), withheld_keys, *withheld_keys)))
+
+
+@cache_results("policies", _estimate_entry_bytes)
 def _compile_for_issuer(stored: str, issuer: Issuer, withheld_keys: frozenset[str]) -> CompiledPolicy:
     document = parse_policy(stored, PolicyKind.TRUST)
     statements = []

@@ -1,6 +1,5 @@
 """Encodes the tags, aliases and grants of a key: canonical MessagePack, or no bytes if there are none."""
 
-from functools import lru_cache
 from itertools import pairwise
 from typing import Annotated, Final, Literal, TypeVar
 
@@ -10,13 +9,9 @@ from keystead.core.encoding import StrictCodec
 from keystead.core.protocols.aws_json.shapes import GrantOperation
 from keystead.errors import FormatError, RecordError
 from keystead.identifiers import AccountId, AliasName
+from keystead.primitives.cache import cache_results
 
 T = TypeVar("T")
-
-ALIAS_CACHE_ENTRIES: Final = 100
-"""Size of the cache of decoded alias lists. It equals the largest page of ListAliases, which decodes a key's aliases
-once for every entry on the page.
-"""
 
 
 class KeyTag(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -80,7 +75,7 @@ def encode_aliases(aliases: tuple[KeyAlias, ...]) -> bytes:
     return _ALIASES_CODEC.encode(tuple(sorted(aliases, key=_get_alias_name))) if aliases else b""
 
 
-@lru_cache(maxsize=ALIAS_CACHE_ENTRIES)
+@cache_results("aliases", lambda aliases, encoded: 300 * (1 + len(aliases)) + 2 * len(encoded))
 def decode_aliases(encoded: bytes) -> tuple[KeyAlias, ...]:
     """Decode aliases, sorted by name; raises RecordError for anything but the output of ``encode_aliases``."""
     aliases = _decode_attachment(_ALIASES_CODEC, encoded)

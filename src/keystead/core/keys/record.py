@@ -56,6 +56,16 @@ class KeyRecord(msgspec.Struct, frozen=True, array_like=True):
     """The policy, grants, tags and other attachments, by kind; in a request to a module, only what the operation needs.
     """
 
+    @property
+    def memory_bytes(self) -> int:
+        """An upper estimate."""
+        return len(self.head) + _estimate_parts_bytes(self.tokens, self.attachments)
+
+
+def _estimate_parts_bytes(tokens: Mapping[int, bytes], attachments: Mapping[str, bytes]) -> int:
+    parts = (*tokens.values(), *attachments.values())
+    return 500 + 130 * len(parts) + sum(map(len, parts))
+
 
 class KeyChange(msgspec.Struct, frozen=True, array_like=True):
     """The next state of one key, as built by a security module."""
@@ -131,9 +141,9 @@ class VerifiedKeyRecord(msgspec.Struct, frozen=True, gc=False):
         return hash(self.sealed)
 
     @property
-    def size(self) -> int:
-        """Size of the record in bytes."""
-        return len(self.sealed) + sum(map(len, self.tokens.values())) + sum(map(len, self.attachments.values()))
+    def memory_bytes(self) -> int:
+        """An upper estimate. Decoded metadata takes several times the space of its encoding."""
+        return 400 + 6 * len(self.sealed) + _estimate_parts_bytes(self.tokens, self.attachments)
 
     def get_token(self, version: int) -> bytes:
         """Return the key token of a version.

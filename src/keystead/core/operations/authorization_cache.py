@@ -5,80 +5,37 @@ context or the source IP address. A request that is equal in all of these is all
 sealed metadata is part of the cache key, so an entry does not apply once the policy, grants or state change.
 """
 
-from collections import OrderedDict
-from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Final, Generic, TypeVar
+from collections.abc import Hashable, Iterable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
 
 from keystead.core.operations.context import AuthorizationRequest
-from keystead.core.policy.condition_keys import ConditionValue
+from keystead.core.policy.condition_keys import ConditionValue, ConditionValues
 from keystead.core.policy.request import RequestContext
+from keystead.core.protocols.proof import estimate_policy_texts_bytes
+from keystead.primitives.cache import Cache, CacheBudget, estimate_strings_bytes
 
-T = TypeVar("T")
-_REQUEST_OVERHEAD_BYTES: Final = 512
-"""Upper bound of an authorization request's size without its keys and attached policies."""
-_CONDITION_VALUES_OVERHEAD_BYTES: Final = 256
-"""Upper bound of the overhead of a few condition values."""
-
-
-class SizeLimitedCache(Generic[T]):
-    """A FIFO cache with a size limit in bytes.
-
-    It uses an OrderedDict, because a plain dict has to scan over all deleted entries to find its first one.
-    """
-
-    __slots__ = ("_limit", "_values", "cached_bytes")
-
-    def __init__(self, limit: int) -> None:
-        """Create an empty cache that holds at most ``limit`` bytes."""
-        self._limit = limit
-        self._values: OrderedDict[Hashable, tuple[T, int]] = OrderedDict()
-        self.cached_bytes = 0
-        """The size of all entries."""
-
-    def get(self, name: Hashable) -> T | None:
-        """Return the cached value, or None."""
-        found = self._values.get(name)
-        return None if found is None else found[0]
-
-    def put(self, name: Hashable, value: T, size: int) -> None:
-        """Add or replace a value of this size in bytes."""
-        if name in self._values:
-            self.cached_bytes -= self._values.pop(name)[1]
-        self._values[name] = (value, size)
-        self.cached_bytes += size
-        while self.cached_bytes > self._limit:
-            self.cached_bytes -= self._values.popitem(last=False)[1][1]
+_REQUEST_OVERHEAD_BYTES: Final = 500
+_KEY_OVERHEAD_BYTES: Final = 800
+"""Covers the name under which the request refers to the key."""
+_ENCRYPTION_CONTEXT_KEY_PREFIX: Final = "kms:encryptioncontext"
 
 
 class AuthorizationCache:
-    """The requests that one authorizer has allowed, up to a size limit."""
+    """The requests that one authorizer has allowed."""
 
-    def __init__(self, limit: int) -> None:
-        """Allow ``limit`` bytes for condition values, and three times as much for authorization requests."""
-        # With the default limit, this is as large as the module's cache of key records, because each entry holds
-        # references to such records.
-        self._requests: SizeLimitedCache[_ConditionKeyDependencies] = SizeLimitedCache(3 * limit)
-        self._allowed: SizeLimitedCache[bool] = SizeLimitedCache(limit)
+    def __init__(self, memory: CacheBudget) -> None:
+        self._requests: Cache[Hashable, _ConditionKeyDependencies] = Cache("decisions", memory)
+        self._allowed: Cache[Hashable, bool] = Cache("condition_values", memory)
 
-    @property
-    def cached_bytes(self) -> int:
-        """The size of all entries."""
-        return self._requests.cached_bytes + self._allowed.cached_bytes
+    def find(self, authorization: AuthorizationRequest) -> "_ConditionKeyDependencies | None":
+        """Return the condition keys that policies read when they allowed this request; None if they never did."""
+        return self._requests.get(_build_cache_key(authorization))
 
-    def allows(
-        self, authorization: AuthorizationRequest, request_context: Callable[[], Sequence[RequestContext]]
-    ) -> bool:
-        """Whether an identical request was already allowed, with the same values for all relevant condition keys.
-
-        ``request_context`` is called only if policies read any condition keys.
-        """
-        keys_read = self._requests.get(authorization)
-        if keys_read is None:
-            return False
-        return (
-            not keys_read.any_read
-            or self._allowed.get((keys_read, keys_read.read_values(request_context()))) is not None
-        )
+    def allows(self, keys_read: "_ConditionKeyDependencies", values: Sequence[ConditionValues]) -> bool:
+        """Whether the request for which ``find`` returned ``keys_read`` was already allowed with these values."""
+        return self._allowed.get((keys_read, keys_read.read_values(values))) is not None
 
     def add(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
         """Cache the decision that a request is allowed.
@@ -86,24 +43,35 @@ class AuthorizationCache:
         ``request_context`` has one entry for each permission that the request needs. Each entry records which condition
         keys the policies read, and their values.
         """
-        keys_read = self._requests.get(authorization) or _ConditionKeyDependencies(() for _ in request_context)
-        if not keys_read.includes_all_keys_read(request_context):
-            keys_read = keys_read.merge(request_context)
-        self._requests.put(authorization, keys_read, _estimate_size(authorization))
+        cache_key = _build_cache_key(authorization)
+        known = self._requests.peek(cache_key)
+        if known is None:
+            keys_read = _ConditionKeyDependencies(context.keys_read for context in request_context)
+        elif known.includes_all_keys_read(request_context):
+            keys_read = known
+        else:
+            keys_read = known.merge(request_context)
+        if keys_read is not known:
+            self._requests.put(cache_key, keys_read, _estimate_size(authorization) + keys_read.memory_bytes)
         if keys_read.any_read:
             values = keys_read.read_values(request_context)
-            size = _CONDITION_VALUES_OVERHEAD_BYTES + sum(map(len, map(str, values)))
+            size = keys_read.memory_bytes + _estimate_values_size(values)
             self._allowed.put((keys_read, values), True, size)  # noqa: FBT003
 
 
 class _ConditionKeyDependencies:
     """For each required permission, the condition keys that decisions on one authorization request depend on."""
 
-    __slots__ = ("any_read", "names")
+    __slots__ = ("any_read", "memory_bytes", "names", "reads_only_encryption_context")
 
     def __init__(self, names: Iterable[Iterable[str]]) -> None:
         self.names: Final = tuple([tuple(keys) for keys in names])
         self.any_read: Final = any(self.names)
+        all_names = [name for keys in self.names for name in keys]
+        self.reads_only_encryption_context: Final = all(
+            name.startswith(_ENCRYPTION_CONTEXT_KEY_PREFIX) for name in all_names
+        )
+        self.memory_bytes: Final = 250 + estimate_strings_bytes(all_names)
 
     def includes_all_keys_read(self, request_context: Sequence[RequestContext]) -> bool:
         return all(
@@ -115,7 +83,7 @@ class _ConditionKeyDependencies:
             context.keys_read.union(names) for context, names in zip(request_context, self.names, strict=True)
         )
 
-    def read_values(self, request_context: Sequence[RequestContext]) -> tuple[ConditionValue, ...]:
+    def read_values(self, request_context: Sequence[ConditionValues]) -> tuple[ConditionValue, ...]:
         return tuple(
             [
                 context.get(name, ())
@@ -125,11 +93,23 @@ class _ConditionKeyDependencies:
         )
 
 
+def _build_cache_key(authorization: AuthorizationRequest) -> Hashable:
+    """Return the request with each key record reduced to its sealed metadata and the names of its supplied parts.
+
+    The parts were verified against their digests in the metadata. An entry must not keep an evicted record alive.
+    """
+    keys = tuple([(key.sealed, *key.tokens, *key.attachments) for key in authorization.keys])
+    return replace(authorization, keys=keys)
+
+
 def _estimate_size(authorization: AuthorizationRequest) -> int:
-    attached = authorization.attached
-    caller_policies = () if attached is None else (*attached.policies, attached.boundary, *attached.session_policies)
     return (
         _REQUEST_OVERHEAD_BYTES
-        + sum(key.size for key in authorization.keys)
-        + sum(map(len, (*caller_policies, *authorization.account_policies)))
+        + len(authorization.principal)
+        + sum(_KEY_OVERHEAD_BYTES + len(key.sealed) + 40 * len(key.tokens) for key in authorization.keys)
+        + estimate_policy_texts_bytes(authorization.attached, authorization.account_policies)
     )
+
+
+def _estimate_values_size(values: Iterable[ConditionValue]) -> int:
+    return sum(64 + estimate_strings_bytes([value] if isinstance(value, str) else value) for value in values)

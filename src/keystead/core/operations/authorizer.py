@@ -1,12 +1,12 @@
 """The authorizer, which uses ``core.policy`` to evaluate each permission that an operation requires."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.keys.record import GRANTS_ATTACHMENT, POLICY_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.operations.access.grant_index import GRANT_BYTES_DECODED_PER_CPU_STEP, GrantIndex
-from keystead.core.operations.authorization_cache import AuthorizationCache, SizeLimitedCache
+from keystead.core.operations.authorization_cache import AuthorizationCache
 from keystead.core.operations.conditions import (
     format_boolean,
     get_key_conditions,
@@ -17,7 +17,8 @@ from keystead.core.operations.conditions import (
 from keystead.core.operations.context import ActionOnResource, AuthorizationRequest, OperationContext, ValidatedPolicy
 from keystead.core.operations.grant_constraints import EMPTY_ENCRYPTION_CONTEXT
 from keystead.core.policy.budget import EvaluationThrottle, PolicyEvaluationBudget
-from keystead.core.policy.compiled import CompiledPolicy, compile_policy
+from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estimate_cached_policy_bytes
+from keystead.core.policy.condition_keys import ConditionValues
 from keystead.core.policy.decision import require_allowed
 from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_grant_retirement
@@ -34,30 +35,23 @@ from keystead.core.policy.request import (
 from keystead.core.policy.signers import find_required_request_signers
 from keystead.errors import FormatError, RecordError, ServiceError
 from keystead.identifiers import AccountId
+from keystead.primitives.cache import PROCESS_BUDGET, Cache, CacheBudget
 
 T = TypeVar("T")
-
-CACHE_SIZE_BYTES: Final = 2 * 1024 * 1024
-"""Size of each cache: key policies, attached policies, grants and authorizations."""
 
 
 class PolicyAuthorizer:
     """The production ``Authorizer``. It caches compiled policies by the digests in key metadata."""
 
-    def __init__(self, limit: int = CACHE_SIZE_BYTES, throttle: EvaluationThrottle | None = None) -> None:
-        """Create caches of ``limit`` bytes each. ``throttle`` can be shared with other authorizers."""
-        self._policies: SizeLimitedCache[CompiledPolicy] = SizeLimitedCache(limit)
-        self._attached: SizeLimitedCache[CompiledPolicy] = SizeLimitedCache(limit)
-        self._grants: SizeLimitedCache[GrantIndex] = SizeLimitedCache(limit)
-        self._authorization_cache = AuthorizationCache(limit)
+    def __init__(self, memory: CacheBudget = PROCESS_BUDGET, throttle: EvaluationThrottle | None = None) -> None:
+        """Create empty caches. ``throttle`` can be shared with other authorizers."""
+        self._policies: Cache[bytes, CompiledPolicy] = Cache("policies", memory)
+        self._attached: Cache[tuple[PolicyKind, str], CompiledPolicy] = Cache("policies", memory)
+        self._last_validated: Cache[str, CompiledPolicy] = Cache("policies", memory)
+        """By account. It keeps the policy's statements in use, so that the next tenant's policy can share them."""
+        self._grants: Cache[bytes, GrantIndex] = Cache("grants", memory)
+        self._authorization_cache = AuthorizationCache(memory)
         self._throttle = throttle or EvaluationThrottle()
-
-    @property
-    def cached_bytes(self) -> int:
-        """The size of all caches."""
-        return sum(
-            cache.cached_bytes for cache in (self._policies, self._attached, self._grants, self._authorization_cache)
-        )
 
     def authorize(self, context: OperationContext, access: ActionOnResource) -> RequestContext | None:
         """Check that the caller may perform one action on one resource.
@@ -100,10 +94,18 @@ class PolicyAuthorizer:
         The callback ``accesses`` returns the actions and resources that the request needs permission for. It is called
         only if the cached decision depends on condition keys.
         """
-        return self._authorization_cache.allows(
-            authorization,
-            lambda: [_build_request_context(context, access, _get_caller(context)) for access in accesses()],
-        )
+        keys_read = self._authorization_cache.find(authorization)
+        if keys_read is None:
+            return False
+        if not keys_read.any_read:
+            return True
+        values: Sequence[ConditionValues]
+        if keys_read.reads_only_encryption_context:
+            # Only the operation supplies these condition keys, so those of the caller and the key need not be computed.
+            values = [access.conditions() for access in accesses()]
+        else:
+            values = [_build_request_context(context, access, _get_caller(context)) for access in accesses()]
+        return self._authorization_cache.allows(keys_read, values)
 
     def cache_allow_decision(
         self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]
@@ -141,6 +143,7 @@ class PolicyAuthorizer:
         compiled = self._evaluate_with_rate_limit(
             context, lambda budget: compile_policy(parse_policy(policy, budget=budget))
         )
+        self._last_validated.put(context.claims.account, compiled, compiled.memory_bytes)
         require_existing_principals(compiled, context.claims.existing_principals)
         if not bypass_lockout_check:
             caller = _get_caller(context)
@@ -188,7 +191,7 @@ class PolicyAuthorizer:
             cached = self._try_compile(text, kind, context)
             if cached is None:
                 raise FormatError("the authentication service supplied a malformed policy for the caller")
-            self._attached.put((kind, text), cached, len(text))
+            self._attached.put((kind, text), cached, estimate_cached_policy_bytes(cached, text))
         return cached
 
     def _get_key_policy(self, key: VerifiedKeyRecord, context: OperationContext) -> CompiledPolicy:
@@ -198,7 +201,7 @@ class PolicyAuthorizer:
             cached = self._try_compile(encoded, PolicyKind.KEY, context)
             if cached is None:
                 raise RecordError("the key's policy is malformed")
-            self._policies.put(key.metadata.policy, cached, len(encoded))
+            self._policies.put(key.metadata.policy, cached, cached.memory_bytes)
         return cached
 
     def _try_compile(self, encoded: str | bytes, kind: PolicyKind, context: OperationContext) -> CompiledPolicy | None:
@@ -217,7 +220,7 @@ class PolicyAuthorizer:
         cached = self._grants.get(key.metadata.grants)
         if cached is None:
             cached = self._evaluate_with_rate_limit(context, lambda budget: _build_grant_index(encoded, budget))
-            self._grants.put(key.metadata.grants, cached, len(encoded))
+            self._grants.put(key.metadata.grants, cached, cached.memory_bytes)
         return cached
 
 

@@ -4,7 +4,7 @@ There are four forms: key id, key ARN, alias name and alias ARN. Without an ARN,
 id inside a ciphertext may refer to a key of any account.
 """
 
-from functools import lru_cache
+from sys import getsizeof
 from typing import Final, TypeAlias
 
 import msgspec
@@ -16,12 +16,12 @@ from keystead.core.policy.decision import ERROR_TEXT_ON_CIPHERTEXT_RESOURCE, bui
 from keystead.core.protocols.proof import CallerClaims
 from keystead.errors import AliasMoved, RecordError, ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, alias_arn, is_key_id, key_arn, parse_arn
+from keystead.primitives.cache import cache_results
 
 ALIAS_PREFIX: Final = "alias/"
 KEY_RESOURCE_PREFIX: Final = "key/"
 MAX_ALIAS_LENGTH: Final = 256
 """In characters, including the prefix."""
-REFERENCE_CACHE_ENTRIES: Final = 4096
 
 
 class KeyIdReference(msgspec.Struct, frozen=True, gc=False):
@@ -139,7 +139,6 @@ def require_alias(key: VerifiedKeyRecord, name: AliasName) -> KeyAlias:
     return alias
 
 
-@lru_cache(REFERENCE_CACHE_ENTRIES)
 def parse_key_id_reference(text: str, account: AccountId, region: Region) -> KeyIdReference:
     """Parse a key id or key ARN.
 
@@ -152,7 +151,6 @@ def parse_key_id_reference(text: str, account: AccountId, region: Region) -> Key
     return reference
 
 
-@lru_cache(REFERENCE_CACHE_ENTRIES)
 def expand_key_name(text: str) -> str:
     """Expand a bare key name to its alias, and return any other key reference unchanged.
 
@@ -162,7 +160,7 @@ def expand_key_name(text: str) -> str:
     return text if is_complete else f"{ALIAS_PREFIX}{text}"
 
 
-@lru_cache(REFERENCE_CACHE_ENTRIES)
+@cache_results("key_names", lambda _reference, text, *_: 350 + 2 * getsizeof(text))
 def parse_key_reference(text: str, account: AccountId, region: Region) -> KeyIdReference | AliasReference:
     """Parse a key ID, key ARN, alias name or alias ARN.
 

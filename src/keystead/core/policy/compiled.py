@@ -1,8 +1,10 @@
 """Compiles policy statements to functions, and selects the statements that apply to an action."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
+from sys import getsizeof
 from typing import Final, TypeAlias
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -11,11 +13,13 @@ from keystead.core.policy.condition_keys import ConditionValues
 from keystead.core.policy.conditions import RequiredConditionValues, compile_condition, find_required_condition_values
 from keystead.core.policy.decision import MatchedStatement
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyElementValues, PolicyKind, Statement
+from keystead.core.policy.memory import estimate_statement_bytes
 from keystead.core.policy.operators import compile_resource_pattern, match_any_resource
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
 from keystead.core.policy.principals import Principal, PrincipalMatch
 from keystead.core.policy.request import EvaluationRequest
 from keystead.core.policy.variables import ConditionTest, find_variables, handle_missing_or_multiple_values
+from keystead.primitives.cache import Cache, estimate_strings_bytes
 
 StatementMatch: TypeAlias = tuple[PrincipalMatch, MatchedStatement | None]
 """How directly a policy names the principal, and the statement that names it."""
@@ -27,9 +31,14 @@ _PRINCIPAL_NOT_MATCHED: Final = PrincipalMatch.NOT
 _NO_MATCH: Final[StatementMatch] = (_PRINCIPAL_NOT_MATCHED, None)
 _CPU_COST_PER_ACTION_PATTERN: Final = 8
 """Cost of compiling one action pattern."""
+_MIN_CACHED_ACTIONS: Final = 4
+_ACTION_PATTERNS_PER_CACHED_ACTION: Final = 16
+"""A policy with many action patterns caches more actions, because selecting its statements costs more."""
+_POLICY_OR_SELECTION_BYTES: Final = 600
+_BYTES_PER_SELECTED_STATEMENT: Final = 9
 
 
-class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
+class CompiledStatement(msgspec.Struct, frozen=True, weakref=True):
     """One policy statement, compiled to functions."""
 
     source: Statement
@@ -41,6 +50,7 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
     conditions: tuple[ConditionTest, ...]
     required_value: RequiredConditionValues | None
     """A condition value that the request needs for the statement to match, if known."""
+    memory_bytes: int
 
     def match_request(
         self,
@@ -167,18 +177,28 @@ class StatementsForOneAction(msgspec.Struct, frozen=True, gc=False):
 class CompiledPolicy:
     """A policy that is ready for evaluation. It caches the statements that apply to each action."""
 
-    __slots__ = ("_index", "_selected", "kind", "statements")
+    __slots__ = ("_index", "_max_selected", "_selected", "kind", "statements")
 
     def __init__(self, kind: PolicyKind, statements: tuple[CompiledStatement, ...]) -> None:
         self.kind: Final = kind
         self.statements: Final = statements
         self._index: Final = index_statements(statements)
         self._selected: dict[str, StatementsForOneAction] = {}
+        patterns = sum(len(each.source.actions.texts) for each in statements if each.source.actions is not None)
+        self._max_selected: Final = _MIN_CACHED_ACTIONS + patterns // _ACTION_PATTERNS_PER_CACHED_ACTION
+
+    @property
+    def memory_bytes(self) -> int:
+        """An upper estimate. Shared statements count in full, because this policy may be the last that has them."""
+        selection_bytes = _POLICY_OR_SELECTION_BYTES + _BYTES_PER_SELECTED_STATEMENT * len(self.statements)
+        return (1 + self._max_selected) * selection_bytes + sum(each.memory_bytes for each in self.statements)
 
     def get_statements_for_action(self, action: str, budget: PolicyEvaluationBudget) -> StatementsForOneAction:
         """Return the statements that apply to an action, from the cache if possible."""
         found = self._selected.get(action)
         if found is None:
+            if len(self._selected) >= self._max_selected:
+                self._selected.clear()
             found = self._selected[action] = self._filter_statements_by_action(action, budget)
         return found
 
@@ -194,6 +214,9 @@ class CompiledPolicy:
         )
 
 
+_action_matches: Final[Cache[tuple[str, ...], bool]] = Cache("actions")
+
+
 def covers_action(statement: Statement, action: str, budget: PolicyEvaluationBudget) -> bool:
     """Whether the statement's Action or NotAction element covers this action, ignoring case."""
     actions = statement.actions
@@ -201,10 +224,12 @@ def covers_action(statement: Statement, action: str, budget: PolicyEvaluationBud
         return False
     lowered = action.lower()
     budget.spend(_CPU_COST_PER_ACTION_PATTERN * len(actions.texts))
-    return (
-        any(compile_matcher(parse_pattern(text.lower()))(lowered, budget) for text in actions.texts)
-        is not actions.negated
-    )
+    cache_key = (lowered, *actions.texts)
+    matches = _action_matches.get(cache_key)
+    if matches is None:
+        matches = any(compile_matcher(parse_pattern(text.lower()))(lowered, budget) for text in actions.texts)
+        _action_matches.put(cache_key, matches, estimate_strings_bytes(cache_key))
+    return matches is not actions.negated
 
 
 def allows_action_by_exact_name(statement: Statement, action: str) -> bool:
@@ -219,8 +244,25 @@ def compile_policy(document: PolicyDocument) -> CompiledPolicy:
     """Compile a policy for evaluation."""
     statements = enumerate(document.statements, 1)
     return CompiledPolicy(
-        document.kind, tuple(_compile_statement(statement, position, document) for position, statement in statements)
+        document.kind,
+        tuple(_compile_or_share_statement(statement, position, document) for position, statement in statements),
     )
+
+
+def estimate_cached_policy_bytes(policy: CompiledPolicy, text: str, *_other_arguments: object) -> int:
+    """Estimate the memory of a cache entry that maps a policy's text to its compiled form."""
+    return policy.memory_bytes + getsizeof(text)
+
+
+_statements_in_use: Final[WeakValueDictionary[Hashable, CompiledStatement]] = WeakValueDictionary()
+
+
+def _compile_or_share_statement(statement: Statement, position: int, document: PolicyDocument) -> CompiledStatement:
+    inputs = (statement, position, document.kind, document.supports_variables)
+    compiled = _statements_in_use.get(inputs)
+    if compiled is None:
+        compiled = _statements_in_use[inputs] = _compile_statement(statement, position, document)
+    return compiled
 
 
 def _compile_statement(statement: Statement, position: int, document: PolicyDocument) -> CompiledStatement:
@@ -235,6 +277,7 @@ def _compile_statement(statement: Statement, position: int, document: PolicyDocu
             for condition in statement.conditions
         ),
         find_required_condition_values(statement.conditions),
+        estimate_statement_bytes(statement),
     )
 
 

@@ -10,10 +10,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Final
+from weakref import WeakValueDictionary
 
 import msgspec
 
-from keystead.core.policy.budget import PolicyEvaluationBudget
+from keystead.core.policy.budget import MAX_EVALUATION_STEPS, PolicyEvaluationBudget
 from keystead.core.policy.conditions import Condition, parse_conditions
 from keystead.core.policy.malformed import (
     JsonNumberText,
@@ -26,6 +27,7 @@ from keystead.core.policy.malformed import (
 from keystead.core.policy.operators import compile_resource_pattern
 from keystead.core.policy.principals import PrincipalSet, parse_principals
 from keystead.errors import ServiceError
+from keystead.primitives.digest import sha256
 
 MAX_POLICY_BYTES: Final = 32_768
 """Measured in UTF-8."""
@@ -33,6 +35,8 @@ _WILDCARD_AND_VARIABLE_CHARACTERS: Final = "*?$\\"
 """Characters that make a policy expensive to evaluate. A backslash may begin an escaped wildcard."""
 _PARSE_STEPS_PER_ITEM: Final = 12
 """Cost of each value and of each expensive character in a policy."""
+_DECODE_STEPS_PER_ITEM: Final = 3
+"""The part of that cost that remains if the item's statement is already in use."""
 POLICY_VERSIONS: Final = ("2008-10-17", "2012-10-17")
 INVALID_JSON_MESSAGE: Final = "The policy is not valid JSON"
 _FORBIDDEN_CHARACTER: Final = re.compile(r"[^\t\n\r\u0020-\u00ff]")
@@ -77,7 +81,7 @@ class PolicyElementValues(msgspec.Struct, frozen=True, gc=False):
     negated: bool = False
 
 
-class Statement(msgspec.Struct, frozen=True, gc=False):
+class Statement(msgspec.Struct, frozen=True, weakref=True):
     """One policy statement. A statement without actions or without resources matches no request."""
 
     effect: Effect
@@ -116,11 +120,12 @@ def parse_policy(
             the budget.
     """
     checked_text = _check_size_and_characters(text)
-    # An upper bound: a string has two quotes, and other values in a list have a comma each.
-    values = max(checked_text.count('"'), 2 * checked_text.count(","))
-    (budget or PolicyEvaluationBudget()).spend(
-        _PARSE_STEPS_PER_ITEM * (values + sum(map(checked_text.count, _WILDCARD_AND_VARIABLE_CHARACTERS)))
-    )
+    items = _count_items(checked_text)
+    budget = budget or PolicyEvaluationBudget()
+    # Whether a policy is valid must not depend on the statements that happen to be in use.
+    if _PARSE_STEPS_PER_ITEM * items > MAX_EVALUATION_STEPS:
+        budget.spend(_PARSE_STEPS_PER_ITEM * items)
+    budget.spend(_DECODE_STEPS_PER_ITEM * items)
     document = _require_known_elements(_decode_json(checked_text), _DOCUMENT_ELEMENTS, "The policy")
     version = document.get("Version", POLICY_VERSIONS[0])
     if version not in POLICY_VERSIONS:
@@ -130,11 +135,8 @@ def parse_policy(
     if not statements:
         raise build_malformed_policy_error("The policy must contain at least one statement.")
     variables = version != POLICY_VERSIONS[0]
-    parsed = []
-    for number, statement in enumerate(statements, 1):
-        with prefix_errors_with_statement_number(number, statement.get("Sid") if isinstance(statement, dict) else None):
-            parsed.append(_parse_statement(statement, kind, variables))
-    return PolicyDocument(kind, tuple(parsed), _get_optional_string(document, "Id"), str(version))
+    parsed = _parse_statements(statements, kind, budget, items, variables=variables)
+    return PolicyDocument(kind, parsed, _get_optional_string(document, "Id"), str(version))
 
 
 def check_statements(statements: Iterable[Statement], check: Callable[[Statement], None]) -> None:
@@ -169,7 +171,7 @@ def _check_size_and_characters(text: str | bytes) -> str:
 def _decode_json(text: str) -> object:
     try:
         value: object = _decoder.decode(text)
-        json.dumps(value, ensure_ascii=False, default=lambda _: None).encode()
+        _encoder.encode(value).encode()
     except json.JSONDecodeError as error:
         raise build_malformed_policy_error(
             f"{INVALID_JSON_MESSAGE} at line {error.lineno}, column {error.colno}."
@@ -190,6 +192,7 @@ def _build_json_object(pairs: list[tuple[str, object]]) -> dict[str, object] | J
     return members
 
 
+_encoder: Final = json.JSONEncoder(ensure_ascii=False, check_circular=False, default=lambda _: None)
 _decoder: Final = json.JSONDecoder(
     object_pairs_hook=_build_json_object, parse_int=JsonNumberText, parse_float=JsonNumberText
 )
@@ -204,6 +207,41 @@ def _require_known_elements(value: object, known: frozenset[str], subject: str) 
             f"{subject} has the unknown element {quote_value(min(unknown))}. Use only {', '.join(sorted(known))}."
         )
     return value
+
+
+_statements_in_use: Final[WeakValueDictionary[bytes, Statement]] = WeakValueDictionary()
+"""By the digest of all inputs to the parser. The policies of tenants usually differ in only one statement."""
+
+
+def _parse_statements(
+    statements: list[object], kind: PolicyKind, budget: PolicyEvaluationBudget, items: int, *, variables: bool
+) -> tuple[Statement, ...]:
+    """Reuse the statements that are in use. Parse the others, and charge for their part of the policy's ``items``."""
+    try:
+        # A statement's number is an input to the compiler, whose cost is charged here.
+        digests = [sha256(f"{kind.name} {variables} {numbered!r}".encode()) for numbered in enumerate(statements)]
+        in_use = [_statements_in_use.get(digest) for digest in digests]
+        new = [element for element, found in zip(statements, in_use, strict=True) if found is None]
+        new_items = min(items, _count_items(_encoder.encode(new))) if any(in_use) else items
+    except RecursionError:
+        raise build_malformed_policy_error(f"{INVALID_JSON_MESSAGE}: it is nested too deeply.") from None
+    budget.spend((_PARSE_STEPS_PER_ITEM - _DECODE_STEPS_PER_ITEM) * new_items)
+    parsed = []
+    for index, element in enumerate(statements):
+        statement = in_use[index]
+        if statement is None:
+            with prefix_errors_with_statement_number(
+                index + 1, element.get("Sid") if isinstance(element, dict) else None
+            ):
+                statement = _statements_in_use[digests[index]] = _parse_statement(element, kind, variables)
+        parsed.append(statement)
+    return tuple(parsed)
+
+
+def _count_items(text: str) -> int:
+    # An upper bound: a string has two quotes, and other values in a list have a comma each.
+    values = max(text.count('"'), 2 * text.count(","))
+    return values + sum(map(text.count, _WILDCARD_AND_VARIABLE_CHARACTERS))
 
 
 def _parse_statement(element: object, kind: PolicyKind, variables: bool) -> Statement:  # noqa: FBT001, passed by position

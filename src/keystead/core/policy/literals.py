@@ -8,11 +8,13 @@ from base64 import b64decode
 from binascii import Error
 from datetime import UTC, datetime
 from decimal import Decimal
-from functools import lru_cache
 from ipaddress import IPv6Address, ip_address
+from sys import getsizeof
 from typing import Final
 
 import msgspec
+
+from keystead.primitives.cache import cache_results
 
 _NUMBER_PATTERN: Final = re.compile(r"[+-]?[0-9]{1,64}(?:\.[0-9]{1,64})?")
 _UNIX_TIME_PATTERN: Final = re.compile(r"[0-9]{1,3}|[0-9]{5,12}")
@@ -81,7 +83,7 @@ class IpRange(msgspec.Struct, frozen=True, gc=False):
         return address.family == self.family and address.prefix >> self.shift == self.prefix
 
 
-@lru_cache(maxsize=1024)
+@cache_results("ip_addresses", lambda _address, text: 200 + getsizeof(text))
 def parse_ip_address(text: str) -> IpRange | None:
     """Parse an IPv4 or IPv6 address. An IPv4-mapped IPv6 address is treated as the IPv4 address."""
     try:

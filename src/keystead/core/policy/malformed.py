@@ -21,6 +21,10 @@ class JsonNumberText(str):
 
     __slots__ = ()
 
+    def __repr__(self) -> str:
+        """Omit the quotes. Statements with the same ``repr`` are shared, so a number must not look like a string."""
+        return str(self)
+
 
 class JsonObjectWithDuplicateKey(msgspec.Struct, frozen=True):
     """Stands for a JSON object with a duplicate member. No rule of the grammar accepts a value of this type."""

@@ -2,7 +2,7 @@
 
 import re
 from enum import IntEnum
-from functools import lru_cache
+from sys import getsizeof
 from typing import Final
 
 import msgspec
@@ -15,6 +15,7 @@ from keystead.core.policy.malformed import (
 )
 from keystead.errors import FormatError, ServiceError
 from keystead.identifiers import PARTITION, AccountId, is_account_id
+from keystead.primitives.cache import cache_results
 
 _NAME_REGEX: Final = r"[\w+=,.@-]{1,64}"
 _PATH_REGEX: Final = r"(?:[!-~]{1,510}/)?"
@@ -69,7 +70,6 @@ class Principal(msgspec.Struct, frozen=True, gc=False):
     """Whether the user or the session's role has a permissions boundary."""
 
 
-@lru_cache(maxsize=4096)
 def build_principal(
     arn: str,
     *,
@@ -177,7 +177,7 @@ def parse_principals(element: object) -> PrincipalSet:
     return _build_principal_set(*names)
 
 
-@lru_cache(maxsize=4096)
+@cache_results("principals", lambda _principals, text: 700 + getsizeof(text))
 def parse_grant_principal(text: str) -> PrincipalSet:
     """Parse the grantee or retiring principal of a grant: an account, a user, a role or a session.
 

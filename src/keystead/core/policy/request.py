@@ -82,7 +82,6 @@ def _build_time_conditions(second: int) -> Mapping[str, ConditionValue]:
     return {"aws:currenttime": moment.strftime("%Y-%m-%dT%H:%M:%SZ"), "aws:epochtime": str(second)}
 
 
-@lru_cache(maxsize=1024)
 def get_principal_conditions(principal: Principal) -> Mapping[str, ConditionValue]:
     """Return the condition keys derived from a principal's ARN. They override values from other sources."""
     kind = principal.arn.split(":", 5)[5].partition("/")[0]

@@ -33,6 +33,7 @@ _TAG_AND_CONTEXT_KEY_PREFIXES: Final = (
 """Prefixes of condition keys that end in a case-sensitive name, such as a tag key."""
 _CPU_COST_PER_COMBINATION_OF_VALUES: Final = 8
 """Cost of evaluating one combination of values, charged once and again for each condition key."""
+_SPECIAL_CHARACTERS: Final = frozenset("$*?")
 _WILDCARD_TOKENIZER_PATTERN: Final = re.compile(r"(?P<wild>[*?])|(?P<literal>[^*?]+)")
 
 
@@ -62,6 +63,8 @@ def parse_template(text: str, *, variables: bool, wildcards: bool) -> Template:
     Raises:
         ServiceError: MalformedPolicyDocumentException for an invalid variable.
     """
+    if text and _SPECIAL_CHARACTERS.isdisjoint(text):
+        return (text,)
     grammar = _VARIABLE_TOKENIZER_PATTERN if variables else _WILDCARD_TOKENIZER_PATTERN
     parts: list[PatternPart | Variable] = []
     position = 0

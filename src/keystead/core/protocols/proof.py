@@ -13,7 +13,6 @@ If the client signed with a private key, the proof also contains that signature,
 (``spec/signed-requests.md``).
 """
 
-from functools import lru_cache
 from hmac import compare_digest
 from struct import Struct
 from typing import Annotated, Any, Final, TypeAlias
@@ -29,6 +28,7 @@ from keystead.core.protocols.sigv4.client_signature import (
     verify_client_signature,
 )
 from keystead.identifiers import OperatorId, Region
+from keystead.primitives.cache import cache_results, estimate_strings_bytes
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import derive_key_material
@@ -47,9 +47,6 @@ _REQUEST_ID_SLICE: Final = slice(1, 17)
 _SIGNATURE_LENGTH_BYTES: Final = 2
 """Size of the length prefix of the client's signature."""
 _TAG_BYTES: Final = 32
-CALLER_CLAIMS_CACHE_ENTRIES: Final = 1024
-MAX_CACHED_CLAIMS_BYTES: Final = 2048
-"""Caller claims of this size or more are not cached, which bounds the memory use."""
 
 
 VIA_SERVICE_CONDITION_KEY: Final = "kms:viaservice"
@@ -310,17 +307,27 @@ def read_unverified_claims(proof: bytes) -> Claims:
     ):
         raise errors.FormatError("the proof of authentication is malformed or has an unsupported version")
     _, proof_id, body, issued, expires = _PROOF_HEADER_STRUCT.unpack_from(proof)
-    shared_claims = get_encoded_caller_claims(proof)
-    fields = (
-        _decode_claim_fields_cached(shared_claims)
-        if len(shared_claims) < MAX_CACHED_CLAIMS_BYTES
-        else _decode_claim_fields(shared_claims)
-    )
+    fields = _decode_claim_fields(get_encoded_caller_claims(proof))
     return Claims(*fields, id=proof_id, body=body, issued=issued, expires=expires)
 
 
+def estimate_policy_texts_bytes(attached: IdentityPolicyClaims | None, account_policies: tuple[str, ...]) -> int:
+    """Estimate the memory of these two claims, for a cache entry that keeps them alive."""
+    texts = account_policies
+    if attached is not None:
+        texts += (attached.unique_id, attached.role, attached.boundary, *attached.policies, *attached.session_policies)
+    return estimate_strings_bytes(texts)
+
+
+def _estimate_claims_bytes(fields: tuple[Any, ...], encoded: bytes) -> int:
+    claims = CallerClaims(*fields)
+    texts = [claims.principal, claims.default_key]
+    for mapping in (claims.context, claims.existing_principals):
+        texts += (*mapping, *mapping.values())
+    policy_bytes = estimate_policy_texts_bytes(claims.attached, claims.account_policies)
+    return 600 + len(encoded) + estimate_strings_bytes(texts) + policy_bytes
+
+
+@cache_results("claims", _estimate_claims_bytes)
 def _decode_claim_fields(shared_claims: bytes) -> tuple[Any, ...]:
     return msgspec.structs.astuple(_caller_claims_codec.decode(shared_claims))
-
-
-_decode_claim_fields_cached: Final = lru_cache(CALLER_CLAIMS_CACHE_ENTRIES)(_decode_claim_fields)

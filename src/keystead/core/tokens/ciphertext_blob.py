@@ -24,7 +24,6 @@ Its metadata, at most 20 bytes, belongs to the key store. Security modules treat
 """
 
 from collections.abc import Mapping
-from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -157,7 +156,6 @@ def build_ciphertext_associated_data(
     return head + join_length_prefixed(*parts)
 
 
-@lru_cache(maxsize=4096)
 def encode_header(key_id: KeyId, version: int, blob_format: int = NON_BATCH_BLOB_FORMAT) -> bytes:
     """Return the first ``HEADER_BYTES`` of a ciphertext blob for this key version."""
     kind = _MULTI_REGION_KEY_ID_TYPE if key_id.startswith(MULTI_REGION_PREFIX) else _SINGLE_REGION_KEY_ID_TYPE
@@ -165,7 +163,6 @@ def encode_header(key_id: KeyId, version: int, blob_format: int = NON_BATCH_BLOB
     return b"%c%c%b%b" % (blob_format, kind, raw, version.to_bytes(4, "big"))
 
 
-@lru_cache(maxsize=4096)
 def _decode_key_id(kind: int, raw: bytes) -> KeyId:
     if kind not in {_SINGLE_REGION_KEY_ID_TYPE, _MULTI_REGION_KEY_ID_TYPE}:
         raise FormatError("the ciphertext's header has an unknown key id type")

@@ -41,7 +41,14 @@ class _BaseServiceConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fiel
     """Address at which the service reports health and metrics, such as ``unix:run/NAME.monitoring.sock``."""
 
 
-class AuditTrailConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class _CachingServiceConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """Fields of every service that caches keys, policies or callers."""
+
+    cache_mib: Annotated[int, msgspec.Meta(ge=1)] | None = None
+    """Memory for the caches of all of the service's processes, in MiB. The default fits the host or container."""
+
+
+class AuditTrailConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Fields of every service that has an audit trail."""
 
     audit_listen: SetByUp[str | None] = None
@@ -205,7 +212,7 @@ class AuthenticationConfiguration(AuditTrailConfiguration, frozen=True, forbid_u
     """Requests per second to AWS STS and AWS IAM, by the name of the quota; ``all`` sets those that are not named."""
 
 
-class CryptographyConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class CryptographyConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of a front end of the cryptography service."""
 
     operator_key: str
@@ -248,7 +255,7 @@ class CryptographyConfiguration(_BaseServiceConfiguration, frozen=True, forbid_u
     """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
-class StorageConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class StorageConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the storage service, an S3 endpoint that encrypts what it stores."""
 
     operator_key: str
@@ -326,7 +333,7 @@ class IdentityConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unkno
     """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
-class KmipConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class KmipConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the KMIP service."""
 
     operator_key: str
@@ -447,7 +454,7 @@ class MetricsConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknow
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
 
 
-class AuditConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class AuditConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the archiver of audit trails."""
 
     directory: str
@@ -469,7 +476,7 @@ class AuditConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
 
 
-class EventsConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class EventsConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the event reader."""
 
     directory: str

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from functools import lru_cache, partial
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -41,14 +41,13 @@ from keystead.core.protocols.sigv4.verification import (
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.errors import ServiceError
 from keystead.identifiers import OperatorId, Region
+from keystead.primitives.cache import cache_results
 from keystead.primitives.digest import Mac
 from keystead.services.authentication.credentials import CredentialReader
 from keystead.services.authentication.snapshot import AccessKeyHolder, Credential
 
-_MAX_CACHED_SIGNING_KEYS: Final = 16
-"""Limit for the signing keys cached per credential. Anyone who knows an access key id could add more scopes."""
-_MAX_CACHED_CLAIMS: Final = 1_024
-"""Limit for the cache of encoded caller claims, which repeat across a client's requests."""
+_SIGNING_KEY_BYTES: Final = 1_400
+"""Mostly the state of the HMAC in OpenSSL."""
 _MAX_USER_AGENT_BYTES: Final = 512
 _MAX_CLOCK_SKEW_MS: Final = 300_000
 """How far the clock of the host that created a session may be ahead; the same as for request signatures."""
@@ -170,11 +169,9 @@ class SignatureVerifier:
         cache = credential.signing_keys
         key = cache.get(scope)
         if key is None:
-            if len(cache) >= _MAX_CACHED_SIGNING_KEYS:
-                cache.clear()
             secret = bytes(credential.secret.view)
             key = derive_signing_key(secret, authorization.date, authorization.region, authorization.service)
-            cache[scope] = key
+            cache.put(scope, key, _SIGNING_KEY_BYTES + len(scope))
         return key
 
 
@@ -308,7 +305,11 @@ def build_connection_conditions(source: str, agent: bytes | None, *, secure: boo
     return context
 
 
-@lru_cache(_MAX_CACHED_CLAIMS)
+def _estimate_claims_bytes(encoded: bytes, holder: AccessKeyHolder, proof_context: CacheableRequestContext) -> int:
+    return 600 + len(encoded) + holder.memory_bytes + len(proof_context.agent or b"")
+
+
+@cache_results("claims", _estimate_claims_bytes)
 def _build_encoded_caller_claims(holder: AccessKeyHolder, proof_context: CacheableRequestContext) -> bytes:
     """Encode the facts about a caller and its connection that repeat across requests, for the security modules."""
     action = (

@@ -8,7 +8,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
-from functools import lru_cache, partial
+from functools import partial
 from http import HTTPStatus
 from types import MappingProxyType
 from typing import Final, TypeVar
@@ -39,7 +39,7 @@ from keystead.core.identities.session import StsSession, describe_access_keys, f
 from keystead.core.identities.size_quotas import check_size_quota
 from keystead.core.identities.web_tokens import RejectedToken, UnknownIssuerKey
 from keystead.core.policy.budget import EvaluationThrottle
-from keystead.core.policy.compiled import CompiledPolicy, compile_policy
+from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estimate_cached_policy_bytes
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.decision import ImplicitDeny, require_allowed
 from keystead.core.policy.document import PolicyKind, parse_policy
@@ -63,6 +63,7 @@ from keystead.errors import (
     ServiceError,
 )
 from keystead.identifiers import AccountId, OperatorId, Region
+from keystead.primitives.cache import cache_results
 from keystead.primitives.digest import sha256
 from keystead.services.authentication.audit_trail import AuditEventQueue, ChangeRecorder, IdentityAuditTrail
 from keystead.services.authentication.authenticator import (
@@ -80,7 +81,6 @@ _IAM_SIGNING_REGION: Final = Region("us-east-1")
 _JAVA_SDK_GLOBAL_REGION: Final = Region("aws-global")
 """The region for which the AWS SDK for Java signs requests to global services."""
 _ACCESS_DENIED_CODE: Final = "AccessDenied"
-_MAX_CACHED_POLICIES: Final = 1_024
 _EMPTY_CONDITION_CONTEXT: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
 _MAX_AUDITED_ARN_CHARACTERS: Final = 200
 """The ARN in a denied request is truncated in the audit trail, because the caller can choose it freely."""
@@ -539,6 +539,6 @@ def _get_api_version(form: decoding.DecodedQueryRequest) -> str:
     return decoding.API_VERSIONS[form.service]
 
 
-@lru_cache(_MAX_CACHED_POLICIES)
+@cache_results("policies", estimate_cached_policy_bytes)
 def _compile_policy_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
     return compile_policy(parse_policy(policy, kind))

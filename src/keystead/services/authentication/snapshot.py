@@ -25,15 +25,16 @@ from keystead.core.identities.session import (
 from keystead.core.identities.splice import diff_tuples
 from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.store_index import IdentityStoreIndex
-from keystead.core.protocols.proof import IdentityPolicyClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims, estimate_policy_texts_bytes
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, PrincipalArn
+from keystead.primitives.cache import Cache, estimate_strings_bytes
 from keystead.primitives.digest import Mac
 from keystead.primitives.secret import Secret
 from keystead.services.authentication.session_tokens import open_session_token
 
-_MAX_CACHED_CREDENTIALS: Final = 4_096
-"""Applies separately to long-term access keys and to sessions."""
+_CREDENTIAL_BYTES: Final = 1_500
+"""The memory of a credential without its holder and session."""
 
 
 class AccessKeyHolder(msgspec.Struct, frozen=True, eq=False):
@@ -49,6 +50,12 @@ class AccessKeyHolder(msgspec.Struct, frozen=True, eq=False):
     """The default KMS key of this user or role, or else that of its account."""
     access_keys: Mapping[str, str] = {}
     """The access keys to audit. They are not in ``context``, where another account's policy could probe them."""
+
+    @property
+    def memory_bytes(self) -> int:
+        """An upper estimate."""
+        texts = (self.principal, self.default_key, *self.context, *self.context.values())
+        return 700 + estimate_strings_bytes(texts) + estimate_policy_texts_bytes(self.attached, self.account_policies)
 
 
 class Credential(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,7 +75,7 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
     """Milliseconds since the epoch; None for long-term credentials."""
     session: StsSession | None = None
     """The session, without its secret; None for long-term credentials."""
-    signing_keys: dict[bytes, Mac] = {}
+    signing_keys: Cache[bytes, Mac] = msgspec.field(default_factory=lambda: Cache("signing_keys"))
     """Cache of the keys that are derived from ``secret``, by credential scope."""
 
 
@@ -95,8 +102,8 @@ class CredentialSnapshot:
             lambda identity: [(key.id, identity) for key in identity.keys],
         )
         """The identity of each access key, active or not, by access key id."""
-        self._long_term: dict[str, Credential] = {}
-        self._sessions: dict[bytes, Credential] = {}
+        self._long_term: Cache[str, Credential] = Cache("credentials")
+        self._sessions: Cache[bytes, Credential] = Cache("credentials")
         self._certificate_holders: dict[bytes, AccessKeyHolder] = {}
 
     @cached_property
@@ -152,9 +159,8 @@ class CredentialSnapshot:
         found = self._find_access_key(access_key_id, active=True)
         if found is None:
             return None
-        if len(self._long_term) >= _MAX_CACHED_CREDENTIALS:
-            self._long_term.clear()
-        return self._long_term.setdefault(access_key_id, self._build_credential(*found))
+        credential = self._build_credential(*found)
+        return self._long_term.put(access_key_id, credential, _CREDENTIAL_BYTES + credential.holder.memory_bytes)
 
     def _decrypt_session(self, token: bytes) -> tuple[StsSession, Identity] | None:
         try:
@@ -177,9 +183,11 @@ class CredentialSnapshot:
         session, identity = opened
         if self.index.revocation_checker.is_revoked(session):
             return None
-        if len(self._sessions) >= _MAX_CACHED_CREDENTIALS:
-            self._sessions.clear()
-        return self._sessions.setdefault(token, self._build_credential(session.key, identity, session))
+        credential = self._build_credential(session.key, identity, session)
+        # The session has a second copy of the holder's tags.
+        return self._sessions.put(
+            token, credential, _CREDENTIAL_BYTES + 2 * (len(token) + credential.holder.memory_bytes)
+        )
 
     def _build_access_key_holder(self, identity: Identity, session: StsSession | None = None) -> AccessKeyHolder:
         identity, root = (

@@ -6,7 +6,8 @@ statements that let the modules run specific KMS requests in that customer's nam
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import lru_cache, partial
+from functools import partial
+from sys import getsizeof
 from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
@@ -25,7 +26,7 @@ from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.policy_validation import check_bucket_policy
 from keystead.core.objects.public_access import find_public_statement
 from keystead.core.policy.budget import EvaluationThrottle, PolicyEvaluationBudget
-from keystead.core.policy.compiled import CompiledPolicy, compile_policy
+from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estimate_cached_policy_bytes
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.decision import Allow, Denial, ExplicitDeny, PolicyDecision, format_denial_reason
 from keystead.core.policy.document import PolicyKind, parse_policy
@@ -55,6 +56,7 @@ from keystead.core.protocols.sigv4 import s3
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, OperatorId, Region, root_arn
+from keystead.primitives.cache import cache_results
 from keystead.primitives.digest import sha256
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
@@ -76,7 +78,6 @@ Uploads can take that long. A request to verify chunks gives no access to keys.
 """
 _MAX_BUCKET_POLICY_BYTES: Final = 20_480
 """The same limit as in Amazon S3."""
-_MAX_CACHED_POLICIES: Final = 1_024
 _CREATE_BUCKET: Final = "CreateBucket"
 _OPERATIONS_WITHOUT_BUCKET: Final = (_CREATE_BUCKET, "ListBuckets")
 _EXPECTED_OWNER_HEADERS: Final = ("x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner")
@@ -540,11 +541,11 @@ def _require_signed_body(request: StorageRequest, claims: s3.S3SignatureFields) 
     return request.body
 
 
-@lru_cache(_MAX_CACHED_POLICIES)
+@cache_results("policies", estimate_cached_policy_bytes)
 def _compile_policy_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
     return compile_policy(conditions.fail_closed_on_unsupported_keys(parse_policy(policy, kind)))
 
 
-@lru_cache(_MAX_CACHED_POLICIES)
+@cache_results("policy_facts", lambda _result, policy: getsizeof(policy))
 def _find_statement_granting_public_access(policy: str) -> int | None:
     return find_public_statement(parse_policy(policy).statements)

@@ -25,6 +25,7 @@ from keystead.core.protocols.aws_json.shapes import (
 from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_CONDITION_KEYS, IdentityPolicyClaims
 from keystead.errors import FormatError, RecordError, ServiceError
 from keystead.identifiers import KeyId, PrincipalArn
+from keystead.primitives.cache import CacheBudget
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, expect_service_error
 
 USER = f"arn:aws:iam::{ACCOUNT}:user/alice"
@@ -380,10 +381,11 @@ def test_policies_are_cached_by_digest(monkeypatch: pytest.MonkeyPatch) -> None:
     assert read == [_make_deny_policy("kms:DisableKey").encode()]
 
 
-@pytest.mark.parametrize("most", [0, 500, 10_000])
+@pytest.mark.parametrize("most", [0, 5_000, 30_000])
 def test_the_caches_are_limited(most: int) -> None:
-    """The oldest entries are removed. Policies over the limit are not cached."""
-    authorizer = PolicyAuthorizer(most)
+    """Policies over the limit are not cached."""
+    memory = CacheBudget(most)
+    authorizer = PolicyAuthorizer(memory)
     service = SimulatedService(policies=authorizer)
     for number in range(4):
         service.create(policy=_make_deny_policy("kms:DisableKey", StringNotEquals={"kms:ViaService": str(number)}))
@@ -391,22 +393,40 @@ def test_the_caches_are_limited(most: int) -> None:
         service.encrypt(key_id)
         with expect_service_error("AccessDeniedException"):
             service.call("DisableKey", key_id=key_id)
-        assert (
-            authorizer.cached_bytes <= 7 * most
-        )  # three caches of policies, and four times as much for authorizations
-    assert (authorizer.cached_bytes > 0) is (most > 0)
+        assert memory.used_bytes <= most
+    assert (memory.used_bytes > 0) is (most > 0)
+
+
+def test_a_cached_decision_that_read_the_encryption_context_still_depends_on_other_condition_keys() -> None:
+    service = SimulatedService(policies=PolicyAuthorizer())
+    conditions = {"kms:EncryptionContext:tenant": "a", "aws:SourceIp": "192.0.2.1"}
+    key_id = service.create(policy=_make_deny_policy("kms:Encrypt", StringLike=conditions))
+    for _ in range(2):  # the first use changes the record
+        service.encrypt(key_id, encryption_context={"tenant": "a"})
+    claims = msgspec.structs.replace(service.make_claims("Encrypt"), context={"aws:sourceip": "192.0.2.1"})
+    request = MODEL["Encrypt"].input(key_id=key_id, plaintext=b"x", encryption_context={"tenant": "a"})
+    with expect_service_error("AccessDeniedException"):
+        service.call_with_claims("Encrypt", request, claims)
+
+
+def test_creating_keys_with_similar_policies_is_not_throttled() -> None:
+    service = SimulatedService(policies=PolicyAuthorizer())
+    policy = _make_deny_policy("kms:DisableKey", StringEquals={"kms:ViaService": ["a"] * 280})
+    for _ in range(50):
+        service.create(policy=policy)
 
 
 def test_cached_authorizations_count_with_service_control_policies() -> None:
     """They are part of each cached authorization request."""
-    authorizer = PolicyAuthorizer()
+    memory = CacheBudget()
+    authorizer = PolicyAuthorizer(memory)
     service = SimulatedService(policies=authorizer)
     key_id, policy = service.create(), _make_identity_policy("Allow", "kms:*") + " " * 5_000
-    before = authorizer.cached_bytes
+    before = memory.used_bytes
     for name in ("DescribeKey", "GetKeyPolicy"):
         claims = msgspec.structs.replace(service.make_claims(name), account_policies=(policy,))
         service.call_with_claims(name, MODEL[name].input(key_id=key_id), claims)
-    assert authorizer.cached_bytes - before > 3 * len(policy)
+    assert memory.used_bytes - before > 3 * len(policy)
 
 
 def _call_as(service: SimulatedService, who: str, name: str = "DescribeKey", **members: Any) -> Any:

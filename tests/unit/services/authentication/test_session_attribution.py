@@ -2,12 +2,15 @@
 
 import json
 
+import pytest
+
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.principals import find_identity
 from keystead.core.identities.session import format_iso_time
 from keystead.core.protocols.proof import CallerClaims
 from keystead.identifiers import OperatorId
+from tests.cache_memory import expect_full_charge
 from tests.simulators.identity_clients import ACCOUNT
 from tests.simulators.identity_trail import read_audit_trail
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
@@ -77,3 +80,15 @@ def test_the_identity_trail_records_whose_sessions_were_revoked():
         assert describe_differences(before, store.current) == {
             "register": {"change": "ended sessions", f"endedSessions:{shown}": format_iso_time(DEFAULT_TIME_MS)}
         }
+
+
+@pytest.mark.parametrize("tag_count", [0, 30])
+def test_everything_that_is_cached_for_a_session_is_charged(tag_count):
+    world = World()
+    create_next_role(world, ARN)
+    sts = world.make_client("sts", read_key(world.assume_role()))
+    tags = [{"Key": f"k{number}", "Value": "vv"} for number in range(tag_count)]
+    keys = [read_key(sts.assume_role(RoleArn=NEXT_ROLE, RoleSessionName=f"s{n}", Tags=tags)) for n in range(5)]
+    with expect_full_charge():
+        for key in keys:
+            record_key_use(world, key)

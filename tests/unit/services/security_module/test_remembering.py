@@ -5,44 +5,38 @@ import pytest
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.policy.key_policy import build_default_policy
 from keystead.identifiers import KeyId
-from keystead.services.security_module.requests import records as opened
+from keystead.primitives.cache import PROCESS_BUDGET
 from keystead.services.security_module.requests import sessions
-from keystead.services.security_module.vault import vault
+from tests.cache_memory import evict_everything, expect_full_charge
 from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 
 
-def test_the_number_of_cached_records_and_tokens_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keys beyond it still work."""
-    monkeypatch.setattr(opened, "MAX_CACHED_RECORDS", 2)
-    monkeypatch.setattr(vault, "MAX_CACHED_KEY_TOKENS", 2)
-    domain = ModuleDomain(1).install_domain_key()
-    front_end = FrontEnd(domain)
-    keys = [front_end.create() for _ in range(4)]
-    for _ in range(2):
-        for key in keys:
-            answer = front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": "AAAA"}, front_end.records[key])
-            assert answer["KeyId"].endswith(key)
-    module = domain.hosts[0].module
-    assert len(vars(module.vault)["_tokens"]) == 2
-    assert len(vars(vars(module.executor)["_cache"])["_opened"]) == 2
+def _create_tenants(front_end: FrontEnd, count: int) -> list[KeyId]:
+    policies = [{"Policy": build_default_policy(ACCOUNT).ljust(4096 + number)} for number in range(count)]
+    return [KeyId(front_end.call_successfully("CreateKey", policy)["KeyMetadata"]["KeyId"]) for policy in policies]
 
 
-def test_the_size_of_cached_records_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Evicted records are decrypted again."""
-    monkeypatch.setattr(opened, "MAX_CACHED_BYTES", 3 * 4096)
-    domain = ModuleDomain(1).install_domain_key()
-    front_end = FrontEnd(domain)
-    policy = {"Policy": build_default_policy(ACCOUNT).ljust(4096)}
-    keys = [KeyId(front_end.call_successfully("CreateKey", policy)["KeyMetadata"]["KeyId"]) for _ in range(4)]
-    records = vars(domain.hosts[0].module.executor)["_cache"]
-    for _ in range(2):
+def _encrypt(front_end: FrontEnd, key: KeyId) -> None:
+    answer = front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": "AAAA"}, front_end.records[key])
+    assert answer["KeyId"].endswith(key)
+
+
+@pytest.mark.parametrize("limit_bytes", [1_000, 40_000])
+def test_keys_beyond_the_budget_still_work(monkeypatch: pytest.MonkeyPatch, limit_bytes: int) -> None:
+    evict_everything()
+    monkeypatch.setattr(PROCESS_BUDGET, "limit_bytes", limit_bytes)
+    front_end = FrontEnd(ModuleDomain(1).install_domain_key())
+    for key in _create_tenants(front_end, 10) * 2:
+        _encrypt(front_end, key)
+        assert PROCESS_BUDGET.used_bytes <= limit_bytes
+
+
+def test_everything_that_a_module_caches_for_a_key_is_charged() -> None:
+    front_end = FrontEnd(ModuleDomain(1).install_domain_key())
+    keys = [front_end.create() for _ in range(20)]
+    with expect_full_charge():
         for key in keys:
-            answer = front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": "AAAA"}, front_end.records[key])
-            assert answer["KeyId"].endswith(key)
-            assert len(vars(records)["_opened"]) <= 2
-            assert records.cached_bytes <= 3 * 4096
-    records.clear()
-    assert records.cached_bytes == 0
+            _encrypt(front_end, key)
 
 
 def test_the_number_of_cached_sessions_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -43,12 +43,16 @@ def list_retiring_principals(attachment: bytes) -> frozenset[str]:
 class GrantIndex:
     """An index of one key's grants, so that grants to other principals add no cost to a decision."""
 
-    __slots__ = ("_by_name",)
+    __slots__ = ("_by_name", "memory_bytes")
 
     def __init__(self, attachment: bytes) -> None:
         """Decode the attachment; RecordError if it is malformed."""
         self._by_name: dict[_OperationAndGrantee, list[Grant]] = {}
+        self.memory_bytes = 400 + 4 * len(attachment)
+        """An upper estimate."""
         for stored in decode_grants(attachment):
+            pairs = () if stored.constraint is None else stored.constraint.pairs
+            self.memory_bytes += 800 + 400 * len(stored.operations) + 250 * len(pairs)
             grant, principal_set = to_policy_grant(stored), parse_grant_principal(stored.grantee)
             for index_key in (
                 (operation, name)

@@ -27,12 +27,12 @@ from keystead.core.protocols.sigv4.canonical import (
 )
 from keystead.errors import ServiceError, SignatureError
 from keystead.primitives import client_keys
+from keystead.primitives.cache import Cache, estimate_strings_bytes
 from keystead.primitives.digest import Mac
 
 KMS_SIGNING_NAME: Final = "kms"
 STS_SIGNING_NAME: Final = "sts"
 IAM_SIGNING_NAME: Final = "iam"
-MAX_CACHED_CANONICAL_REQUESTS: Final = 4_096
 _MAX_CACHE_KEY_BYTES: Final = 1_024
 """Longer headers are parsed on every request, so that they cannot fill the memory."""
 _SIGNATURE_FIELD: Final = b"Signature="
@@ -62,7 +62,7 @@ class RequestTemplateCache:
         """Accept signatures for these regions; ``service`` is that of requests without ``X-Amz-Target``."""
         self._regions = regions
         self._service = service
-        self._cache: dict[tuple[bytes, bytes, bytes], RequestTemplate] = {}
+        self._cache: Cache[tuple[bytes, bytes, bytes], RequestTemplate] = Cache("request_templates")
 
     def get_template(self, request: SignedRequest, header: bytes | None) -> tuple[RequestTemplate, bytes]:
         """Return the signature in an Authorization header, and the cached template of the request's string to sign.
@@ -79,10 +79,10 @@ class RequestTemplateCache:
             template, signature = self._parse(request, header.decode("latin-1"))
             # Only Version 4 requests are cached, and only their signatures have this length. Version 4A takes its
             # region from a header value, which is not part of the cache key.
-            if claims.endswith(_SIGNATURE_FIELD) and sum(map(len, cache_key)) <= _MAX_CACHE_KEY_BYTES:
-                if len(self._cache) >= MAX_CACHED_CANONICAL_REQUESTS:
-                    self._cache.clear()
-                self._cache[cache_key] = template
+            key_bytes = sum(map(len, cache_key))
+            if claims.endswith(_SIGNATURE_FIELD) and key_bytes <= _MAX_CACHE_KEY_BYTES:
+                names_bytes = estimate_strings_bytes(template.authorization.signed_headers)
+                self._cache.put(cache_key, template, 900 + 2 * key_bytes + len(template.canonical) + names_bytes)
         return template, signature
 
     def _parse(self, request: SignedRequest, header: str) -> tuple[RequestTemplate, bytes]:

@@ -1,7 +1,6 @@
 """Builds the audit records for the requests of a frame (``spec/audit-trail.md``)."""
 
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
 
 from keystead import errors
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
@@ -19,12 +18,11 @@ from keystead.core.operations.preconditions import MAX_ENCRYPTION_CONTEXT_BYTES,
 from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.protocols.module_session.work import RETRYABLE_ERROR_CODES, WorkItemResult
 from keystead.core.protocols.proof import (
-    CALLER_CLAIMS_CACHE_ENTRIES,
-    MAX_CACHED_CLAIMS_BYTES,
     decode_caller_claims,
     get_encoded_caller_claims,
 )
 from keystead.identifiers import AccountId, key_arn
+from keystead.primitives.cache import cache_results
 from keystead.services.security_module.requests.stages import AuthenticatedRequest, RequestWithDecryptedKeys
 
 
@@ -62,8 +60,7 @@ def build_audit_block(
                 callers.append(_encode_claims_of_change(request, with_keys))  # not shared, as the parameters differ
             else:
                 caller_indexes[shared_claims] = caller_index
-                encode = _encode_claims_cached if len(shared_claims) < MAX_CACHED_CLAIMS_BYTES else _encode_claims
-                callers.append(encode(shared_claims, with_access_keys=is_detailed))
+                callers.append(_encode_claims(shared_claims, is_detailed))
         found = next((found for batch, found in batches if batch is with_keys), ()) if batches else ()
         if not found:
             indexes, contexts = _collect_keys_and_contexts(with_keys, outcome, request.item.body, keys)
@@ -79,11 +76,9 @@ def _encode_claims_of_change(request: AuthenticatedRequest, opened: RequestWithD
     return encode_audited_claims(request.claims, parameters)
 
 
-def _encode_claims(shared_claims: bytes, *, with_access_keys: bool) -> bytes:
+@cache_results("audited_claims", lambda audited, claims, _: 150 + len(audited) + len(claims))
+def _encode_claims(shared_claims: bytes, with_access_keys: bool) -> bytes:  # noqa: FBT001 - the cache takes no keywords
     return encode_audited_claims(decode_caller_claims(shared_claims), with_access_keys=with_access_keys)
-
-
-_encode_claims_cached = lru_cache(CALLER_CLAIMS_CACHE_ENTRIES)(_encode_claims)
 
 
 class _KeyIndex:

@@ -47,6 +47,7 @@ from keystead.errors import (
     ServiceError,
 )
 from keystead.identifiers import OperatorId
+from keystead.primitives.cache import PROCESS_BUDGET
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
@@ -178,7 +179,7 @@ class RequestExecutor:
     @property
     def cache_sizes_in_bytes(self) -> dict[str, int]:
         """The sizes of the key record cache and the policy cache, by cache name."""
-        return {"records": self._cache.cached_bytes, "policies": self._authorizer.cached_bytes}
+        return {name: PROCESS_BUDGET.statistics[name].size_bytes for name in ("records", "policies")}
 
     def set_domain_state(self, domain: DomainState) -> None:
         """Switch to a new domain state, and clear the cache of decrypted key records."""

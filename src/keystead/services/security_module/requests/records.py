@@ -17,6 +17,7 @@ from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_ERROR_CODE
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import KeyId
+from keystead.primitives.cache import Cache
 from keystead.services.security_module.requests.new_material import (
     UNCOMMITTED_CHANGE_WINDOW_MS,
     KeyMaterialCommitTracker,
@@ -30,9 +31,6 @@ OUTDATED_RECORD_GRACE_PERIOD_MS: Final = 10_000
 
 A front end caches records for one second, retries for two, and may have to wait for a custom key store.
 """
-MAX_CACHED_RECORDS: Final = 4096
-MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
-"""Limit of the cache's size, so that customers with long policies and tags cannot fill the module's memory."""
 MAX_KEYS_PER_REQUEST: Final = 2
 """Number of keys that a request can name. A request with more records is a page of a listing."""
 THROTTLE_COST_PER_DECRYPTED_RECORD: Final = 32
@@ -105,9 +103,7 @@ class DecryptedKeyRecordCache:
     def __init__(self, vault: DomainVault) -> None:
         """Start empty."""
         self._vault = vault
-        self._opened: OrderedDict[bytes, VerifiedKeyRecord] = OrderedDict()
-        self.cached_bytes = 0
-        """Size of the cached records in bytes."""
+        self._opened: Cache[bytes, VerifiedKeyRecord] = Cache("records")
 
     def __contains__(self, record: KeyRecord) -> bool:
         """Whether the metadata record is cached."""
@@ -121,11 +117,7 @@ class DecryptedKeyRecordCache:
         if found is not None and found.tokens == record.tokens and found.attachments == record.attachments:
             return found
         opened = self._vault.open_record(record)
-        self.cached_bytes += opened.size - (0 if found is None else found.size)
-        self._opened[record.head] = opened
-        while len(self._opened) > MAX_CACHED_RECORDS or self.cached_bytes > MAX_CACHED_BYTES:
-            self.cached_bytes -= self._opened.popitem(last=False)[1].size
-        return opened
+        return self._opened.put(record.head, opened, opened.memory_bytes)
 
     def open_without_caching(self, record: KeyRecord) -> VerifiedKeyRecord:
         """Like ``open``, for a record that lacks the parts that requests need, and so would only evict useful ones."""
@@ -134,7 +126,6 @@ class DecryptedKeyRecordCache:
     def clear(self) -> None:
         """Clear the cache, because the domain keys changed."""
         self._opened.clear()
-        self.cached_bytes = 0
 
 
 class KeyRecordDecryptor:

@@ -12,7 +12,6 @@ The vault never returns a key in plaintext, except for data keys that the custom
 caller seals under another key.
 """
 
-from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -39,6 +38,7 @@ from keystead.core.tokens.key_token import SECRET_KEY_BYTES_BY_SPEC, compute_mat
 from keystead.errors import FormatError, RecordError, SealError
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.primitives import private_keys, public_keys, wrapping
+from keystead.primitives.cache import Cache
 from keystead.primitives.digest import compute_hmac
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.opening import decrypt_into_buffer, decrypt_secret
@@ -63,7 +63,6 @@ from keystead.services.security_module.vault.key_tokens import KeyMaterialCipher
 from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
 
 SYMMETRIC_KEY_BYTES: Final = SECRET_KEY_BYTES_BY_SPEC["SYMMETRIC_DEFAULT"]
-MAX_CACHED_KEY_TOKENS: Final = 4096
 _MIN_FORMAT_LEVEL_FOR_BATCH_CIPHERTEXTS: Final = 2
 """The format level from which the ciphertexts of a batch may share one derived message key (a *series*)."""
 _MAX_NONCES_PER_RANDOM_READ: Final = 64
@@ -159,7 +158,7 @@ class DomainVault:
         self._handover = KeyHandoverToOwner(domain_keys, randomness, self.decrypt_material, self._seal_key_token)
         self._customer_key = Secret.zeros(SYMMETRIC_KEY_BYTES)
         self._customer_key_view = self._customer_key.view
-        self._tokens: OrderedDict[tuple[bytes, bytes], KeyTokenParts] = OrderedDict()
+        self._tokens: Cache[tuple[bytes, bytes], KeyTokenParts] = Cache("key_tokens")
         self._symmetric_keys: dict[tuple[bytes, bytes], Key] = {}
         self._private_keys: dict[tuple[bytes, bytes], PrivateKey] = {}
         self._message_keys: dict[tuple[Key, bytes], MessageKey] = {}
@@ -568,10 +567,7 @@ class DomainVault:
     ) -> KeyTokenParts:
         """Parse a key version's encrypted material (its key token) without decrypting it, and cache the result."""
         token = _parse_token(key, version, cache_key[1])
-        if len(self._tokens) >= MAX_CACHED_KEY_TOKENS:
-            self._tokens.popitem(last=False)
-        self._tokens[cache_key] = token
-        return token
+        return self._tokens.put(cache_key, token, 400 + sum(map(len, (*cache_key, *token))))
 
 
 def parse_imported_material(

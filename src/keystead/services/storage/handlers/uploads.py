@@ -6,7 +6,6 @@ any part. A part below the minimum size is also stored there: it can only be the
 """
 
 import re
-from collections import OrderedDict
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping
 from functools import partial
 from hashlib import md5
@@ -26,6 +25,7 @@ from keystead.core.objects.ranges import parse_copy_range
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
+from keystead.primitives.cache import Cache
 from keystead.primitives.digest import sha256
 from keystead.primitives.secret import Secret
 from keystead.services.storage.bodies import RequestBody
@@ -60,7 +60,6 @@ from keystead.services.storage.store.writes import (
 )
 from keystead.services.storage.workarounds.completions import CompletionGuard
 
-_MAX_CACHED_UPLOADS: Final = 1_024
 _CHECKSUMS_SUFFIX: Final = "-checksums"
 """Ends the name of the record that holds a part's checksums."""
 _CHECKSUM_ELEMENT_PREFIX: Final = "Checksum"
@@ -95,7 +94,7 @@ class MultipartUploadHandler:
         self._transfers = transfers
         self._randomness = randomness
         self._part_checksums = PartChecksumStore(store, randomness)
-        self._envelope_cache: OrderedDict[str, EnvelopeMetadata] = OrderedDict()
+        self._envelope_cache: Cache[str, EnvelopeMetadata] = Cache("uploads")
         """The encryption headers, with the encrypted data keys, of recent uploads."""
 
     async def create(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
@@ -324,10 +323,7 @@ class MultipartUploadHandler:
         state, _ = await self._store.get(name)
         if not state:
             return None
-        found = self._envelope_cache[name] = decode_envelope(state)
-        if len(self._envelope_cache) > _MAX_CACHED_UPLOADS:
-            self._envelope_cache.popitem(last=False)
-        return found
+        return self._envelope_cache.put(name, decode_envelope(state), 1_000 + 32 * len(state))
 
     async def _list_part_sizes(self, target: ObjectName, upload: str) -> dict[ListedPart, int]:
         """Return the stored sizes of the parts that the object store has."""
@@ -343,7 +339,7 @@ class MultipartUploadHandler:
 
     async def _delete_records(self, target: ObjectName, upload: str) -> None:
         """Delete the service's records of an upload."""
-        self._envelope_cache.pop(build_upload_record_path(target, upload), None)
+        self._envelope_cache.discard(build_upload_record_path(target, upload))
         await delete_upload_records(self._store, hash_upload_path_and_id(build_object_path(target), upload))
 
 

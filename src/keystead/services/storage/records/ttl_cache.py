@@ -1,17 +1,17 @@
 """Caches, for half a second, the service's own small objects that nearly every request needs, like bucket records."""
 
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
+from sys import getsizeof
 from typing import Final
 
 from keystead.core.objects.documents import parse_document
 from keystead.core.ports import Clock
+from keystead.primitives.cache import Cache
 from keystead.services.storage.store.object_store import ObjectStore, quote_name, require_success
 
 CACHE_TTL_SECONDS: Final = 0.5
 """Short enough that a change takes effect everywhere within a second."""
-_MAX_CACHE_ENTRIES: Final = 4_096
 
 
 class TtlCache:
@@ -20,7 +20,7 @@ class TtlCache:
     def __init__(self, store: ObjectStore, clock: Clock) -> None:
         self._store = store
         self._clock = clock
-        self._cached: OrderedDict[str, tuple[float, bytes]] = OrderedDict()
+        self._cached: Cache[str, tuple[float, bytes]] = Cache("bucket_records")
 
     async def read(self, name: str) -> bytes:
         """Return an object's content, or empty bytes if the object does not exist. Cached for half a second."""
@@ -36,10 +36,7 @@ class TtlCache:
             return entry[1]
         requested_at = self._clock.monotonic()
         content = await fetch(name)
-        self._cached[name] = (requested_at, content)
-        self._cached.move_to_end(name)
-        if len(self._cached) > _MAX_CACHE_ENTRIES:
-            self._cached.popitem(last=False)
+        self._cached.put(name, (requested_at, content), 150 + getsizeof(name) + len(content))
         return content
 
     async def _get_content(self, name: str) -> bytes:
@@ -56,4 +53,4 @@ class TtlCache:
 
     def invalidate(self, name: str) -> None:
         """Drop an object from the cache."""
-        self._cached.pop(name, None)
+        self._cached.discard(name)

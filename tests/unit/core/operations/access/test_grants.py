@@ -22,6 +22,7 @@ from keystead.core.protocols.aws_json.shapes import GrantConstraints
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, KeyId, PrincipalArn, Region, root_arn
+from tests.cache_memory import expect_full_charge
 from tests.simulators.operations import (
     ACCOUNT,
     OTHER_ACCOUNT,
@@ -619,7 +620,9 @@ def test_grants_of_other_principals_add_no_cost(service: SimulatedService, key_i
     service.policies = authorizer
     _encrypt(service, key_id, f"arn:aws:iam::{ACCOUNT}:user/u7")
     _encrypt(service, key_id, f"arn:aws:iam::{ACCOUNT}:user/u8")
-    assert vars(authorizer)["_grants"].cached_bytes == len(written)
+    assert len(vars(authorizer)["_grants"]) == 1
+    with expect_full_charge():
+        _encrypt(service, key_id, f"arn:aws:iam::{ACCOUNT}:user/u7")
 
 
 def test_a_grant_token_with_too_few_parts_is_invalid() -> None:

@@ -1,7 +1,8 @@
 """Forms of requests: how much of what came before is remembered."""
 
 from keystead.core.protocols.sigv4.canonical import SignedRequest
-from keystead.core.protocols.sigv4.verification import MAX_CACHED_CANONICAL_REQUESTS, RequestTemplateCache
+from keystead.core.protocols.sigv4.verification import RequestTemplateCache
+from tests.cache_memory import expect_full_charge
 
 REGION = "eu-central-1"
 SIGNED_HEADER_NAMES = "host;x-amz-date;x-amz-target"
@@ -22,8 +23,8 @@ def test_unauthenticated_requests_cannot_grow_the_template_cache_without_limit()
     """However many access keys are claimed, and however much is sent, little is remembered, and all is recognized."""
     forms = RequestTemplateCache(frozenset({REGION}))
     known = vars(forms)["_cache"]
-    for number in range(MAX_CACHED_CANONICAL_REQUESTS + 10):
-        assert parse_access_key_id(forms, f"AKIA{number:016}") == f"AKIA{number:016}"
-    assert len(known) == 10
     assert parse_access_key_id(forms, "AKIAEXAMPLEEXAMPLE22", b"x" * 2_000) == "AKIAEXAMPLEEXAMPLE22"
-    assert len(known) == 10
+    assert not known
+    with expect_full_charge():
+        for number in range(200):
+            assert parse_access_key_id(forms, f"AKIA{number:016}") == f"AKIA{number:016}"
