@@ -300,6 +300,8 @@ def _arrange_help(root: TyperGroup) -> None:
 def run_cli(arguments: list[str]) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
     cluster, arguments = split_cluster_options(arguments)
+    if not cluster:  # in a pod, the agent has selected it
+        return _run_command(arguments, cluster)
     with select_cluster(tuple(word for option in cluster.items() for word in option)):
         return _run_command(arguments, cluster)
 
