@@ -127,9 +127,7 @@ def test_the_first_recovery_key_restores_everything_after_each_change_of_hosts(m
     with ExitStack() as stack:
         site = Installation(stack)
         first = site.create_host("a")
-        user = first.provision(
-            "init", "--operator-key", site.key, "--name", "a", "--modules", "1", "--database", site.database
-        )
+        user = first.provision("init", "--operator-key", site.key, "--name", "a", "--database", site.database)
         identity = load_or_create_recovery_key(site.folder / "recovery.key")
         assert inheritance.enable_restored_backups(first.state, site.create_bucket(), [identity])
         first.start()
