@@ -100,7 +100,7 @@ def test_the_host_serves_after_a_kill_or_a_power_cut_on_either_side_of_the_switc
         run_until(host, condition)
         host.lose_power()
         host.boot()
-        wait_for_status(host, "keys can be used")
+        assert "host grow" in wait_for_status(host, "keys can be used")
         site.wait_until_served()
         ciphertexts.append(Ciphertext(site))
 

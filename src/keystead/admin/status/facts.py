@@ -157,6 +157,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     differing_hosts: Mapping[str, list[str]] = {}
     recovery_key_warnings: list[str] = []
     full_object_store: Path | None = None
+    is_growing: bool = False
     missing: list[readiness.MissingItem] = []
     declared_disk_encryption: str = ""
     erasures: ErasuresReport | None = None
@@ -213,6 +214,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
                 directory, [host.name for host in services.hosts if host.connected]
             ),
             recovery_key_warnings=recovery_key_warnings,
+            is_growing=(directory / data_directory.GROWTH_DIRECTORY).exists(),
             full_object_store=_find_full_object_store(directory),
             missing=readiness.list_missing_items(directory, endpoint, has_proved_backup=has_proved_backup),
             declared_disk_encryption=read_setup_record(directory).disk_encryption,

@@ -133,6 +133,8 @@ def _find_faults(facts: HostFacts) -> Iterator[str]:
     yield from _find_hosts_without_backups(facts)
     if facts.full_object_store is not None:
         yield f"the disk of {facts.full_object_store} is too full for new objects: free space, or enlarge it"
+    if facts.is_growing:
+        yield "the move of this host to PostgreSQL is unfinished: unless it still runs, repeat your host grow command"
     yield from service_warnings.find_faults(facts)
     yield from facts.missing_kmip_warnings
     yield from differing_hosts.describe_differences(facts.differing_hosts)

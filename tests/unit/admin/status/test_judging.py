@@ -63,6 +63,7 @@ DECAYED = {
     "KMIP service has expired": with_report("kmip", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
     "may not notice lost changes": with_report("coordinator", metrics.JOURNAL_COPY_FAILING_METRIC.sample(1)),
     "newest events": with_report("events", metrics.EVENT_INDEX_LAG_METRIC.sample(601)),
+    "host grow": replace(SOUND, is_growing=True),
     "too full": replace(SOUND, full_object_store=Path("objects")),
 }
 
