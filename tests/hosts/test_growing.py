@@ -1,4 +1,7 @@
-"""``keystead host grow`` on real hosts, whose disks lose what was not flushed."""
+"""``keystead host grow`` on real hosts, whose disks lose what was not flushed.
+
+``test_whole_life.py`` grows hosts that were upgraded and restored.
+"""
 
 import json
 import time
@@ -10,10 +13,10 @@ import pytest
 
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
-from tests.hosts import images, own_database, pages
+from tests.hosts import own_database, pages
 from tests.hosts.joining import approve, wait_for_status
 from tests.hosts.machines import Disk, Machine
-from tests.hosts.one_host import OPERATOR_KEYS, PUBLIC_LISTEN_OPTIONS, set_up_host
+from tests.hosts.one_host import OPERATOR_KEYS, set_up_host
 from tests.hosts.site import Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
@@ -33,10 +36,10 @@ def run_until(host: Machine, condition: str) -> None:
     """Start the command in the unit ``grow``, and leave it stopped at the first failpoint where a condition holds."""
     stepping = (
         "import signal, subprocess, sys; from keystead.core import failpoints; from keystead.cli.app import run_cli;"
-        "failpoints.set_failpoint_hook(lambda _: subprocess.call(['sh', '/root/condition'])"
+        "failpoints.set_failpoint_hook(lambda _: subprocess.call(['sh', '/run/condition'])"
         " or signal.raise_signal(signal.SIGSTOP)); run_cli(sys.argv[2:])"
     )
-    host.write("condition", condition)
+    host.write("/run/condition", condition)
     python = "$(dirname $(realpath /usr/local/bin/keystead))/python"
     host.run(f'systemd-run --collect --unit grow {python} -c "{stepping}" {GROW}')
     wait_until(lambda: host.run("ps -o state= $(systemctl show --property=MainPID --value grow)") == "T")
@@ -61,17 +64,17 @@ def test_a_host_with_services_and_backups_grows_and_can_invite(site: Site) -> No
     assert "does not resolve" in host.try_run(GROW.replace("host-a.example", "host-a..example")).stdout
 
     client, failures = site.create_client(host.name, retries=SINGLE_ATTEMPT_RETRIES), []
-    host.run(f"systemd-run --unit grow sh -c '{GROW} > /root/output 2>&1; echo $? > /root/status'")
+    host.run(f"systemd-run --unit grow sh -c '{GROW} > /run/output 2>&1; echo $? > /run/status'")
 
     def is_done() -> bool:
         began = time.monotonic()
         if get_outcome(client.encrypt, KeyId=old.key, Plaintext=b"1") != "served":
             failures.extend((began, time.monotonic()))
-        return not host.try_run("test -s status").returncode
+        return not host.try_run("test -s /run/status").returncode
 
     wait_until(is_done)
-    assert host.run("cat status") == "0", host.run("cat output")
-    print(f"{host.run('cat output')}\nrequests failed for {failures[-1] - failures[0]:.1f} s")  # noqa: T201 - for -s
+    assert host.run("cat /run/status") == "0", host.run("cat /run/output")
+    print(f"{host.run('cat /run/output')}\nrequests failed for {failures[-1] - failures[0]:.1f} s")  # noqa: T201 - for -s
 
     require_grown(site, host, [old])
     assert host.run(list_modules) == modules
@@ -105,31 +108,5 @@ def test_the_host_serves_after_a_kill_or_a_power_cut_on_either_side_of_the_switc
         ciphertexts.append(Ciphertext(site))
 
     host.run(HAS_SWITCHED)
-    host.run(GROW)
-    require_grown(site, host, ciphertexts)
-
-
-def test_a_host_of_the_last_release_grows_and_so_does_its_restored_successor(
-    site: Site, image: Disk, tmp_path: Path
-) -> None:
-    host = site.create_machine("host-a", images.build_release_image(tmp_path / "release", image))
-    founding = pages.read_commands("systemd.md", "systemd")[0] + PUBLIC_LISTEN_OPTIONS
-    site.type_command(host, founding)
-    site.add_serving_host(host)
-    host.run(BACK_UP)
-    ciphertexts = [Ciphertext(site)]
-    host.run(f"{images.CHECKOUT}/deploy/systemd/install patroni")
-    assert "first run keystead upgrade host" in host.try_run(GROW).stdout
-    host.run("keystead upgrade host")
-    host.run(GROW)
-    ciphertexts.append(Ciphertext(site))
-    host.run("keystead backup now && systemctl stop 'keystead-*'")
-
-    kept = host.read_archive("-C", "/", "mnt/backup", "root/recovery.key")
-    host = site.create_machine("host-a")
-    host.run("tar --extract --directory /", kept)
-    host.run("keystead restore --from /mnt/backup --recovery-key recovery.key --data /var/lib/keystead/incoming")
-    site.type_command(host, founding)
-    site.add_serving_host(host)
     host.run(GROW)
     require_grown(site, host, ciphertexts)
