@@ -21,8 +21,7 @@ from keystead.services.database.files import FORCE_NEW_CLUSTER_MARKER_FILE, Data
 from keystead.services.database.json_client import LOOPBACK, JsonClient
 
 ETCD_EXECUTABLE: Final = "/usr/bin/etcd"
-_STOP_TIMEOUT_SECONDS: Final = 2.0
-"""Enough for etcd to transfer its leadership. Then it only waits for clients to leave, which Patroni never does."""
+_HANDOVER_TIMEOUT_SECONDS: Final = 2.0
 
 
 class _EtcdMemberJson(msgspec.Struct, frozen=True):
@@ -123,12 +122,24 @@ class Etcd:
         process, self._process = self._process, None
         if process is None:
             return
-        with suppress(ProcessLookupError):
-            process.terminate()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(process.wait(), _STOP_TIMEOUT_SECONDS)
-            process.kill()
+        try:
+            with suppress(PeerUnavailable, TimeoutError):
+                await asyncio.wait_for(self._hand_over(), _HANDOVER_TIMEOUT_SECONDS)
+        finally:
+            # After SIGTERM, etcd answers requests with errors, which Patroni takes for the loss of its leader key: it
+            # stops the primary at once. If etcd is simply gone, the primary goes on in failsafe mode.
+            with suppress(ProcessLookupError):
+                process.kill()
         await process.wait()
+
+    async def _hand_over(self) -> None:
+        """Spare the other members an election if this one leads them; raises PeerUnavailable."""
+        if not await self.is_leader():
+            return
+        for member in await self.list_members():
+            if not member.is_learner and not member.belongs_to(self._own):
+                await self.transfer_leadership(member)
+                return
 
     async def list_members(self) -> list[EtcdMember]:
         """Return all members of the etcd cluster.
