@@ -56,9 +56,9 @@ def test_a_host_whose_python_was_removed_is_repaired():
         site = Site(Path(folder), outside.submit(debian.build_image, Path(folder) / "image", 12).result(), stack)
         host = set_up_host(site)
         ciphertext = Ciphertext(site)
-        run_while_off(
-            outside, host, f"rm /etc/apt/apt.conf.d/50keystead{UPGRADE_SCRIPT}cd {images.CHECKOUT}\n{install}"
-        )
-        host.run("test ! -e /usr/bin/python3.11")
+        run_while_off(outside, host, f"cd {images.CHECKOUT}{UPGRADE_SCRIPT}{install}")
+        # Only after the boot, which does not finish while units keep failing.
+        host.run("dpkg --remove python3.11 python3.11-minimal && systemctl --no-block restart keystead.target")
+        retry_until_success(lambda: host.run("journalctl --unit keystead-cryptography | grep 203/EXEC"))
         host.run(upgrade)
         require_keys_usable(site, ciphertext)
