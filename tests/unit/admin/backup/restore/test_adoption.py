@@ -8,10 +8,10 @@ from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.engines.copying import move_to_postgresql
 from tests.acceptance.service import get_postgresql_server
-from tests.simulators import backup_host
+from tests.simulators import backup_host, backup_pods
 
 pytestmark = pytest.mark.slow
-site, host = backup_host.site, backup_host.host
+site, host, pods = backup_host.site, backup_host.host, backup_pods.pods
 
 
 def survive(host):
@@ -47,6 +47,16 @@ def test_later_keys_and_changes_are_kept(site, host):
     assert "(keys that only it has: 1); keys opened: 3" in adopt(site, url)
     assert locate_repository(site.folder / "new") == url
     assert not list(site.folder.glob("new/repository.sqlite*"))
+
+
+def test_a_new_namespace_adopts_the_database(site, pods):
+    pods.start()
+    pods.host.create_key()
+    url = survive(pods.host)
+    options = ("--recovery-key", "recovery.key", "--adopt-database", url, "--old-modules-are-gone")
+    objects = site.run_command("--namespace", "kms", "restore", "--from", site.target, *options)
+    assert "(keys that only it has: 1); keys opened: 2" in site.messages
+    assert url in str(objects)
 
 
 def test_only_a_dry_run_needs_no_confirmation(site, host):
