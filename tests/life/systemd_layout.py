@@ -1,8 +1,7 @@
 """The operator's side of the story on hosts under systemd. The operator's computer reaches them through SSH."""
 
-import io
 import re
-import tarfile
+import subprocess
 from pathlib import Path
 
 from keystead.host.config.schema import KMIP_PORT
@@ -32,10 +31,9 @@ class SystemdLayout:
         host.run("rm operator_key recovery.key")
         host.run(f"keystead access grant {PROFILE} --job admin && keystead access import {PROFILE}.profile")
         host.run("keystead kmip add-client nas --output nas")
-        with tarfile.open(fileobj=io.BytesIO(host.read_archive(".aws", "nas"))) as archive:
-            archive.extractall(self._folder, filter="data")
+        subprocess.run(["tar", "--extract"], input=host.read_archive(".aws", "nas"), cwd=self._folder, check=True)
         config = self._folder / ".aws" / "config"
-        config.write_text(config.read_text().replace("/root/", f"{self._folder}/"))
+        config.write_text(config.read_text().replace(host.run("pwd"), str(self._folder)))
         if self._old_release is not None:
             host.run("\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]))
         paths = (self._folder / "nas" / name for name in ("client.pem", "client.key", "ca.pem"))
