@@ -35,7 +35,7 @@ class SystemdLayout:
         config = self._folder / ".aws" / "config"
         config.write_text(config.read_text().replace(host.run("pwd"), str(self._folder)))
         if self._old_release is not None:
-            host.run("\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]))
+            host.run("\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]) + " --yes")
         paths = (self._folder / "nas" / name for name in ("client.pem", "client.key", "ca.pem"))
         return config.parent, KmipClientFiles("keys.example", KMIP_PORT, *paths, "", "")
 
