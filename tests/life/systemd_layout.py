@@ -66,11 +66,7 @@ class SystemdLayout:
         return [host.address for host in self._hosts]
 
     def read_archive(self) -> str:
-        self._laptop.run("tar --extract", self._hosts[0].read_archive("-C", "/var/lib/keystead", "domain"))
-        domain = self._hosts[0].run("cat /var/lib/keystead/module-1/pin")
-        return self._laptop.run(
-            f"keystead audit show --json --archive /mnt/archive --domain-directory domain --domain {domain}"
-        )
+        return self._laptop.run("keystead audit show --json --archive /mnt/archive")
 
     def run_drill(self) -> str:
         self._laptop.run("keystead backup drill --from /mnt/backup --recovery-key recovery.key --json > report")
