@@ -11,12 +11,13 @@ from keystead.core.protocols import links
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.link.documents import DomainSyncConnection, DomainVersionSynchronizer, EventLog
 from keystead.services.link.forwarding import TunnelEndpoint, enable_dead_peer_detection
+from keystead.services.link.handshakes import HandshakeLimiter
 from keystead.services.link.trust import PeerHostAuthenticator
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.unix import BoundSocket
 
 CONNECT_TIMEOUT_SECONDS: Final = 2.0
-"""Includes the TLS handshake."""
+"""Includes the TLS handshake, and the wait for it."""
 STABLE_CONNECTION_SECONDS: Final = 1.0
 """A connection that lasts this long resets the backoff."""
 
@@ -39,6 +40,7 @@ class Peer:
         self.is_connected = False
         """Whether a connection that synchronizes domain documents with this host is open."""
         self._address = address
+        self._handshakes = HandshakeLimiter()
         self._trust = trust
         self._log = log
 
@@ -46,7 +48,7 @@ class Peer:
         """Open a new connection and send ``opening`` as its first message; raises PeerUnavailable."""
         end = TunnelEndpoint()
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
+            async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS), self._handshakes.take_turn():
                 await asyncio.get_running_loop().create_connection(
                     lambda: end,
                     self._address.host,
@@ -173,7 +175,7 @@ class PeerRegistry:
             self._exchanges[address] = peer, exchanging
         for address, service in services - self._services.keys():
             bound = self._bind(address.name, service)
-            peer = Peer(address, self._trust, self._log)
+            peer, _ = self._exchanges[address]
             self._services[address, service] = RemoteService(peer, service, bound, self._log)
 
 
