@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 from benchmarks.report import Figure, Options
 from benchmarks.service import run_temporary_keystead
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
-from tests.acceptance.test_storage_service import create_object_store_client
+from tests.acceptance.storage.direct_access import create_object_store_client
 
 MEBIBYTE: Final = 1024 * 1024
 LARGE_OBJECT_MIB: Final = 64

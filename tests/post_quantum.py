@@ -1,6 +1,6 @@
 """The check of docs/how-to/tls.md, with an OpenSSL that is recent on every test machine."""
 
-from tests.acceptance.test_other_clients import BIN
+from tests.acceptance.clients.programs import BIN
 from tests.hosts import pages
 
 PAGE = "tls.md"

@@ -4,31 +4,15 @@ import json
 from pathlib import Path
 from typing import Any
 
-import boto3
 import pytest
-from botocore.config import Config
 from botocore.exceptions import ClientError
 
+from tests.acceptance.principal_clients import create_client, run_principal_command
 from tests.acceptance.service import Service, running_keystead
-from tests.acceptance.test_principals import run_principal_command
 
 pytestmark = pytest.mark.slow
 
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
-
-
-def create_client(service: Service, name: str, credentials: dict[str, str] | None = None) -> Any:
-    """Return a client that does not retry, by default for the root user."""
-    environment, given = service.environment, credentials or {}
-    return boto3.client(
-        name,
-        endpoint_url=environment[f"AWS_ENDPOINT_URL_{name.upper()}"],
-        region_name=environment["AWS_DEFAULT_REGION"],
-        aws_access_key_id=given.get("AccessKeyId", environment["AWS_ACCESS_KEY_ID"]),
-        aws_secret_access_key=given.get("SecretAccessKey", environment["AWS_SECRET_ACCESS_KEY"]),
-        aws_session_token=given.get("SessionToken"),
-        config=Config(retries={"total_max_attempts": 1}),
-    )
 
 
 def read_status(call: Any, **members: Any) -> int:

@@ -1,6 +1,5 @@
 """Modules join and leave a running domain without a failed request."""
 
-import threading
 import time
 from pathlib import Path
 
@@ -8,28 +7,14 @@ import psutil
 import pytest
 
 from keystead.host.terminal import ExitStatus
+from tests.acceptance.domain.module_commands import run_module_command, wait_for_states
+from tests.acceptance.faults.chaos import SEED, run_load
 from tests.acceptance.marked_secrets import running_marked_service
 from tests.acceptance.observed_modules import record_installed_states
-from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
-from tests.acceptance.test_chaos import SEED, run_load
+from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.simulators.history import CallOutcome
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow]
-
-
-def wait_for_states(service: Service, states: dict[str, str]) -> None:
-    """Return once every module has this state; fails after a while."""
-    limit = time.monotonic() + 60
-    while (found := {one["name"]: one["state"] for one in read_status_json(service.data)["modules"]}) != states:
-        assert time.monotonic() < limit, (found, service.read_logs())
-        threading.Event().wait(0.2)
-
-
-def run_module_command(service: Service, *arguments: str) -> str:
-    """Run a ``keystead module`` command, which must succeed, and return its output."""
-    ended = run_keystead_command("module", *arguments, "--data", str(service.data))
-    assert ended.returncode == 0, ended.stdout + ended.stderr + service.read_logs()
-    return ended.stdout + ended.stderr
 
 
 @pytest.mark.timeout(300)

@@ -27,6 +27,8 @@ from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import PeerUnavailable
 from keystead.host.terminal import ExitStatus
 from keystead.transport import s3
+from tests.acceptance.backup.shipped_changes import create_ciphertext, require_decrypted, run, wait_until_shipped
+from tests.acceptance.backup.target_bucket import bucket  # noqa: F401 - a fixture
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import (
@@ -41,9 +43,7 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
-from tests.acceptance.test_continuous_backup import create_ciphertext, require_decrypted, run, wait_until_shipped
-from tests.acceptance.test_continuous_backup_faults import bucket  # noqa: F401 - a fixture
-from tests.integration.test_object_store import ObjectStore
+from tests.integration.embedded_store import ObjectStore
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("automatic-backups")]
 

@@ -10,6 +10,9 @@ import psutil
 import pytest
 
 from keystead.host.terminal import ExitStatus
+from tests.acceptance.backup.ciphertexts import create_key_and_ciphertext, decrypt
+from tests.acceptance.deployment.region_names import FAR, NEAR
+from tests.acceptance.faults.chaos import SEED, kill_process_tree, list_process_tree, run_load
 from tests.acceptance.marked_secrets import running_marked_service
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import (
@@ -19,24 +22,9 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
-from tests.acceptance.test_chaos import SEED, kill_process_tree, list_process_tree, run_load
-from tests.acceptance.test_regions import FAR, NEAR
 from tests.forking.programs import allow_forked_services
 
 pytestmark = pytest.mark.slow
-
-
-def create_key_and_ciphertext(service: Service) -> tuple[str, bytes]:
-    """Return a new key and a ciphertext."""
-    client = service.create_client()
-    key = client.create_key()["KeyMetadata"]["KeyId"]
-    return key, client.encrypt(KeyId=key, Plaintext=b"before the loss")["CiphertextBlob"]
-
-
-def decrypt(service: Service, ciphertext: bytes) -> bytes:
-    """Return the decrypted ciphertext."""
-    plaintext: bytes = service.create_client().decrypt(CiphertextBlob=ciphertext)["Plaintext"]
-    return plaintext
 
 
 @pytest.mark.timeout(300)

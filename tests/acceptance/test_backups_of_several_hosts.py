@@ -14,6 +14,7 @@ from keystead.backup.full.recovery_keys import load_or_create_recovery_key
 from keystead.backup.state.plan import BackupPlan
 from keystead.backup.state.state_files import S3Settings
 from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
+from keystead.host.data_directory import OBJECT_STORE_KEY_FILE
 from keystead.host.system import HostDisk
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.stream_reports import read_stream_reports
@@ -21,7 +22,7 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.acceptance.production_hosts import ProductionHost, run_json_command
 from tests.acceptance.service import run_keystead_command
-from tests.integration.test_object_store import OBJECT_STORE_KEY_FILE, ObjectStore
+from tests.integration.embedded_store import ObjectStore
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.timeout(900)]

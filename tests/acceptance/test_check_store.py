@@ -3,7 +3,6 @@
 import asyncio
 import json
 import socket
-import subprocess
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,14 +10,15 @@ from typing import Any
 
 import pytest
 
-from keystead.admin.objects.store_check.command import BUCKET_PREFIX, CheckOutcome, run_checks
+from keystead.admin.objects.store_check.command import CheckOutcome, run_checks
 from keystead.host.data_directory import OBJECT_STORE_READER_CREDENTIALS_FILE
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
 from keystead.services.storage.store.object_store import ObjectStore
 from tests.acceptance.object_cleanup import Backend
-from tests.acceptance.service import Service, run_keystead_command
+from tests.acceptance.service import Service
+from tests.acceptance.storage.store_check import check_store, list_temporary_buckets
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
@@ -28,18 +28,6 @@ def backend(storage: Service) -> Backend:
     """Return direct access to the embedded object store."""
     configuration = tomllib.loads((storage.data / "run" / "storage.toml").read_text())
     return Backend(configuration["object_store"], storage.data / configuration["object_store_credentials"])
-
-
-def check_store(url: str, credentials: Path, *options: str) -> subprocess.CompletedProcess[str]:
-    """Run the command."""
-    return run_keystead_command(
-        "objects", "check-store", "--object-store", url, "--credentials", str(credentials), *options
-    )
-
-
-def list_temporary_buckets(backend: Backend) -> list[str]:
-    """Return the buckets that checks have left."""
-    return [bucket["Name"] for bucket in backend.client.list_buckets()["Buckets"] if BUCKET_PREFIX in bucket["Name"]]
 
 
 def test_the_embedded_store_is_safe_apart_from_its_known_faults(backend: Backend) -> None:

@@ -15,20 +15,30 @@ from playwright.sync_api import expect
 from keystead.core.backup.catalog import DAY_MS
 from tests.acceptance.browser import (
     FOREIGN_HOSTNAME,
-    PAGE_TIMEOUT_MS,
     find_accessibility_violations,
-    run_chromium,
     run_console,
     wait_until_idle,
 )
+from tests.acceptance.clients.console_pages import (
+    EVENTS_PER_DAY,
+    FIND_LAYOUT_FAULTS_SCRIPT,
+    company_keys,
+    console_server,
+    context,
+    kms,
+    open_view,
+    page,
+    service,
+    tabs,
+)
 from tests.acceptance.console_data import (
     OWNER_PRIVATE_KEY,
-    add_day_of_events,
-    create_company_keys,
     encode_owner_public_key,
 )
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import call_extension_operation, modify_repository, run_keystead_command, running_keystead
+
+__all__ = ["company_keys", "console_server", "context", "kms", "page", "service", "tabs"]
 
 pytestmark = [
     pytest.mark.real_processes("module-2"),
@@ -39,74 +49,8 @@ pytestmark = [
 
 XSS_PAYLOAD = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
 FORMULA = "=HYPERLINK(A1)+cmd|' /C calc'!A0"
-EVENTS_PER_DAY = 3_000
 TAG = "=1+2@SUM"
 """Tags and aliases have few of the characters that descriptions can have."""
-
-
-@pytest.fixture(scope="module")
-def service(tmp_path_factory):
-    with running_keystead(tmp_path_factory.mktemp("console") / "data", "--events") as service:
-        yield service
-
-
-@pytest.fixture(scope="module")
-def kms(service):
-    return service.create_client()
-
-
-@pytest.fixture(scope="module")
-def company_keys(service):
-    """Return the ARNs of realistic keys by alias. One of the keys has a day of events."""
-    arns = create_company_keys(service)
-    add_day_of_events(service, [arns["payments/cards"]], EVENTS_PER_DAY)
-    return arns
-
-
-@pytest.fixture(scope="module")
-def console_server(service):
-    with run_console(service.environment, service.data.parent) as served:
-        yield served
-
-
-@pytest.fixture(scope="module")
-def context():
-    """Return one browser profile for all tabs."""
-    with run_chromium() as browser:
-        context = browser.new_context()
-        context.set_default_timeout(PAGE_TIMEOUT_MS)
-        yield context
-
-
-@pytest.fixture
-def tabs(context):
-    """Return what opens a tab. No script fails in any of them."""
-    errors = []
-
-    def tab(address):
-        page = context.new_page()
-        page.on("pageerror", lambda error: errors.append(error.message))
-        page.goto(address)
-        return page
-
-    yield tab
-    for page in context.pages:
-        page.close()
-    assert errors == []
-
-
-@pytest.fixture
-def page(tabs, console_server):
-    """Return a tab of the root user that shows the keys."""
-    page = tabs(console_server.get_sign_in_link())
-    wait_until_idle(page)
-    return page
-
-
-def open_view(page, view):
-    """Show a view anew."""
-    page.evaluate("(view) => new Promise((done) => { onhashchange = () => done(); location.hash = view })", view)
-    wait_until_idle(page)
 
 
 def confirm_change(page, label, done, **fields):
@@ -239,17 +183,6 @@ def test_a_link_in_a_new_tab_shares_the_session(page, tabs, console_server, comp
     pasted = tabs(opened.value.url)
     expect(pasted.get_by_role("heading", name="payroll")).to_be_visible()
     assert (pasted.context.cookies(), pasted.evaluate("localStorage.length")) == ([], 0)
-
-
-FIND_LAYOUT_FAULTS_SCRIPT = """() => {
-  const select = (selector, test) => [...document.querySelectorAll(selector)].filter(test);
-  const overflows = (element) => element.scrollWidth > element.clientWidth + 1;
-  const wraps = (element) => element.offsetHeight > 2 * parseFloat(getComputedStyle(element).fontSize);
-  return [
-    ...select("html, .card, .scroll-region, .chips .chip, dialog", overflows),
-    ...select(".chips .chip, .badge", wraps),
-  ].map((element) => `${element.tagName}.${element.className}: ${element.textContent.slice(0, 40)}`);
-}"""
 
 
 def test_nothing_is_squeezed_or_cut_off_on_any_screen(page, company_keys, tmp_path):

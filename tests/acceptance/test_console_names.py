@@ -1,11 +1,11 @@
 """The console shows names whole, and its filters accept them."""
 
-# ruff: noqa: F401, F811 - the fixtures are those of the console's other tests
+# ruff: noqa: F401, F811 - pytest finds the imported fixtures by name
 
 import pytest
 from playwright.sync_api import expect
 
-from tests.acceptance.test_console import (
+from tests.acceptance.clients.console_pages import (
     FIND_LAYOUT_FAULTS_SCRIPT,
     company_keys,
     console_server,

@@ -13,16 +13,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
-from tests.acceptance.service import (
-    Service,
-    get_postgresql_server,
-    only_sqlite,
-    read_status_json,
-    run_keystead_command,
-    running_keystead,
-)
-from tests.acceptance.test_continuous_backup import (
+from tests.acceptance.backup.shipped_changes import (
     PAGE,
     create_access_key,
     create_ciphertext,
@@ -32,10 +23,22 @@ from tests.acceptance.test_continuous_backup import (
     run,
     wait_until_shipped,
 )
-from tests.acceptance.test_documents import run_in_one_shell
+from tests.acceptance.backup.target_bucket import bucket
+from tests.acceptance.guides.transcripts import run_in_one_shell
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
+from tests.acceptance.service import (
+    Service,
+    get_postgresql_server,
+    only_sqlite,
+    read_status_json,
+    run_keystead_command,
+    running_keystead,
+)
 from tests.hosts import pages
-from tests.integration.test_object_store import OBJECT_STORE_KEY_FILE, ObjectStore
+from tests.integration.embedded_store import ObjectStore
 from tests.simulators.policies import make_shreddable_policy
+
+__all__ = ["bucket"]
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -48,24 +51,6 @@ def wait_for_report(data: Path, **expected: bool) -> dict:
         return report if expected.items() <= (report["continuous_backup"] or {}).items() else None
 
     return wait_until(read_matching)
-
-
-@pytest.fixture
-def bucket(tmp_path: Path):
-    """Yield a SeaweedFS with the page's bucket, and write the page's file with its settings."""
-    (tmp_path / "store").mkdir()
-    store = ObjectStore(tmp_path / "store")
-    try:
-        store.client.create_bucket(Bucket="backups")
-        identifier, secret = (store.folder / OBJECT_STORE_KEY_FILE).read_text().split()
-        values = {"ACCESS-KEY-ID": identifier, "SECRET-ACCESS-KEY": secret}
-        values["https://s3.example"] = f"http://127.0.0.1:{store.port}"
-        (tmp_path / "s3.toml").write_text(
-            pages.substitute(pages.read_listings(PAGE, "To an S3 bucket", "toml")[0], values)
-        )
-        yield store
-    finally:
-        store.kill()
 
 
 def rotate_domain_key(data: Path) -> None:

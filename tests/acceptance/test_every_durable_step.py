@@ -6,11 +6,10 @@ process is killed on both sides of each of its steps: once, and many times in ``
 
 import asyncio
 import json
-import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -30,9 +29,8 @@ from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.failpoint_killer import DEFAULT_MAX_KILLS, FailpointKiller
+from tests.acceptance.faults.client_load import run_client_load
 from tests.acceptance.observed_modules import read_audit_trails, read_greeting
-from tests.acceptance.probes import wait_until
-from tests.acceptance.recorded_client import RunningService, Worker
 from tests.acceptance.service import count_records_under, modify_repository, run_keystead_command
 from tests.acceptance.service_processes import (
     HOST_SERVICES,
@@ -207,23 +205,6 @@ def list_missed_steps(killer: FailpointKiller, plan: Plan) -> list[tuple[str, st
     """Return the steps at which a process was not killed."""
     places = [(role, f"{side}-{step}") for role, steps in plan.items() for step in steps for side in FailpointPosition]
     return [place for place in places if not killer.count_kills(*place)]
-
-
-@contextmanager
-def run_client_load(roles: RunningService, history: History) -> Iterator[None]:
-    """Run a client that uses, creates and changes keys for the duration of the block; then check all answers again."""
-    stop, worker = threading.Event(), Worker(roles, history, 0, 1)
-    working = threading.Thread(target=worker.run, args=(stop,))
-    working.start()
-    try:
-        # Otherwise kills can follow each other so quickly that no key is ever created.
-        wait_until(lambda: any(call.operation == "CreateKey" and call.answer for call in history.calls))
-        yield
-    finally:
-        stop.set()
-        working.join()
-    history.closing = time.monotonic()
-    worker.decrypt_acknowledged_ciphertexts()
 
 
 def test_every_durable_step_is_covered() -> None:

@@ -30,11 +30,11 @@ from keystead.core.kmip.key_blocks import KeyBlock
 from keystead.core.kmip.messages import V1_0, V1_1, V1_2, V1_4
 from keystead.primitives.digest import sha256
 from tests import kmip_messages as kmip
+from tests.acceptance.clients.programs import BIN, PROGRAMS
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import run_keystead_command
-from tests.acceptance.test_other_clients import BIN, PROGRAMS
 from tests.kmip_messages import make_attribute, make_batch_item, make_unique_identifier
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]

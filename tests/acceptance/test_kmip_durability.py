@@ -12,6 +12,7 @@ import pytest
 
 from keystead.host.config.schema import KmipConfiguration
 from keystead.host.config.toml_io import load
+from tests.acceptance.backup.shipped_changes import wait_until_shipped
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_probes import (
     is_rejected,
@@ -24,7 +25,6 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
 from tests.acceptance.service_processes import find_free_port
-from tests.acceptance.test_continuous_backup import wait_until_shipped
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]

@@ -2,6 +2,12 @@
 
 import pytest
 
+from tests.acceptance.guides.transcripts import (
+    read_declared_options,
+    read_transcript_steps,
+    run_in_one_shell,
+    run_transcript,
+)
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_probes import (
     is_rejected,
@@ -10,12 +16,6 @@ from tests.acceptance.kmip_probes import (
 from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
-from tests.acceptance.test_documents import (
-    read_declared_options,
-    read_transcript_steps,
-    run_in_one_shell,
-    run_transcript,
-)
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 PAGE = "docs/how-to/kmip.md"

@@ -8,11 +8,11 @@ import pytest
 from keystead.core.kmip import ttlv
 from keystead.core.kmip.constants import Operation, State, Tag
 from tests import kmip_messages as kmip
+from tests.acceptance.clients.programs import BIN, PROGRAMS
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import add_client, run_pykmip_server
 from tests.acceptance.service import REPOSITORY, run_keystead_command
 from tests.acceptance.service_processes import find_free_port
-from tests.acceptance.test_other_clients import BIN, PROGRAMS
 from tests.cluster.control_plane import run_background_process
 from tests.kmip_messages import make_attribute
 

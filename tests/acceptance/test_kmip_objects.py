@@ -14,6 +14,7 @@ from keystead.host.config.schema import KmipConfiguration
 from keystead.host.config.toml_io import load
 from tests import kmip_messages as kmip
 from tests.acceptance.domain_operator import DomainOperator
+from tests.acceptance.faults.rollback_evidence import run_command, wait_for_evidence
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import KMIP_OPTIONS, add_client
 from tests.acceptance.probes import get_outcome, wait_until
@@ -25,7 +26,6 @@ from tests.acceptance.service import (
     query_repository,
     running_keystead,
 )
-from tests.acceptance.test_lost_changes import run_command, wait_for_evidence
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.timeout(600)]

@@ -12,12 +12,12 @@ from botocore.exceptions import ClientError
 
 from keystead.core.kmip.constants import ObjectType
 from tests.acceptance import oasis_cases, radosgw
+from tests.acceptance.clients.programs import BIN, PROGRAMS
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, run_keystead_command
 from tests.acceptance.service_processes import find_free_port
-from tests.acceptance.test_other_clients import BIN, PROGRAMS
 from tests.cluster.control_plane import run_background_process
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip"), pytest.mark.timeout(1_200)]

@@ -20,7 +20,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, Service
 from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_provider import CLIENT_ID
-from tests.unit.client.test_login import ROLE, ProviderWithSts
+from tests.unit.client.login.provider_with_sts import ROLE, ProviderWithSts
 
 pytestmark = pytest.mark.slow
 

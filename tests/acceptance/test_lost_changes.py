@@ -1,6 +1,5 @@
 """A real service on a database that goes back in time, or that shows a change which it never commits."""
 
-import json
 import shutil
 import sqlite3
 from contextlib import closing, suppress
@@ -8,6 +7,7 @@ from contextlib import closing, suppress
 import pytest
 from botocore.exceptions import ClientError
 
+from tests.acceptance.faults.rollback_evidence import run_command, wait_for_evidence
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import (
     only_sqlite,
@@ -21,26 +21,6 @@ from tests.postgresql import running_server
 pytestmark = pytest.mark.slow
 NO_RETRIES = {"retries": {"total_max_attempts": 1}}
 INTERNAL_ERROR_CODE = "KMSInternalException"
-
-
-def wait_for_evidence(data):
-    """Return once the coordinator's copy of the journal has every committed change."""
-
-    def is_copied():
-        if query_repository(data, "SELECT 1 FROM journal_pending"):
-            return False
-        (copy,) = data.glob("coordinator/journal/*.sqlite")
-        with closing(sqlite3.connect(copy)) as connection:
-            copied = connection.execute("SELECT max(position) FROM journal").fetchall()
-        return copied == query_repository(data, "SELECT max(position) FROM journal")
-
-    wait_until(is_copied)
-
-
-def run_command(data, *words):
-    result = run_keystead_command("repository", *words, "--json", "--data", str(data))
-    assert result.returncode == 0, result.stderr
-    return json.loads(result.stdout)
 
 
 def create_key(kms):

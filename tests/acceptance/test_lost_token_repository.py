@@ -15,6 +15,7 @@ from keystead.core.protocols.coordination import RotationAction
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
 from keystead.host.terminal import ExitStatus
+from tests.acceptance.backup.ciphertexts import create_key_and_ciphertext, decrypt
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.downtime import wait_for_service_process
 from tests.acceptance.probes import wait_until
@@ -28,7 +29,6 @@ from tests.acceptance.service import (
     running_keystead,
 )
 from tests.acceptance.service_processes import running_services
-from tests.acceptance.test_backup import create_key_and_ciphertext, decrypt
 
 pytestmark = [pytest.mark.real_processes("coordinator", "cryptography"), pytest.mark.slow]
 

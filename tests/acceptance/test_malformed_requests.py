@@ -15,7 +15,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from tests.acceptance.service import Service
-from tests.unit.transport.http.test_parsing import CODES, REJECTED_REQUESTS
+from tests.unit.transport.http.rejected_requests import CODES, REJECTED_REQUESTS
 
 pytestmark = pytest.mark.slow
 

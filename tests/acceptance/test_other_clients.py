@@ -6,22 +6,16 @@ the tests' dependencies. boto3 decrypts and verifies what they encrypted and sig
 
 import base64
 import json
-import os
-import subprocess
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.acceptance.service import REPOSITORY, Service, make_management_only_policy, run_aws_command
+from tests.acceptance.clients.programs import BIN, JAVASCRIPT, PROGRAMS, run_client_program
+from tests.acceptance.service import Service, make_management_only_policy, run_aws_command
 
 pytestmark = pytest.mark.slow
-
-PROGRAMS = REPOSITORY / "tests" / "clients"
-BIN = REPOSITORY / ".venv-clients" / "bin"
 AIOBOTOCORE = (BIN / "python", PROGRAMS / "aiobotocore_client.py")
-JAVASCRIPT = (BIN / "node", PROGRAMS / "javascript_client.js")
 TINK = (BIN / "python", PROGRAMS / "tink_client.py")
 KEYRINGS = (BIN / "python", PROGRAMS / "keyring_client.py")
 MESSAGE = b"attack at dawn"
@@ -42,21 +36,6 @@ def keys(service: Service) -> dict[str, str]:
         "signing": kms.create_key(KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")["KeyMetadata"]["Arn"],
         "denied": denied,
     }
-
-
-def run_client_program(service: Service, program: Sequence[Path], keys: dict[str, str]) -> dict[str, Any]:
-    """Return what a client prints, run with nothing but the variables of ``keystead env``."""
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "PYTHON"))}
-    ended = subprocess.run(
-        [*map(str, program), json.dumps(keys)],
-        capture_output=True,
-        text=True,
-        check=False,
-        env={**inherited, **service.environment},
-    )
-    assert ended.returncode == 0, ended.stderr
-    answer: dict[str, Any] = json.loads(ended.stdout)
-    return answer
 
 
 @pytest.mark.parametrize("program", [AIOBOTOCORE, JAVASCRIPT], ids=["aiobotocore", "JavaScript"])

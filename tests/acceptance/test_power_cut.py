@@ -18,10 +18,10 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import KeysteadError
 from tests.acceptance.domain_operator import DomainOperator
+from tests.acceptance.faults.chaos import kill_process_tree, list_process_tree
+from tests.acceptance.faults.client_load import run_client_load
 from tests.acceptance.observed_modules import read_audit_trails
 from tests.acceptance.service import Service, running_keystead
-from tests.acceptance.test_chaos import kill_process_tree, list_process_tree
-from tests.acceptance.test_every_durable_step import run_client_load
 from tests.forking.programs import allow_forked_services
 from tests.simulators.history import History
 from tests.simulators.invariants import check_invariants

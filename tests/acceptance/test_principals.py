@@ -11,7 +11,8 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.acceptance.service import Service, run_keystead_command
+from tests.acceptance.principal_clients import run_principal_command
+from tests.acceptance.service import Service
 
 pytestmark = pytest.mark.slow
 
@@ -54,13 +55,6 @@ def register(service: Service, tmp_path: Path) -> Register:
         return str(run_principal_command(service, "put", name, *policies, *tagged, "--json")["arn"])
 
     return put
-
-
-def run_principal_command(service: Service, *arguments: str) -> Any:
-    """Return the answer of ``keystead principal``."""
-    ended = run_keystead_command("principal", *arguments, "--data", str(service.data))
-    assert ended.returncode == 0, ended.stderr
-    return json.loads(ended.stdout)
 
 
 def create_principal_client(service: Service, *arguments: str, of: Literal["kms", "sts"] = "kms") -> Any:

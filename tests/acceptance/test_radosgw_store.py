@@ -21,8 +21,8 @@ from tests.acceptance.object_cleanup import (
 )
 from tests.acceptance.radosgw import Gateway, running_radosgw
 from tests.acceptance.service import Service
+from tests.acceptance.storage.store_check import check_store, list_temporary_buckets
 from tests.acceptance.storage_process import running_storage
-from tests.acceptance.test_check_store import check_store, list_temporary_buckets
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 

@@ -10,7 +10,9 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.core.domain.state import DomainState, MemberRole, SealingKeyStatus
 from keystead.core.protocols.coordination import RotationAction
 from keystead.identifiers import ModuleId
+from tests.acceptance.backup.ciphertexts import create_key_and_ciphertext, decrypt
 from tests.acceptance.domain_operator import DomainOperator
+from tests.acceptance.faults.chaos import kill_process_tree
 from tests.acceptance.service import (
     SHREDDABLE_POLICY,
     Service,
@@ -19,8 +21,6 @@ from tests.acceptance.service import (
     running_keystead,
 )
 from tests.acceptance.service_processes import ServiceProcesses, running_services
-from tests.acceptance.test_backup import create_key_and_ciphertext, decrypt
-from tests.acceptance.test_chaos import kill_process_tree
 
 pytestmark = [pytest.mark.slow]
 

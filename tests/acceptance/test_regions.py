@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
+from tests.acceptance.deployment.region_names import FAR, LATER, NEAR
 from tests.acceptance.service import (
     SHREDDABLE_POLICY,
     call_extension_operation,
@@ -20,8 +21,6 @@ from tests.acceptance.service import (
 )
 
 pytestmark = pytest.mark.slow
-
-NEAR, FAR, LATER = "eu-central-1", "us-west-2", "ap-south-1"
 REPLICATION_TIMEOUT_SECONDS = 60.0
 
 

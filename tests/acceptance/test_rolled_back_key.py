@@ -11,6 +11,7 @@ import pytest
 from keystead.core.protocols.coordination import RotationAction
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator
+from tests.acceptance.faults.rollback_evidence import run_command
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.service import (
     count_records_under,
@@ -20,7 +21,6 @@ from tests.acceptance.service import (
     running_keystead,
 )
 from tests.acceptance.service_processes import find_free_port
-from tests.acceptance.test_lost_changes import run_command
 from tests.alerts import list_triggering_metrics
 
 pytestmark = pytest.mark.slow

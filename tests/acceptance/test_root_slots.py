@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.acceptance.domain.module_commands import run_module_command, wait_for_states
+from tests.acceptance.faults.chaos import SEED, run_load
 from tests.acceptance.marked_secrets import running_marked_service
 from tests.acceptance.service import Service, read_status_json, run_keystead_command
-from tests.acceptance.test_adding_and_removing_modules import run_module_command, wait_for_states
-from tests.acceptance.test_chaos import SEED, run_load
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow]
 

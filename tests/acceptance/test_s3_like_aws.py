@@ -13,8 +13,8 @@ from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 from tests.acceptance.invalid_s3_requests import check_invalid_requests
+from tests.acceptance.principal_clients import create_client
 from tests.acceptance.service import Service
-from tests.acceptance.test_access_control import create_client
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 

@@ -19,7 +19,7 @@ from tests.acceptance.s3_model.random_requests import FUTURE_DATES
 from tests.acceptance.s3_model.store_limits import REJECTION_CODE
 from tests.acceptance.s3_model.targets import NO_RETRIES, create_target
 from tests.acceptance.service import running_keystead
-from tests.acceptance.test_storage_service import create_object_store_client
+from tests.acceptance.storage.direct_access import create_object_store_client
 from tests.effort import choose_repetitions
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("s3-model")]

@@ -3,7 +3,7 @@
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.acceptance.test_access_control import create_client
+from tests.acceptance.principal_clients import create_client
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 

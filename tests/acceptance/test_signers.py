@@ -29,8 +29,8 @@ from keystead.services.authentication.server import CachingMacKeyProvider
 from keystead.transport.modules.connected_modules import ControlOnlyModuleSession
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.unix import UnixNetwork
+from tests.acceptance.clients.programs import JAVASCRIPT
 from tests.acceptance.service import Service, run_keystead_command
-from tests.acceptance.test_other_clients import JAVASCRIPT
 from tests.forking.programs import start_aws_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("signers")]

@@ -7,8 +7,8 @@ import pytest
 from boto3.s3.transfer import TransferConfig
 
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
+from tests.acceptance.clients.programs import BIN, PROGRAMS, run_client_program
 from tests.acceptance.service import Service, run_aws_command
-from tests.acceptance.test_other_clients import BIN, PROGRAMS, run_client_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 PARQUET = (BIN / "python", PROGRAMS / "parquet_client.py")

@@ -32,10 +32,11 @@ from keystead.identifiers import AccountId, Region
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.segment_cipher import SegmentCipher, generate_stream_header
+from tests.acceptance.principal_clients import run_principal_command
 from tests.acceptance.probes import wait_until
 from tests.acceptance.s3_model.targets import reclaim_space
 from tests.acceptance.service import SHREDDABLE_POLICY, call_extension_operation, run_keystead_command
-from tests.acceptance.test_principals import run_principal_command
+from tests.acceptance.storage.direct_access import create_object_store_client
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
@@ -51,20 +52,6 @@ def bucket(storage):
     name = f"documents-{next(BUCKET_NUMBERS)}"
     storage.create_s3_client().create_bucket(Bucket=name)
     return name
-
-
-def create_object_store_client(service):
-    """Return a client of the store behind the service, as whoever controls it has."""
-    configuration = tomllib.loads((service.data / "run" / "storage.toml").read_text())
-    identifier, secret = (service.data / configuration["object_store_credentials"]).read_text().split()
-    return boto3.client(
-        "s3",
-        endpoint_url=configuration["object_store"],
-        region_name="us-east-1",
-        aws_access_key_id=identifier,
-        aws_secret_access_key=secret,
-        config=Config(s3={"addressing_style": "path"}),
-    )
 
 
 def get_error_code(call, **arguments):

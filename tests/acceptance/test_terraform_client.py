@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.acceptance.clients.programs import PROGRAMS
 from tests.acceptance.service import running_keystead
-from tests.acceptance.test_other_clients import PROGRAMS
 from tests.effort import choose_repetitions
 
 pytestmark = [

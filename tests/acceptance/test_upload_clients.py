@@ -8,8 +8,8 @@ from hashlib import sha256
 
 import pytest
 
+from tests.acceptance.clients.programs import BIN, PROGRAMS
 from tests.acceptance.service import Service
-from tests.acceptance.test_other_clients import BIN, PROGRAMS
 from tests.effort import choose_repetitions
 
 pytestmark = [

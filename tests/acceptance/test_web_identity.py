@@ -24,8 +24,8 @@ from keystead.primitives.digest import sha256
 from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance import web_identity
+from tests.acceptance.clients.programs import BIN
 from tests.acceptance.service import read_status_json, run_keystead_command
-from tests.acceptance.test_other_clients import BIN
 from tests.acceptance.web_identity import ACCOUNT_ARN_PREFIX, AUDIENCE, PAYMENTS_ROLE_ARN, SUBJECT, Cluster
 from tests.acceptance.web_identity import make_pod_claims as claims
 from tests.forking.programs import start_aws_cli

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 import pytest
 
 from tests.acceptance import web_identity
+from tests.acceptance.clients.programs import BIN, PROGRAMS
 from tests.acceptance.service import run_keystead_command
-from tests.acceptance.test_other_clients import BIN, PROGRAMS
 from tests.effort import choose_repetitions
 
 pytestmark = [

@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -18,10 +17,10 @@ from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.data_directory import Installation
 from keystead.host.service_names import locate_key_of_other_host
 from tests.cluster.control_plane import find_program
+from tests.cluster.rendering import CHART, render_chart
 from tests.unit.bootstrap.pod.mounts import build_initial_files
 
 pytestmark = pytest.mark.slow
-CHART = Path(__file__).parents[2] / "deploy" / "helm" / "keystead"
 SERVICES = ("archiver", "events", "fetcher", "identity", "kmip")
 OPTIONAL_FEATURE_VALUES = (
     "backup.enabled=true",
@@ -33,16 +32,6 @@ OPTIONAL_FEATURE_VALUES = (
     "modules.antiAffinity=required",
 )
 MODULES = dict.fromkeys(("module-1", "module-2"), False)
-
-
-def render_chart(*values: str) -> dict[tuple[str, str], dict[str, Any]]:
-    """Return the objects that the chart makes with these values, by kind and name; raises ValueError."""
-    chosen = chain.from_iterable(("--set", value) for value in ("image=keystead", *values))
-    command = (find_program("helm"), "template", "keystead", CHART, "--kube-version", "1.29", *chosen)
-    ended = subprocess.run(command, capture_output=True, text=True, check=False)
-    if ended.returncode:
-        raise ValueError(ended.stderr)
-    return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(ended.stdout) if one}
 
 
 def collect_pod_specs(found: dict[tuple[str, str], dict[str, Any]]) -> list[tuple[dict[str, Any], set[str]]]:

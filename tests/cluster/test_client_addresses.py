@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cluster.test_chart import render_chart
+from tests.cluster.rendering import render_chart
 
 pytestmark = pytest.mark.slow
 COMPONENTS = ("cryptography", "identity", "kmip")

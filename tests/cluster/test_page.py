@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 import pytest
 import yaml
 
+from tests.acceptance.guides.transcripts import BLOCK, PROMPT
 from tests.acceptance.service import running_keystead
-from tests.acceptance.test_documents import BLOCK, PROMPT
 from tests.cluster import operating, volumes
 from tests.cluster.cluster import DATABASE_SERVICE, Cluster, run_cluster
 from tests.cluster.control_plane import API_PORT, ISSUER_HOST, poll_until

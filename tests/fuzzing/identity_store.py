@@ -24,9 +24,9 @@ from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 from tests.simulators.web_tokens import make_key_set, make_signed_token
-from tests.unit.core.identities import test_merging as stores
+from tests.unit.core.identities import example_stores as stores
+from tests.unit.services.authentication.identity_service import make_signed_identity_request
 from tests.unit.services.authentication.joined_services import Domain
-from tests.unit.services.authentication.test_identity_requests import make_signed_identity_request
 
 _RANDOMNESS = SeededRandomness(1, "fuzzed stores")
 _SERVICE = make_person("fuzzed service", Permission.VOUCH)

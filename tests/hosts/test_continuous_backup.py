@@ -14,8 +14,8 @@ from tests.acceptance.production_hosts import retry_until_success
 from tests.hosts import images, pages
 from tests.hosts.machines import Machine
 from tests.hosts.one_host import PUBLIC_LISTEN_OPTIONS, set_up_host
+from tests.hosts.replacement import replace_lost_host
 from tests.hosts.site import CLIENT_ADDRESS, Ciphertext, Site
-from tests.hosts.test_one_host import replace_lost_host
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 PAGE = "continuous-backup.md"

@@ -10,7 +10,7 @@ from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from tests.acceptance.s3_model.targets import NO_RETRIES
 from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.cluster.control_plane import poll_until
-from tests.hosts.test_object_power_cuts import OPTIONS, Disk
+from tests.hosts.object_disk import OPTIONS, Disk
 
 pytestmark = pytest.mark.slow
 KEYS = [str(number) for number in range(30)]

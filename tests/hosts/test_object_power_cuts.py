@@ -4,14 +4,8 @@ The store's folder is a file system on a loop device. Shutting that down without
 that had not reached the device, as a power cut does. This needs root, so only ``make soak`` runs it.
 """
 
-import os
-import struct
-import subprocess
 import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from fcntl import ioctl
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -24,49 +18,13 @@ from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from tests.acceptance.s3_model.targets import delete_all_but_current, reclaim_space
 from tests.acceptance.service import Service, running_keystead
 from tests.effort import choose_repetitions, use_random_seed
+from tests.hosts.object_disk import OPTIONS, Disk
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow]
-
-OPTIONS = ("--storage", "--storage-port", "0")
-FS_IOC_SHUTDOWN = 0x8004587D
-SHUTDOWN_WITHOUT_LOG_FLUSH = 2
-DISK_BYTES = 2 * 1024**3
 PART_BYTES = 5 * 1024**2
 OBJECT_SIZES_BYTES = (0, 100, 4_000, 70_000, 300_000)
 KEYS_PER_WRITER = 4
 WRITE_TIMEOUT_SECONDS = 300
-
-
-class Disk:
-    """An ext4 image that can lose power."""
-
-    def __init__(self, image: Path, folder: Path) -> None:
-        self._image, self._folder = image, folder
-        with image.open("wb") as file:
-            file.truncate(DISK_BYTES)
-        subprocess.run(["mkfs.ext4", "-q", image], check=True)
-        folder.mkdir(mode=0o700)
-
-    @contextmanager
-    def mount(self) -> Iterator[None]:
-        """Mount the image, which replays its journal."""
-        # A mount namespace made meanwhile, as for a test host, keeps the dead file system of the old image alive.
-        copy = self._image.with_suffix(".copy")
-        subprocess.run(["cp", "--sparse=always", self._image, copy], check=True)
-        copy.replace(self._image)
-        subprocess.run(["mount", "-o", "loop,noinit_itable", self._image, self._folder], check=True)
-        try:
-            yield
-        finally:
-            subprocess.run(["umount", self._folder], check=True)
-
-    def lose_power(self) -> None:
-        """Discard what has not reached the device, and fail all further writes."""
-        descriptor = os.open(self._folder, os.O_RDONLY)
-        try:
-            ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", SHUTDOWN_WITHOUT_LOG_FLUSH))
-        finally:
-            os.close(descriptor)
 
 
 class Writer:

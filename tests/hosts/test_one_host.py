@@ -4,25 +4,16 @@ import re
 
 import pytest
 
+from tests.acceptance.guides.transcripts import read_transcript_steps
 from tests.acceptance.probes import wait_until
-from tests.acceptance.test_documents import read_transcript_steps
 from tests.hosts import pages
 from tests.hosts.joining import approve, find_printed_command, wait_for_status
-from tests.hosts.machines import Machine
 from tests.hosts.one_host import OPERATOR_KEYS, PUBLIC_LISTEN_OPTIONS, add_module, set_up_host
 from tests.hosts.pages import substitute
+from tests.hosts.replacement import replace_lost_host
 from tests.hosts.site import Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
-
-
-def replace_lost_host(site: Site, lost: Machine, *files: str) -> Machine:
-    """Return a new machine in the place of a host, with the files that were kept of it."""
-    kept = lost.read_archive(*files)
-    del site.hosts[lost.name]
-    host = site.create_machine(lost.name)
-    host.run("tar --extract", kept)
-    return host
 
 
 def test_a_host_gets_more_cores_and_modules_and_is_restored(site: Site) -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
-from tests.unit.test_soak import commit_all, write_files
+from tests.soak.example_repository import commit_all, write_files
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -15,7 +15,7 @@ from keystead.services.storage.handlers.listings import ListingHandler
 from keystead.services.storage.requests import ReceivedRequest
 from keystead.services.storage.store import stored_listings
 from keystead.services.storage.store.object_store import ObjectStore
-from tests.integration import test_object_store
+from tests.integration import embedded_store
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("stored listings")]
 BUCKET = "with-versions"
@@ -26,7 +26,7 @@ NAMES = ["a", "a\x01", "a\x01\x1f", "a\x07", "a b", "a-", "a--", "a.b", "a/", "a
 @pytest.fixture(scope="module")
 def filled_store(tmp_path_factory):
     """Return an object store, and the versions in it in the order of a listing."""
-    store = test_object_store.ObjectStore(tmp_path_factory.mktemp("listings"))
+    store = embedded_store.ObjectStore(tmp_path_factory.mktemp("listings"))
     try:
         store.client.create_bucket(Bucket=BUCKET)
         store.client.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})

@@ -12,7 +12,7 @@ from keystead.core.policy.evaluation import AttachedPolicies, evaluate
 from keystead.core.policy.request import EvaluationRequest, RequestContext
 from keystead.errors import ServiceError
 from keystead.primitives.cache import CacheBudget
-from tests.properties.test_policy import CONTEXTS, EVALUATION_INPUTS, KEYS, Grants
+from tests.properties.policy_strategies import CONTEXTS, EVALUATION_INPUTS, KEYS, Grants
 from tests.simulators.operations import SimulatedService
 from tests.unit.core.policy.world import Json, describe_decision, make_key_policy, make_statement
 

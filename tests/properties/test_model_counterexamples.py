@@ -6,7 +6,7 @@ import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, AddMember, DomainChange, RecoverDomain, RemoveMember
 from tests.model.no_fork import Case
-from tests.model.test_no_fork import CASE_BY_NECESSARY_RULE, CASES, LARGE_CASES, find_counterexample
+from tests.model.no_fork_cases import CASE_BY_NECESSARY_RULE, CASES, LARGE_CASES, find_counterexample
 from tests.simulators.hostile_coordinator import AdversarialDomain, TokenHistory
 from tests.simulators.modules import ModuleHost
 

@@ -1,6 +1,5 @@
 """Whoever carries replication messages gains nothing by altering, delaying, repeating or redirecting them."""
 
-import asyncio
 import json
 from collections.abc import Callable
 
@@ -8,12 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import RemoveMember
-from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import (
-    ApplyReplication,
     ApplyReplicationResponse,
     ErrorResponse,
-    Response,
     WriteReplication,
 )
 from keystead.core.protocols.module_session.work import WorkItem
@@ -22,27 +18,19 @@ from keystead.core.replication import message as replication_messages
 from keystead.errors import SignatureError
 from keystead.identifiers import KeyId, Region
 from keystead.primitives.secret import Secret
-from tests.simulation.test_related_keys import ALL_REGIONS, SECRET, can_decrypt, encrypt_in_region, list_material_ids
+from tests.simulation.related_keys import (
+    ALL_REGIONS,
+    SECRET,
+    apply_message,
+    can_decrypt,
+    encrypt_in_region,
+    list_material_ids,
+    read_stored_record,
+)
 from tests.simulators.modules import ACCOUNT
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
 INTERNAL_ERROR = "KMSInternalException"
-
-
-def read_stored_record(regions: Regions, region: Region, key: str) -> KeyRecord:
-    """Return a key's stored record."""
-    found = asyncio.run(regions.of[region].repository.get_record(KeyId(key)))
-    assert found is not None
-    return found
-
-
-def apply_message(regions: Regions, region: Region, key: str, replication_message: bytes) -> Response:
-    """Apply a replication message to a key in a region."""
-    return (
-        regions.of[region]
-        .domain.hosts[0]
-        .call(ApplyReplication(replication_message, read_stored_record(regions, region, key)))
-    )
 
 
 def list_logged_refusals(regions: Regions, region: Region) -> set[str]:

@@ -1,6 +1,6 @@
 """Interrupted replication loses nothing: in the end all related keys agree."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from itertools import count
 from math import inf
 from random import Random
@@ -8,10 +8,16 @@ from random import Random
 import pytest
 
 from keystead.core.keys.metadata import KeyMetadata
-from keystead.core.replication.message import MESSAGE_CODEC, MESSAGE_CONTENTS_CODEC
 from keystead.core.replication.shared import get_region_to_notify_of_deleted_replica
 from keystead.identifiers import Region
-from tests.simulation.test_related_keys import ALL_REGIONS, SECRET, can_decrypt
+from tests.simulation.related_keys import (
+    ALL_REGIONS,
+    SECRET,
+    assert_related_keys_agree,
+    can_decrypt,
+    find_regions_sent_material,
+    read_related_key_metadata,
+)
 from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
@@ -25,34 +31,6 @@ CHANGES: dict[str, tuple[str, dict[str, str], Callable[[KeyMetadata], bool]]] = 
     ),
 }
 STEPS_PER_HISTORY = 24
-
-
-def read_related_key_metadata(regions: Regions, key: str) -> list[KeyMetadata]:
-    """Return the metadata of all related keys that have not ended."""
-    found = [one.read_key_metadata(key) for one in regions.of.values() if one.has(key)]
-    return [metadata for metadata in found if not metadata.shredded]
-
-
-def assert_related_keys_agree(regions: Regions, key: str) -> None:
-    """Assert that all related keys have the same shared metadata and one primary, and that no message is pending."""
-    assert not any(
-        get_region_to_notify_of_deleted_replica(one.read_key_metadata(key))
-        for one in regions.of.values()
-        if one.has(key)
-    )
-    there = read_related_key_metadata(regions, key)
-    if not there:
-        return
-    ((primary, replicas, _),) = {
-        (one.multi_region.primary, one.multi_region.replicas, one.multi_region.edition)
-        for one in there
-        if one.multi_region
-    }
-    assert {primary, *replicas} == {metadata.region for metadata in there}
-    assert not any(
-        metadata.pending or (metadata.multi_region and metadata.multi_region.unacknowledged) for metadata in there
-    )
-    assert len({tuple(one.material_id for one in metadata.versions) for metadata in there}) == 1
 
 
 def assert_regions_decrypt_each_other(regions: Regions, key: str, blobs: list[str]) -> None:
@@ -176,12 +154,6 @@ def test_related_keys_agree_after_any_history(seed: int, ends: int) -> None:
 
 def _is_forgotten(metadata: KeyMetadata) -> bool:
     return metadata.shredded > 0 and get_region_to_notify_of_deleted_replica(metadata) is None
-
-
-def find_regions_sent_material(regions: Regions, before: Mapping[Region, int]) -> set[Region]:
-    """Return the regions that were sent material since each region had written this many messages."""
-    written = [MESSAGE_CODEC.decode(each) for name, one in regions.of.items() for each in one.written[before[name] :]]
-    return {MESSAGE_CONTENTS_CODEC.decode(one.contents).addressee.region for one in written if one.packages}
 
 
 def _apply_random_event(regions: Regions, key: str, dice: Random, ends: int) -> None:

@@ -1,7 +1,6 @@
 """Multi-Region keys on real modules of several domains: what related keys share, and what each has of its own."""
 
 import json
-from base64 import b64decode, b64encode
 from typing import Any
 
 import pytest
@@ -9,14 +8,20 @@ import pytest
 from keystead.core.domain.change_request import DropDomainKey
 from keystead.core.replication.applying import has_pending_replication
 from keystead.identifiers import Region, root_arn
+from tests.simulation.related_keys import (
+    ALL_REGIONS,
+    DAY_MS,
+    SECRET,
+    can_decrypt,
+    encrypt_in_region,
+    import_into,
+    list_material_ids,
+    read_multi_region_configuration,
+)
 from tests.simulators.attacker import Attacker
-from tests.simulators.key_import import OAEP_256, wrap_key_material
 from tests.simulators.modules import ACCOUNT
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
-SECRET = b64encode(b"attack at dawn").decode()
-DAY_MS = 86_400_000
-ALL_REGIONS = (NEAR, FAR, THIRD)
 SIGNING_ALGORITHM_BY_KEY_SPEC = {
     "RSA_2048": "RSASSA_PSS_SHA_256",
     "ECC_NIST_P256": "ECDSA_SHA_256",
@@ -24,31 +29,6 @@ SIGNING_ALGORITHM_BY_KEY_SPEC = {
     "ECC_NIST_EDWARDS25519": "ED25519_SHA_512",
     "ML_DSA_44": "ML_DSA_SHAKE_256",
 }
-
-
-def encrypt_in_region(regions: Regions, region: Region, key: str) -> str:
-    """Return a ciphertext by a region's key."""
-    return str(regions.call_successfully(region, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"])
-
-
-def can_decrypt(regions: Regions, region: Region, blob: str) -> bool:
-    """Whether a region's key decrypts it."""
-    return regions.call(region, "Decrypt", CiphertextBlob=blob).content.get("Plaintext") == SECRET
-
-
-def read_multi_region_configuration(regions: Regions, region: Region, key: str) -> tuple[str, str, list[str]]:
-    """Return type, primary region and replica regions, as a region's key reports them."""
-    response = regions.describe_key(region, key)["MultiRegionConfiguration"]
-    replicas = [one["Region"] for one in response["ReplicaKeys"]]
-    return response["MultiRegionKeyType"], response["PrimaryKey"]["Region"], replicas
-
-
-def list_material_ids(regions: Regions, region: Region, key: str) -> list[str]:
-    """Return the material id of every version."""
-    listed = regions.call_successfully(region, "ListKeyRotations", KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")[
-        "Rotations"
-    ]
-    return [one["KeyMaterialId"] for one in listed]
 
 
 @pytest.mark.parametrize(
@@ -485,21 +465,6 @@ def test_a_request_to_a_disconnected_region_has_no_effect() -> None:
     assert (unknown.error, unknown.content["message"]) == (
         "UnsupportedOperationException",
         f"Region {THIRD} is not supported.",
-    )
-
-
-def import_into(regions: Regions, region: Region, key: str, material: bytes, **members: Any) -> Any:
-    """Return the answer to an import of this material into a region's key."""
-    given = regions.call_successfully(
-        region, "GetParametersForImport", KeyId=key, WrappingAlgorithm=OAEP_256, WrappingKeySpec="RSA_2048"
-    )
-    return regions.call(
-        region,
-        "ImportKeyMaterial",
-        KeyId=key,
-        ImportToken=given["ImportToken"],
-        EncryptedKeyMaterial=b64encode(wrap_key_material(b64decode(given["PublicKey"]), OAEP_256, material)).decode(),
-        **{"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE", **members},
     )
 
 

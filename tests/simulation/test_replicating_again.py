@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.work import WorkItem
 from keystead.identifiers import KeyId
-from tests.simulation.test_related_keys import can_decrypt, encrypt_in_region, read_multi_region_configuration
+from tests.simulation.related_keys import can_decrypt, encrypt_in_region, read_multi_region_configuration
 from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.regions import FAR, NEAR, Regions
 

@@ -6,9 +6,9 @@ import pytest
 
 from keystead.core.keys.record import KeyRecord
 from keystead.identifiers import KeyId, Region
-from tests.simulation.test_interrupted_replication import assert_related_keys_agree
-from tests.simulation.test_related_keys import (
+from tests.simulation.related_keys import (
     ALL_REGIONS,
+    assert_related_keys_agree,
     can_decrypt,
     encrypt_in_region,
     list_material_ids,

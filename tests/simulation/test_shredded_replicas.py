@@ -13,13 +13,14 @@ from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.protocols.module_session.messages import ApplyReplicationResponse, ErrorResponse
 from keystead.errors import NotShredded
 from keystead.identifiers import KeyId, Region
-from tests.simulation.test_hostile_replication import apply_message
-from tests.simulation.test_interrupted_replication import assert_related_keys_agree, find_regions_sent_material
-from tests.simulation.test_related_keys import (
+from tests.simulation.related_keys import (
     ALL_REGIONS,
     DAY_MS,
+    apply_message,
+    assert_related_keys_agree,
     can_decrypt,
     encrypt_in_region,
+    find_regions_sent_material,
     import_into,
     read_multi_region_configuration,
 )

@@ -17,8 +17,8 @@ from keystead.host.config.production import (
 )
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump
-from tests.unit.test_deploy_units import UNIT_DIRECTORY as UNITS
-from tests.unit.test_deploy_units import parse
+from tests.unit.shipped_units import UNIT_DIRECTORY as UNITS
+from tests.unit.shipped_units import parse
 
 ROOT = Path(__file__).parents[2]
 CONTAINERS = ROOT / "deploy" / "container"

@@ -22,12 +22,9 @@ from keystead.host.config.pods import (
     build_configurations,
     format_host_name,
     get_canonical_service_name,
-    list_pod_services,
 )
 from keystead.host.config.production import (
     CONTAINER_USER_AND_GROUP_IDS,
-    IdentityServiceSettings,
-    ProductionSettings,
     describe_state_directory,
 )
 from keystead.host.config.schema import (
@@ -40,11 +37,10 @@ from keystead.host.config.schema import (
     MetricsConfiguration,
     ModuleConfiguration,
 )
-from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump, load
-from keystead.host.data_directory import Installation
 from keystead.host.service_names import locate_key_of_other_host
 from keystead.primitives.server_certificates import KeyPair, create_server_certificate, find_anchor
+from tests.unit.example_pods import INSTALLATION, MODULES, POD_SERVICES, SETTINGS
 
 ROOT = Path(__file__).parents[2]
 CHART = ROOT / "deploy" / "helm" / "keystead"
@@ -55,22 +51,10 @@ TEMPLATES = re.sub(
     "\n".join(path.read_text() for path in sorted((CHART / "templates").iterdir())),
 )
 """The chart's templates, with the default IDs of users and groups."""
-MODULES = dict.fromkeys(("module-1", "module-2"), False)
-SETTINGS = ProductionSettings(
-    domain="ab" * 32,
-    region="us-east-1",
-    modules=MODULES,
-    database="postgresql://keystead@db/keystead",
-    identity=IdentityServiceSettings(),
-    kmip=TlsServerSettings(port=5696),
-    events=True,
-)
-INSTALLATION = Installation(account_id="111122223333", region=SETTINGS.region, domain=SETTINGS.domain)
 SETTINGS_WITH_ARCHIVE = replace(SETTINGS, audit_archives=("s3://trails/keystead",))
 CERTIFICATES = dict.fromkeys(
     ("keystead-tls", "keystead-identity-tls", "keystead-kmip-tls"), create_server_certificate(["keystead"], 0)
 )
-POD_SERVICES = list_pod_services(tuple(MODULES), SETTINGS)
 
 
 def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:

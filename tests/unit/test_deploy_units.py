@@ -35,9 +35,8 @@ from keystead.host.config.schema import (
 )
 from keystead.host.config.toml_io import load
 from keystead.services.key_stores.proxy import MAX_CONCURRENT_REQUESTS_PER_HOST
+from tests.unit.shipped_units import ROOT, UNIT_DIRECTORY, parse
 
-ROOT = Path(__file__).parents[2]
-UNIT_DIRECTORY = ROOT / "deploy" / "systemd"
 SERVER = UNIT_DIRECTORY / "keystead-database-server.service"
 """It runs Patroni and PostgreSQL, and no role."""
 BACKUP_WRITER = UNIT_DIRECTORY / "keystead-backup.service"
@@ -67,7 +66,6 @@ UNITS_WITH_NETWORK = [
 UNITS_WITHOUT_NETWORK = [path for path in SERVICES if path not in UNITS_WITH_NETWORK]
 CLIENT_FACING_SERVICES = ("cryptography", "storage")
 """Roles that serve clients over the network."""
-Unit = dict[str, dict[str, list[str]]]
 
 HARDENING = {
     "LimitCORE": ["0"],
@@ -104,24 +102,6 @@ HARDENING = {
     "Type": ["exec"],
     "UMask": ["0077"],
 }
-
-
-def parse(path: Path) -> Unit:
-    """Return the values of each key of each section in order; fail on any line that is not exactly a part of a unit."""
-    unit: Unit = {}
-    section = ""
-    for line in path.read_text(encoding="ascii").replace("\\\n", " ").splitlines():
-        if not line or line.startswith("#"):
-            continue
-        if header := re.fullmatch(r"\[([A-Z][a-z]+)\]", line):
-            section = header[1]
-            assert section not in unit, f"{path.name} has two sections {section}"
-            unit[section] = defaultdict(list)
-            continue
-        entry = re.fullmatch(r"([A-Za-z]+)=(\S.*\S|\S|)", line)
-        assert entry is not None, f"{path.name} has a line that is no entry: {line}"
-        unit[section][entry[1]].append(entry[2])
-    return {name: dict(entries) for name, entries in unit.items()}
 
 
 def get_service_name(path: Path) -> str:

@@ -12,7 +12,7 @@ from tests.acceptance.service import REPOSITORY
 FILES = [
     str(path.relative_to(REPOSITORY))
     for directory in ("acceptance", "cluster", "containers", "hosts")
-    for path in sorted((REPOSITORY / "tests" / directory).glob("*.py"))
+    for path in sorted((REPOSITORY / "tests" / directory).rglob("*.py"))
     if re.search(r"^from tests\.hosts import .*\bpages\b", path.read_text(), re.MULTILINE)
 ]
 

@@ -14,6 +14,7 @@ import pytest
 from tests import effort
 from tests.fuzzing.targets import TARGETS
 from tests.soak import report, schedule, units
+from tests.soak.example_repository import commit_all, write_files
 from tests.soak.job import Workspace
 from tests.soak.record import Result, Run, append_run, read_runs
 from tests.soak.runner import Runner
@@ -30,18 +31,6 @@ class ScriptUnit:
 
     def build_arguments(self, seed):
         return ["-S", "-c", self.script]
-
-
-def write_files(directory, files):
-    for name, content in files.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(content)
-
-
-def commit_all(checkout):
-    git = ["git", "-c", "user.name=Test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
-    for arguments in (["init", "-q"], ["add", "."], ["commit", "-qm", "Test"]):
-        subprocess.run([*git, *arguments], cwd=checkout, check=True)
 
 
 @pytest.fixture

@@ -1,7 +1,7 @@
 """The name and the content of the record of a bucket's CORS rules (``spec/storage-service.md``)."""
 
 from tests.simulators.object_store import Entry
-from tests.unit.services.storage.test_objects import run_with_installation
+from tests.unit.services.storage.installation import run_with_installation
 
 PATH = "keystead-system/cors/bucket"
 RULE = b"<CORSRule><AllowedOrigin>https://example.com</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>"

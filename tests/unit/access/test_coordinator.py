@@ -19,9 +19,9 @@ from tests.simulators.coordination import run_coordination_scenario
 from tests.simulators.modules import ACCOUNT, REGION
 from tests.unit.access.channel import RecordingChannel
 from tests.unit.access.variants import vary_approval, vary_signer
-from tests.unit.services.coordinator.domain_key_rotation.test_rotator import start_rotation_scenario
-from tests.unit.services.coordinator.test_abandoning import submit_half_promised_token
-from tests.unit.services.coordinator.test_discarding import BlockedRotation
+from tests.unit.services.coordinator.domain_key_rotation.blocked_rotation import BlockedRotation
+from tests.unit.services.coordinator.domain_key_rotation.rotation_scenario import start_rotation_scenario
+from tests.unit.services.coordinator.installation.abandonment import submit_half_promised_token
 
 NEED_NO_SIGNATURE = {
     # They return public facts.

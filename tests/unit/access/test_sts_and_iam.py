@@ -11,8 +11,8 @@ from keystead.core.identities.operations.table import OPERATIONS
 from tests.simulators.identity_clients import ACCOUNT
 from tests.simulators.web_tokens import encode_base64url
 from tests.unit.access.installation import ALLOW_ALL, USER, replace_policies
-from tests.unit.services.authentication import test_iam_model as iam_model
-from tests.unit.services.authentication import test_web_identity as web_identity
+from tests.unit.services.authentication import iam_requests as iam_model
+from tests.unit.services.authentication import web_identities as web_identity
 
 NEED_NO_SIGNATURE = {("sts", "AssumeRoleWithWebIdentity")}
 """The token of an identity provider takes the place of the signature."""

@@ -22,7 +22,7 @@ from keystead.persistence.domain.domain_directory import publish_data_format_lev
 from keystead.persistence.engines.engine import open_database_context
 from keystead.services.coordinator.monitoring import read_backup_metrics
 from tests.simulators.modules import ModuleDomain
-from tests.unit.bootstrap.test_backing_up import RotatedDataDirectory, make_data_directory_with_domain
+from tests.unit.backup.data_directories import RotatedDataDirectory, make_data_directory_with_domain
 
 DROP_VERSION = 4
 

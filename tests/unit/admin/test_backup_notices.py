@@ -23,10 +23,10 @@ from keystead.errors import ChangesStopped, ForbiddenError, FormatError, SealErr
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.persistence.history import lost_changes
 from keystead.primitives import age
-from tests.unit.admin import test_continuous_backup
+from tests.unit.admin.backup import shipping_host
 
 pytestmark = pytest.mark.slow
-host = test_continuous_backup.host
+host = shipping_host.host
 OLD_KEY, NEW_KEY = age.Identity(bytes(32)), age.Identity(bytes(range(32)))
 
 

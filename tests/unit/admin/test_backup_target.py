@@ -31,11 +31,11 @@ from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
-from tests.unit.admin import test_continuous_backup
-from tests.unit.persistence.test_keys import make_new_key_change
+from tests.unit.admin.backup import shipping_host
+from tests.unit.persistence.keys.key_changes import make_new_key_change
 
 pytestmark = pytest.mark.slow
-host = test_continuous_backup.host
+host = shipping_host.host
 DAY_MS = 86_400_000
 
 

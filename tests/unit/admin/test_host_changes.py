@@ -27,7 +27,7 @@ from keystead.persistence.domain.domain_directory import publish_genesis_documen
 from tests.acceptance.production_hosts import ProductionHost
 from tests.certificates import create_localhost_certificate
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
-from tests.unit.admin.test_host_services import read_all, read_configurations
+from tests.unit.admin.provision.host_files import read_all, read_configurations
 
 ADA = make_person("ada")
 ADA_KEY = ADA.key.dump()

@@ -5,7 +5,6 @@ import shutil
 import stat
 import tomllib
 from pathlib import Path
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -15,7 +14,6 @@ from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.layouts.deployment_targets import KubernetesTarget
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.cli.app import run_cli
-from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
 from keystead.errors import UsageError
 from keystead.host.config import production
@@ -23,19 +21,12 @@ from keystead.host.config.other_hosts import PeerHost, PeerHostAddresses, add_ot
 from keystead.host.config.schema import KmipConfiguration
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import load
-from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import read_endpoint_file
-from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorPublicKey
-from tests.acceptance.production_hosts import ProductionHost
 from tests.certificates import create_localhost_certificate
-from tests.simulators.parties import Parties, make_person, make_quorum_rule
+from tests.unit.admin.provision.host_files import DATABASE, make_host, read_all, read_configurations
 
-ADA = make_person("ada")
-LINK = make_person("host-a", Permission.LINK)
-DATABASE = "postgresql://keystead@db.example/keystead?sslmode=require"
 OPTIONS = {
     "storage": ("--object-store", "https://s3.example", "--object-store-credentials", "access-key"),
     "identity": (),
@@ -54,37 +45,8 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("password").write_text("of the database\n")
 
 
-def make_host(name: str, *options: str) -> Path:
-    """Return the root of a named host with TLS and PostgreSQL. Its data directory is complete, so no process starts."""
-    host = ProductionHost(Path(name).absolute())
-    directory = DataDirectory(host.state / production.INSTALL_STAGING_DIRECTORY)
-    directory.prepare()
-    directory.begin_initialization()
-    parties = Parties([ADA, LINK], ["host-a-module-1", "host-a-module-2"], QuorumRules(make_quorum_rule(1, ADA)))
-    publish_genesis_document(HostDisk(directory.path / "domain", public=True), parties.genesis)
-    HostDisk(directory.path / "link").write("operator_key", LINK.key.dump())
-    HostDisk(directory.path / "link").write("operator_key.pub", LINK.key.openssh_public_key.encode())
-    if "--object-store" in options:
-        HostDisk(directory.path / "storage").write("operator_key", ADA.key.dump())
-    directory.complete_initialization(
-        Installation("123456789012", "eu-central-1", parties.state.domain.hex(), DATABASE)
-    )
-    serving = ("--name", "host-a", "--host", "192.0.2.1", "--tls-name", "keys.example")
-    database = ("--database", DATABASE, "--database-password-file", "password")
-    assert run_cli(["init", "--operator-key", "ada", "--root", str(host.root), *serving, *database, *options]) == 0
-    return host.root
-
-
 def run_add_service(root: Path, service: str, *options: str) -> int:
     return run_cli(["host", "add-service", service, "--root", str(root), *(options or OPTIONS.get(service, ()))])
-
-
-def read_configurations(root: Path) -> dict[str, Any]:
-    return {path.stem: tomllib.loads(path.read_text()) for path in (root / "etc/keystead").glob("*.toml")}
-
-
-def read_all(root: Path) -> dict[Path, bytes]:
-    return {path.relative_to(root): path.read_bytes() for path in root.rglob("*") if path.is_file()}
 
 
 @pytest.mark.parametrize("services", [*([name] for name in OPTIONS), list(OPTIONS), list(OPTIONS)[::-1]], ids="+".join)

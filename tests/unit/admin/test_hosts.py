@@ -22,7 +22,7 @@ from keystead.persistence.domain.domain_directory import publish_genesis_documen
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.parties import Parties, make_domain_member, make_person, make_quorum_rule
 from tests.simulators.simulated_host import SeededRandomness
-from tests.unit.admin.test_host_services import make_host
+from tests.unit.admin.provision.host_files import make_host
 
 ADA = make_person("ada")
 NEW_MEMBER = make_domain_member("host-b-module-1")

@@ -11,7 +11,7 @@ from keystead.errors import KmipError, OperatorError
 from tests import kmip_messages as kmip
 from tests.kmip_messages import make_attribute
 from tests.simulators.kmip_objects import START_SECONDS
-from tests.unit.services.kmip.test_kmip_operations import MemoryClient
+from tests.unit.services.kmip.memory_client import MemoryClient
 
 
 class Server:

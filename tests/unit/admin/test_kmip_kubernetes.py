@@ -17,7 +17,7 @@ from keystead.host.terminal import ExitStatus
 from keystead.primitives.certificates import read_subject_names
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.server_certificates import create_server_certificate
-from tests.unit.test_deploy_kubernetes import INSTALLATION, POD_SERVICES, SETTINGS
+from tests.unit.example_pods import INSTALLATION, POD_SERVICES, SETTINGS
 
 WITH_KMIP = replace(SETTINGS, has_database_credentials=True, most_keys=500, request_quotas=("KmipChanges=7",))
 WITHOUT_KMIP = replace(WITH_KMIP, kmip=None)

@@ -13,7 +13,7 @@ from keystead.admin.recovery.commands import create_replacements_for_lost_module
 from keystead.core.domain.state import compute_module_fingerprint
 from keystead.errors import OperatorError, UsageError
 from keystead.host.service_names import read_hsm_configuration
-from tests.unit.bootstrap.test_backing_up import data as data  # noqa: PLC0414  # a fixture
+from tests.unit.backup.data_directories import data as data  # noqa: PLC0414  # a fixture
 
 DISPLAYED_FINGERPRINT = "0123 4567 89ab cdef"
 

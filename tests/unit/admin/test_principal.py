@@ -3,17 +3,15 @@
 import json
 from pathlib import Path
 from shutil import copytree
-from typing import Any
 
 import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from keystead.cli.app import run_cli
 from keystead.core.identities.session import format_iso_time
 from keystead.host import endpoint
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import RootCredentials, read_credentials, write_credentials
+from keystead.host.endpoint import read_credentials, write_credentials
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
@@ -22,40 +20,9 @@ from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
-from tests.simulators.identity_trail import initialize_authentication
+from tests.unit.admin.iam.principal_shell import ACCOUNT, Shell, data, shell
 
-ACCOUNT = AccountId("123456789012")
-
-
-@pytest.fixture
-def data(tmp_path: Path) -> Path:
-    """Return a data directory after a first start."""
-    write_credentials(tmp_path, RootCredentials(*initialize_authentication(tmp_path, ACCOUNT)))
-    return tmp_path
-
-
-class Shell:
-    """Runs ``keystead principal`` commands."""
-
-    def __init__(self, data: Path, printed: pytest.CaptureFixture[str]) -> None:
-        self._data = data
-        self._printed = printed
-
-    def run_for_exit_status(self, *arguments: str) -> int:
-        """Return the exit status of a command."""
-        return run_cli(["principal", *arguments, "--data", str(self._data)])
-
-    def run_for_json(self, *arguments: str) -> Any:
-        """Return the JSON output of a command."""
-        self._printed.readouterr()
-        assert self.run_for_exit_status(*arguments, "--json") == ExitStatus.DONE
-        return json.loads(self._printed.readouterr().out)
-
-
-@pytest.fixture
-def shell(data: Path, capsys: pytest.CaptureFixture[str]) -> Shell:
-    """Return a shell for the data directory."""
-    return Shell(data, capsys)
+__all__ = ["data", "shell"]
 
 
 def test_a_user_is_created_with_policies_and_tags_and_removed(shell: Shell, tmp_path: Path) -> None:

@@ -13,8 +13,8 @@ from keystead.admin.iam import update_principal
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import publish_data_format_level
-from tests.unit.admin.test_principal import ACCOUNT, Shell, data, shell  # noqa: F401, fixtures
-from tests.unit.services.authentication.test_web_identity import GITHUB, make_trust_policy
+from tests.unit.admin.iam.principal_shell import ACCOUNT, Shell, data, shell  # noqa: F401, fixtures
+from tests.unit.services.authentication.web_identities import GITHUB, make_trust_policy
 
 GUARDRAIL = {"Effect": "Deny", "Action": "kms:ScheduleKeyDeletion", "Resource": "*"}
 ALLOW_ALL_STATEMENT = {"Effect": "Allow", "Action": "*", "Resource": "*"}

@@ -23,11 +23,11 @@ from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.journal_pending import INSERT_PENDING_CHANGE
 from keystead.persistence.history.journal_replay import replay_change
 from keystead.primitives.randomness import SystemRandomness
-from tests.unit.admin import test_continuous_backup
-from tests.unit.persistence.test_keys import make_metadata_change
+from tests.unit.admin.backup import shipping_host
+from tests.unit.persistence.keys.key_changes import make_metadata_change
 
 pytestmark = pytest.mark.slow
-host = test_continuous_backup.host
+host = shipping_host.host
 
 
 class Terminal(io.StringIO):

@@ -9,12 +9,13 @@ import pytest
 
 from keystead.bootstrap.frontend import serve
 from keystead.errors import OperatorError
-from keystead.host.config.schema import CryptographyConfiguration, ServedRegionConfiguration
+from keystead.host.config.schema import CryptographyConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.persistence.engines.engine import require_supported_database_schema
 from keystead.persistence.engines.sqlite import connect_to_write, upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
+from tests.unit.bootstrap.region_configuration import make_region_configuration
 
 
 @pytest.fixture
@@ -27,14 +28,6 @@ def configuration(tmp_path: Path) -> CryptographyConfiguration:
         regions=[make_region_configuration(tmp_path)],
         authentication="unix:authentication.sock",
     )
-
-
-def make_region_configuration(path: Path, **changed: Any) -> ServedRegionConfiguration:
-    """Return a region whose domain and repository do not exist."""
-    told = ServedRegionConfiguration(
-        "us-east-1", str(path / "domain"), "00" * 32, [], repository=str(path / "repository.sqlite")
-    )
-    return msgspec.structs.replace(told, **changed)
 
 
 PROBLEMS: dict[str, tuple[dict[str, Any], str]] = {

@@ -6,7 +6,7 @@ from keystead.bootstrap import identity, storage
 from keystead.errors import ForbiddenError
 from keystead.host.config import schema
 from keystead.host.config.toml_io import dump
-from tests.unit.bootstrap.test_frontend import make_region_configuration
+from tests.unit.bootstrap.region_configuration import make_region_configuration
 
 COMMON_FIELDS = {"operator_key": "nowhere", "authentication": "unix:nowhere", "host": "192.0.2.1"}
 

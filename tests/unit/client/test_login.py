@@ -16,56 +16,15 @@ from keystead.client.login import device
 from keystead.client.login.aws_profile import find_ca_bundle
 from keystead.client.login.http_requests import require_secure_url
 from keystead.client.login.provider import OidcClient, fetch_provider_metadata
-from keystead.core.identities.session import format_iso_time
 from keystead.errors import ForbiddenError
-from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
 from keystead.primitives.randomness import SystemRandomness
 from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_provider import CLIENT_ID, DEVICE_GRANT, IdentityProvider
+from tests.unit.client.login.provider_with_sts import ROLE, ProviderWithSts
 
-ROLE = "arn:aws:iam::123456789012:role/people"
 DISCOVERY_PATH = "/.well-known/openid-configuration"
-
-
-class ProviderWithSts(IdentityProvider):
-    """The provider, which also answers as Keystead's identity service does under ``/sts``."""
-
-    def __init__(self, certificate=None):
-        super().__init__(certificate)
-        self.redirect_uris = []
-        self.sessions = []
-        self.refused = []
-        self.moved = ""
-        """The path that redirects elsewhere."""
-        self.seconds = 3_600
-
-    def serve(self, handler, path, query):
-        """Answer a request, or send it elsewhere."""
-        if path != self.moved:
-            super().serve(handler, path, query)
-            return
-        handler.send_response(302)
-        handler.send_header("location", f"{self.url}/elsewhere")
-        handler.end_headers()
-
-    def answer(self, path, form):
-        """Give credentials once for each token."""
-        self.redirect_uris += [form["redirect_uri"]] if "redirect_uri" in form else []
-        if path != "/sts":
-            return super().answer(path, form)
-        self.sessions.append(form["RoleSessionName"])
-        if self.refused:
-            return 400, f"<ErrorResponse><Error><Code>{self.refused.pop(0)}</Code></Error></ErrorResponse>".encode()
-        end = format_iso_time(HostClock().now() + self.seconds * 1000)
-        parts = {"AccessKeyId": f"ASIA{len(self.sessions)}", "SecretAccessKey": "secret", "SessionToken": "token"}
-        text = "".join([f"<{name}>{value}</{name}>" for name, value in {**parts, "Expiration": end}.items()])
-        assert (form["Action"], form["RoleArn"]) == ("AssumeRoleWithWebIdentity", ROLE)
-        return (
-            200,
-            f'<a xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><Credentials>{text}</Credentials></a>'.encode(),
-        )
 
 
 @pytest.fixture

@@ -18,18 +18,10 @@ from keystead.host.safe_paths import TrustedOwners, format_runuser_prefix, read_
 from keystead.host.system import HostDisk
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
-from tests.unit.bootstrap.test_backing_up import data as data  # noqa: PLC0414  # a fixture
+from tests.unit.backup.data_directories import data as data  # noqa: PLC0414  # a fixture
+from tests.unit.host.ownership import ADA, BEN, ROOT, give_to_another_user
 
-BEN, ADA, ROOT = 1001, 1002, 0
 TRUSTED_OWNERS = TrustedOwners({ROOT, BEN}, {ROOT, BEN})
-
-
-def give_to_another_user(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Give a file or folder to another user; without root, change the user id that the process sees."""
-    if os.geteuid() == ROOT:
-        os.chown(path, ADA, ADA, follow_symlinks=False)
-    else:
-        monkeypatch.setattr(os, "geteuid", lambda: path.lstat().st_uid + 1)
 
 
 def make_directory_status(user: int, group: int, mode: int) -> os.stat_result:

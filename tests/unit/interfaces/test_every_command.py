@@ -3,35 +3,23 @@
 import errno
 import json
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
-from typer.core import TyperArgument, TyperCommand, TyperGroup, TyperOption
+from typer.core import TyperArgument, TyperGroup, TyperOption
 
 from keystead import __version__
 from keystead.cli.app import HELP_PANELS, build_cli, run_cli
 from keystead.errors import OperatorError
 from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES, ExitStatus
 from keystead.transport.modules import module_client
+from tests.unit.interfaces.commands import COMMANDS_BY_PATH, Path_
 
-Path_ = tuple[str, ...]
 COMMANDS_WITHOUT_JSON = {("up",), ("serve",), ("help",), ("host", "step")}
 """Commands that run until they are stopped, or have only one kind of output."""
 MISSING_DATA_OPTIONS = ("--data", "nowhere")
 MISSING_PROFILE_OPTIONS = ("--profile", "of-nobody")
-
-
-def walk_command_tree(command: object, *path: str) -> Iterator[tuple[Path_, TyperCommand | TyperGroup]]:
-    """Yield every command and group with its path."""
-    assert isinstance(command, TyperCommand | TyperGroup)
-    yield path, command
-    if isinstance(command, TyperGroup):
-        for name, inner in command.commands.items():
-            yield from walk_command_tree(inner, *path, name)
-
-
-COMMANDS_BY_PATH: Mapping[Path_, TyperCommand | TyperGroup] = dict(walk_command_tree(build_cli()))
 LEAF_COMMAND_PATHS = [path for path, command in COMMANDS_BY_PATH.items() if not isinstance(command, TyperGroup)] + [
     ("backup",)
 ]

@@ -16,7 +16,7 @@ from keystead.host.endpoint import Endpoint, require_started_by_this_user, write
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
-from tests.unit.interfaces.test_every_command import COMMANDS_BY_PATH
+from tests.unit.interfaces.commands import COMMANDS_BY_PATH
 
 REFUSAL = "has not run in"
 OPTIONS_WITH_DEFAULT = {

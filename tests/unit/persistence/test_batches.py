@@ -14,8 +14,8 @@ from keystead.persistence.engines.measured import MeasuredDatabase
 from keystead.persistence.history import lost_changes
 from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.persistence.keys.key_writer import MAX_USES_PER_STATEMENT, SqlKeyWriter
-from tests.unit.persistence.test_journal import open_cluster
-from tests.unit.persistence.test_keys import (
+from tests.unit.persistence.history.journal_cluster import open_cluster
+from tests.unit.persistence.keys.key_changes import (
     ACCOUNT,
     KEY,
     NAME,

@@ -14,7 +14,7 @@ from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from tests.postgresql import PostgresqlServer
-from tests.unit.persistence.test_keys import OLD, make_new_key_change
+from tests.unit.persistence.keys.key_changes import OLD, make_new_key_change
 
 
 @pytest.mark.slow

@@ -12,13 +12,7 @@ from tests.simulators.forgery import forge_token
 from tests.simulators.modules import ModuleDomain, ModuleHost, publish
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
 from tests.simulators.simulated_host import MemoryDisk, PowerCut, SeededRandomness
-
-
-def make_disk_with_genesis(domain: ModuleDomain) -> MemoryDisk:
-    """Return a disk with the domain's genesis."""
-    disk = MemoryDisk(SeededRandomness(1, "public"))
-    domain.publish(disk, 0)
-    return disk
+from tests.unit.persistence.domain.genesis_disk import make_disk_with_genesis
 
 
 def test_the_state_follows_the_published_tokens() -> None:

@@ -1,9 +1,7 @@
 """The contract of the key repository's ports, for every implementation."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from hashlib import sha256
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -16,65 +14,28 @@ from keystead.core.keys.record import (
     KMIP_ATTRIBUTES_ATTACHMENT,
     KMIP_VALUE_ATTACHMENT,
     POLICY_ATTACHMENT,
-    AliasChange,
     KeyChange,
     KeyRecord,
     KeyTokenChange,
     KeyTransaction,
 )
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
-from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
+from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from tests.unit.persistence.conftest import KEY_QUOTA
-
-ACCOUNT = AccountId("111122223333")
-REGION = Region("eu-central-1")
-OLD, NEW, UNKNOWN = (DomainKeyId(bytes([number]) * 16) for number in (1, 2, 3))
-KEY = KeyId("11111111-1111-8111-8111-111111111111")
-OTHER = KeyId("22222222-2222-8222-8222-222222222222")
-NAME = AliasName("alias/payroll")
-
-Script: TypeAlias = Callable[[Any], Awaitable[None]]
-
-
-def run(ports: Any, script: Script) -> None:
-    """Run the script with both domain keys admitted."""
-
-    async def _run() -> None:
-        try:
-            await ports.fence.allow_writes(OLD, 1)
-            await ports.fence.allow_writes(NEW, 2)
-            await script(ports)
-        finally:
-            await ports.close()
-
-    asyncio.run(_run())
-
-
-def make_new_key_change(key_id: KeyId = KEY, domain_key: DomainKeyId = OLD, **changes: Any) -> KeyChange:
-    """A key that does not exist yet."""
-    fields = {
-        "key_id": key_id,
-        "account": ACCOUNT,
-        "region": REGION,
-        "replaces": b"",
-        "head": b"head 1 of " + key_id.encode(),
-        "head_domain_key": domain_key,
-        "tokens": (KeyTokenChange(1, domain_key, b"token 1"),),
-        "attachments": {POLICY_ATTACHMENT: b"{}", ALIASES_ATTACHMENT: b"[]"},
-    }
-    return KeyChange(**(fields | changes))
-
-
-def make_metadata_change(head: bytes, replaces: bytes, **changes: Any) -> KeyChange:
-    """A new head in place of the one before."""
-    return make_new_key_change(
-        head=head, replaces=sha256(replaces).digest(), **({"tokens": (), "attachments": {}} | changes)
-    )
-
-
-def make_alias_change(name: AliasName, target: KeyId | None, replaces: KeyId | None) -> AliasChange:
-    """A change of one name."""
-    return AliasChange(ACCOUNT, REGION, name, target, replaces)
+from tests.unit.persistence.keys.key_changes import (
+    ACCOUNT,
+    KEY,
+    NAME,
+    NEW,
+    OLD,
+    OTHER,
+    REGION,
+    UNKNOWN,
+    make_alias_change,
+    make_metadata_change,
+    make_new_key_change,
+    run,
+)
 
 
 def test_a_new_key_is_read_as_it_was_written(ports: Any) -> None:

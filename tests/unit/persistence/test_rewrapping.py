@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from hashlib import sha256
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -17,7 +16,7 @@ from keystead.core.domain_key_rotation.repository import (
     TotalDomainKeyUsage,
 )
 from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationStage
-from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
+from keystead.core.keys.record import KeyChange, KeyTransaction
 from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage, WrappedKeyRecord
 from keystead.errors import ConflictError, FencedError
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
@@ -36,15 +35,14 @@ from keystead.persistence.keys.rewrapping import (
     build_metadata_update_sql,
     build_query_for_keys_by_metadata_hash,
 )
-from tests.unit.persistence.test_keys import (
-    ACCOUNT,
+from tests.unit.persistence.keys.key_changes import (
     KEY,
     NEW,
     OLD,
     OTHER,
-    REGION,
     make_metadata_change,
     make_new_key_change,
+    make_rewrapped_key,
 )
 
 Script: TypeAlias = Callable[[Any], Awaitable[None]]
@@ -66,14 +64,6 @@ def run(ports: Any, script: Script) -> None:
             await ports.close()
 
     asyncio.run(_run())
-
-
-def make_rewrapped_key(listed: KeyToRewrap, *, left_behind: bool = False) -> RewrapOutcome:
-    """A listed key after rewrapping by a module."""
-    head = b"new " + listed.resting.head
-    tokens = () if left_behind else tuple(KeyTokenChange(n, NEW, b"new " + t) for n, t in listed.resting.tokens.items())
-    replaces = sha256(listed.resting.head).digest()
-    return RewrapOutcome(listed, KeyChange(listed.key_id, ACCOUNT, REGION, replaces, head, NEW, tokens), left_behind)
 
 
 def make_listed_key(change: KeyChange) -> KeyToRewrap:

@@ -11,8 +11,8 @@ from keystead.errors import KeyRolledBack
 from keystead.persistence.history import lost_changes, rolled_back_keys
 from keystead.persistence.history.key_index import KeyIndex
 from keystead.services.coordinator import key_rollback
-from tests.unit.persistence.test_journal import open_cluster
-from tests.unit.persistence.test_keys import KEY, OLD, OTHER, make_metadata_change, make_new_key_change
+from tests.unit.persistence.history.journal_cluster import open_cluster
+from tests.unit.persistence.keys.key_changes import KEY, OLD, OTHER, make_metadata_change, make_new_key_change
 
 TABLES = ("keys", "key_tokens", "key_attachments")
 HEADER = encode_header(SealedContentType.KEY_HEAD, OLD)

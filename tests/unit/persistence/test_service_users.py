@@ -21,7 +21,15 @@ from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForD
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
 from keystead.services.database.grants import PrivilegeManager
 from tests.postgresql import PostgresqlServer, running_server
-from tests.unit.persistence.test_keys import ACCOUNT, KEY, NAME, OLD, REGION, make_metadata_change, make_new_key_change
+from tests.unit.persistence.keys.key_changes import (
+    ACCOUNT,
+    KEY,
+    NAME,
+    OLD,
+    REGION,
+    make_metadata_change,
+    make_new_key_change,
+)
 
 COORDINATOR_TABLES = {
     "domain_abandonments",

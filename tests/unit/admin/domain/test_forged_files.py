@@ -19,8 +19,8 @@ from keystead.persistence.domain.domain_directory import GENESIS_FILE, publish_g
 from tests.simulators.forgery import forge_genesis
 from tests.simulators.modules import ModuleDomain
 from tests.simulators.parties import Parties, approve_request, make_person
-from tests.unit.core.domain.test_promise import ADA, PARTIES
-from tests.unit.host.test_folders import give_to_another_user
+from tests.unit.core.domain.example_domain import ADA, PARTIES
+from tests.unit.host.ownership import give_to_another_user
 
 DOMAIN_ID = PARTIES.state.domain.hex()
 

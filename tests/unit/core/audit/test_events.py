@@ -6,16 +6,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.audit.blocks import RecordBlock
-from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.identity_events import (
     IDENTITY_STORE_RESOURCE,
     IdentityAuditEvent,
     build_audit_block_from_events,
     build_event_for_local_action,
 )
-from keystead.core.audit.reading import TrailReader
-from keystead.core.audit.writing import AuditTrail
 from keystead.core.protocols.proof import CallerClaims
 from tests.simulators.audit_trails import (
     ACCOUNT,
@@ -27,18 +23,7 @@ from tests.simulators.audit_trails import (
     make_user_claims,
 )
 from tests.simulators.parties import make_module_identity
-from tests.simulators.simulated_host import MemoryLog
-
-SIGNING_KEY = make_module_identity("module-1").signing
-
-
-def render_audit_event(block: RecordBlock) -> dict[str, Any]:
-    """Return the event of a block with one use, as it is printed."""
-    log = MemoryLog()
-    AuditTrail(log, SIGNING_KEY).record(block)
-    (entry,) = TrailReader().read(log.read(1))
-    event: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(build_cloudtrail_event(entry)))
-    return event
+from tests.unit.core.audit.rendered_events import render_audit_event
 
 
 def test_events_have_the_members_of_cloudtrail() -> None:

@@ -6,16 +6,11 @@ import pytest
 from keystead.core.domain import promise
 from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember
 from keystead.core.domain.promise import require_promises_to_install_domain_token
-from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.errors import FormatError, PromiseMissing, SignatureError
 from tests.simulators.forgery import break_signature
-from tests.simulators.parties import Parties, make_domain_member, make_module_identity, make_person, make_quorum_rule
-
-ADA = make_person("ada")
-NAMES = ["module-1", "module-2", "module-3"]
-PARTIES = Parties([ADA], NAMES, QuorumRules(make_quorum_rule(1, ADA)))
-SUCCESSOR = PARTIES.verify_successor(PARTIES.approve_and_issue_token(PARTIES.make_change_request(AddDomainKey()), ADA))
+from tests.simulators.parties import make_domain_member, make_module_identity
+from tests.unit.core.domain.example_domain import ADA, NAMES, PARTIES, SUCCESSOR
 
 
 def make_install_promise(name: str, successor: VerifiedDomainToken = SUCCESSOR) -> bytes:

@@ -9,7 +9,7 @@ from keystead.errors import Abandoned, NotAMember, PromiseBroken, QuorumNotMet, 
 from keystead.primitives.digest import sha256
 from tests.simulators.forgery import break_signature
 from tests.simulators.parties import approve_request, make_module_identity
-from tests.unit.core.domain.test_promise import ADA, PARTIES, SUCCESSOR
+from tests.unit.core.domain.example_domain import ADA, PARTIES, SUCCESSOR
 
 MODULE = make_module_identity("module-1")
 OTHER_HASH = bytes(32)

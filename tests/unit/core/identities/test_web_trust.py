@@ -1,42 +1,15 @@
 """Which statements may admit tokens: membership claims, subject patterns, and warnings about providers."""
 
-import json
-
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.issuers import Issuer, check_issuer
-from keystead.core.identities.principals import PrincipalNameIndex
-from keystead.core.identities.trust import prepare_trust_policy
+from keystead.core.identities.issuers import check_issuer
 from keystead.core.identities.web_trust import find_provider_problems
 from keystead.core.policy.document import PolicyKind, parse_policy
-from keystead.errors import ServiceError, UsageError
+from keystead.errors import UsageError
+from tests.unit.core.identities.trust_policies import ACCOUNT, ISSUER, NAME, find_refusal, make_trust_policy
 
-ACCOUNT, NAME = "123456789012", "login.example.com"
-ISSUER = Issuer(
-    name=NAME, url=f"https://{NAME}", audiences=("keys",), keys=(), membership_claims=("groups", "realm_access.roles")
-)
 UUID = "{11111111-2222-3333-4444-555555555555}"
-
-
-def make_trust_policy(operator, claim, value, *, audience="keys", **members):
-    conditions = {"StringLike": {f"{NAME}:aud": audience}} if audience else {}
-    conditions.setdefault(operator, {})[f"{NAME}:{claim}"] = value
-    statement = {
-        "Effect": "Allow",
-        "Principal": {"Federated": ISSUER.format_arn(ACCOUNT)},
-        "Action": "sts:AssumeRoleWithWebIdentity",
-        "Condition": conditions,
-    }
-    return json.dumps({"Version": "2012-10-17", "Statement": statement | members})
-
-
-def find_refusal(policy, issuer=ISSUER):
-    try:
-        prepare_trust_policy(policy, PrincipalNameIndex(()), issuers=(issuer,))
-    except ServiceError as error:
-        return error.message
-    return ""
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,6 @@ from keystead.core.keys.metadata import (
     LAST_USED_RESOLUTION_MS,
     BackingKey,
     KeyMetadata,
-    KeyVersion,
     MultiRegionState,
     ReplayProtectionEntry,
     ShreddingRule,
@@ -23,24 +22,11 @@ from keystead.core.keys.metadata import (
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT
 from keystead.core.keys.states import is_deleted_or_shredded
 from keystead.errors import FormatError
-from keystead.identifiers import AccountId, KeyId, Region
+from keystead.identifiers import Region
 from tests.simulators.operations import REGION, SimulatedService
+from tests.unit.core.keys.example_metadata import METADATA, VERSION
 
-VERSION = KeyVersion(number=1, material_id=bytes(32), token=bytes(32), created=5, kind="CREATED", domain_key=bytes(16))
 REMOVED_VERSION = replace(VERSION, removed_from=bytes(16))
-METADATA = KeyMetadata(
-    account=AccountId("111122223333"),
-    region=Region("eu-central-1"),
-    key_id=KeyId("867f5ebb-d842-8939-a284-749b636cee34"),
-    generation=1,
-    created=5,
-    spec="SYMMETRIC_DEFAULT",
-    usage="ENCRYPT_DECRYPT",
-    origin="AWS_KMS",
-    versions=(VERSION,),
-    policy=bytes(32),
-    recent=(ReplayProtectionEntry(bytes(16), 9),),
-)
 CONTRADICTIONS = {
     "a malformed key id": {"key_id": "867F5EBB-d842-8939-a284-749b636cee34"},
     "pending deletion without a date": {"state": "PendingDeletion"},

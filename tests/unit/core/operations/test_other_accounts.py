@@ -16,7 +16,7 @@ from keystead.core.policy.document import MAX_POLICY_BYTES
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.errors import ServiceError
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, expect_service_error
-from tests.unit.services.security_module.test_signers import OPERATIONS_WITHOUT_KEY_ID, REQUESTS
+from tests.unit.services.security_module.signer_requests import OPERATIONS_WITHOUT_KEY_ID, REQUESTS
 
 KEY_MEMBERS = ("KeyId", "TargetKeyId", "DestinationKeyId", "NewKeyId")
 SECOND_KEY_MEMBER_BY_OPERATION = {

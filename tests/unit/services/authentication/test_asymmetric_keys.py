@@ -1,33 +1,26 @@
 """Access keys whose secret only their owner has, used by AWS's own implementation of Signature Version 4A."""
 
-import hashlib
-from datetime import UTC, datetime
-
 import botocore.auth
 import pytest
-from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from botocore.crt.auth import CrtSigV4AsymAuth
 from msgspec.structs import replace
 
 from keystead.core.identities.principals import AccessKey, add_access_key
 from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticationSuccess, RequestFailure
 from keystead.core.protocols.proof import AuthenticationProofIssuer, verify_proof
 from keystead.errors import ServiceError, WrongBody, WrongSignature
-from keystead.identifiers import AccountId, OperatorId, Region, root_arn
+from keystead.identifiers import AccountId, OperatorId, root_arn
 from keystead.primitives.client_key_derivation import derive_public_key
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.authenticator import Authenticator, SignatureVerifier, Voucher
 from keystead.services.authentication.credentials import CredentialStore
-from tests.simulators.front_end import split_headers
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
+from tests.unit.services.authentication.asymmetric_requests import BODY, REGION, make_signed_request
 
 ACCOUNT = AccountId("123456789012")
-REGION = Region("eu-central-1")
 FRONT_END = OperatorId(b"front end number")
 PROOF_KEY = bytes(range(32))
-BODY = b'{"KeyId": "alias/one"}'
 ASYMMETRIC_CREDENTIALS = Credentials("AKIAOWNOWNOWNOWNOWNO", "known-to-its-owner-alone")
 PUBLIC_KEY = derive_public_key(ASYMMETRIC_CREDENTIALS.access_key, ASYMMETRIC_CREDENTIALS.secret_key.encode())
 
@@ -40,24 +33,6 @@ def credentials() -> CredentialStore:
     key = AccessKey(ASYMMETRIC_CREDENTIALS.access_key, b"")
     found.replace_identities(add_access_key(found.identities, root_arn(ACCOUNT), key, public=PUBLIC_KEY))
     return found
-
-
-def make_signed_request(
-    owner: Credentials,
-    version: type[botocore.auth.BaseSigner] = CrtSigV4AsymAuth,
-    region: str = REGION,
-    target: str = "TrentService.DescribeKey",
-) -> tuple[AuthenticationRequest, int]:
-    """Return a request as the client signs it, and its time in milliseconds; it is for AWS STS without a target."""
-    headers = {"Host": "localhost"} | ({"X-Amz-Target": target} if target else {})
-    request = AWSRequest(method="POST", url="http://localhost/", data=BODY, headers=headers)
-    version(owner, "kms" if target else "sts", region).add_auth(request)  # type: ignore[call-arg]
-    names, values = split_headers(
-        (name.lower().encode(), str(value).encode()) for name, value in request.headers.items()
-    )
-    moment = datetime.strptime(request.headers["X-Amz-Date"], "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
-    digest = hashlib.sha256(BODY).digest()
-    return AuthenticationRequest(b"", names, values, digest, "192.0.2.7", secure=True), int(moment.timestamp() * 1000)
 
 
 def authenticate_request(

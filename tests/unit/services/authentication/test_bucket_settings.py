@@ -8,7 +8,7 @@ import pytest
 from keystead.core.objects.documents import encode_document
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, unseal
-from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service
+from tests.unit.services.authentication.storage_authentication import OWNER, STRANGER, Service
 
 PUBLIC_LIST_STATEMENT = {
     "Effect": "Allow",

@@ -16,8 +16,8 @@ from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.server import ClientConnection
 from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import SeededRandomness, SettableClock
-from tests.unit.services.authentication.test_asymmetric_keys import make_signed_request
-from tests.unit.services.authentication.test_storage_requests import OWNER, PROOF_KEYS, REGION, Service
+from tests.unit.services.authentication.asymmetric_requests import make_signed_request
+from tests.unit.services.authentication.storage_authentication import OWNER, PROOF_KEYS, REGION, Service
 
 FRONT_END = make_person("front-end", Permission.SERVE, Permission.KMIP)
 GOVERNOR = make_person("ada")

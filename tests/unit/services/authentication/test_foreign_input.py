@@ -15,8 +15,8 @@ from keystead.transport.clients.identity_store_client import FetchedIdentityStor
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import MemoryDisk
 from tests.unit.services.authentication.joined_services import SEEDED_RANDOMNESS
-from tests.unit.services.authentication.test_issuer_keys import URL, Provider
-from tests.unit.services.authentication.test_sharing import Hosts
+from tests.unit.services.authentication.key_provider import URL, Provider
+from tests.unit.services.authentication.sharing_hosts import Hosts
 
 KEY, SHORT_KEY = Secret.random(32, SEEDED_RANDOMNESS), Secret.random(16, SEEDED_RANDOMNESS)
 FAULTS = {

@@ -17,9 +17,9 @@ from keystead.core.policy.operators import compile_comparison
 from keystead.errors import FormatError, SignatureError
 from keystead.primitives.web_keys import verify_web_signature
 from tests.simulators.web_tokens import make_key_set
-from tests.unit.core.identities.test_web_trust import ISSUER, NAME, find_refusal, make_trust_policy
-from tests.unit.services.authentication import test_web_identity as github
-from tests.unit.services.authentication.test_web_identity import GITHUB, SUBJECT, World, make_github_token
+from tests.unit.core.identities.trust_policies import ISSUER, NAME, find_refusal, make_trust_policy
+from tests.unit.services.authentication import web_identities as github
+from tests.unit.services.authentication.web_identities import GITHUB, SUBJECT, World, make_github_token
 
 BUILDKITE = "agent.buildkite.com"
 

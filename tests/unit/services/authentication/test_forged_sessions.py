@@ -12,9 +12,9 @@ from keystead.core.protocols.sigv4.canonical import derive_signing_key
 from keystead.identifiers import root_arn
 from keystead.services.authentication.authenticator import SignatureVerifier
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
-from tests.unit.services.authentication import test_assume_role as roles
-from tests.unit.services.authentication.test_identity_requests import make_signed_identity_request
-from tests.unit.services.authentication.test_replaced_keys import (
+from tests.unit.services.authentication import assumed_roles as roles
+from tests.unit.services.authentication.identity_service import make_signed_identity_request
+from tests.unit.services.authentication.session_forgery import (
     ACCOUNT,
     ALICE,
     APP,

@@ -16,7 +16,7 @@ from keystead.identifiers import Region
 from tests.effort import choose_repetitions, use_random_seed
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS
-from tests.unit.services.authentication.test_sharing import Hosts
+from tests.unit.services.authentication.sharing_hosts import Hosts
 
 
 def add_users(host, *names):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity, put_identity
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
-from tests.unit.services.authentication.test_web_identity import GITHUB, World, make_github_token, make_trust_policy
+from tests.unit.services.authentication.web_identities import GITHUB, World, make_github_token, make_trust_policy
 
 
 def build_policy(*statements: dict[str, Any]) -> str:

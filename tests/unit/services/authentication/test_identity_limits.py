@@ -17,8 +17,8 @@ from keystead.services.authentication.changes import lock_for_change
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.identity_trail import AUDIT_EVENT, make_memory_trail, read_audit_trail
 from tests.simulators.simulated_host import SeededRandomness
-from tests.unit.services.authentication.test_identity_requests import Service
-from tests.unit.services.authentication.test_web_identity import World, make_github_token
+from tests.unit.services.authentication.identity_service import Service
+from tests.unit.services.authentication.web_identities import World, make_github_token
 
 ALLOW_ALL_POLICY = {"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}
 SINGLE_REQUEST_RATE = 1e-6

@@ -14,7 +14,7 @@ from keystead.identifiers import AccountId, OperatorId, PrincipalArn, Region
 from keystead.services.authentication.authenticator import Authenticator, Voucher
 from keystead.services.authentication.snapshot import AccessKeyHolder
 from tests.simulators.simulated_host import SeededRandomness
-from tests.unit.services.authentication.test_identity_requests import Connection
+from tests.unit.services.authentication.identity_service import Connection
 
 REGION, FINGERPRINT, AUDIENCE = Region("eu-central-1"), bytes(range(32)), OperatorId(bytes(16))
 HOLDER = AccessKeyHolder(PrincipalArn("arn:aws:iam::111122223333:user/nas"), AccountId("111122223333"), None, {}, ())

@@ -14,13 +14,13 @@ from keystead.persistence.stores.shared_last_uses import read_credential_usage_t
 from keystead.services.authentication.last_use_store import FILE_NAME, LastUsedTimeSynchronizer
 from tests.simulators.identity_clients import ACCOUNT, REGION, IdentityClients
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
-from tests.unit.services.authentication.test_authenticator import (
+from tests.unit.services.authentication.authenticators import (
     FRONT_END,
     make_authenticator,
     make_proof_keys,
     make_signed_request,
 )
-from tests.unit.services.authentication.test_storage_requests import Service
+from tests.unit.services.authentication.storage_authentication import Service
 
 USER = Identity(f"arn:aws:iam::{ACCOUNT}:user/ada", "AIDAADA", keys=(LongTermKey("ONE", b""), LongTermKey("TWO", b"")))
 

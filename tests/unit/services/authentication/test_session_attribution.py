@@ -14,8 +14,8 @@ from tests.cache_memory import expect_full_charge
 from tests.simulators.identity_clients import ACCOUNT
 from tests.simulators.identity_trail import read_audit_trail
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
-from tests.unit.core.audit.test_events import render_audit_event
-from tests.unit.services.authentication.test_web_identity import ARN, GITHUB, SUBJECT, World
+from tests.unit.core.audit.rendered_events import render_audit_event
+from tests.unit.services.authentication.web_identities import ARN, GITHUB, SUBJECT, World
 
 NEXT_ROLE = f"arn:aws:iam::{ACCOUNT}:role/next"
 

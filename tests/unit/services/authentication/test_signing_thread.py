@@ -22,8 +22,8 @@ from keystead.services.authentication.server import ClientConnection
 from tests.simulators.identity_trail import make_memory_trail
 from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
-from tests.unit.services.authentication.test_authenticator import ACCOUNT, REGION, make_proof_keys, make_signed_request
-from tests.unit.services.authentication.test_identity_requests import make_signed_identity_request
+from tests.unit.services.authentication.authenticators import ACCOUNT, REGION, make_proof_keys, make_signed_request
+from tests.unit.services.authentication.identity_service import make_signed_identity_request
 
 RANDOMNESS = SeededRandomness(1, "signing thread")
 IAM = f"arn:aws:iam::{ACCOUNT}:"

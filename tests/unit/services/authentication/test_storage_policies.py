@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from keystead.core.identities.principals import Identity, put_identity
 from keystead.core.objects.missing_objects import CALLER_MAY_NOT_LIST_BUCKET
 from keystead.core.protocols.authentication import RequestFailure, S3AuthorizationSuccess
-from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service, make_policy
+from tests.unit.services.authentication.storage_authentication import OWNER, STRANGER, Service, make_policy
 
 BUCKET_AND_OBJECTS = ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/*"]
 DENY_ALL = json.dumps(make_policy("s3:*", BUCKET_AND_OBJECTS, "Deny", Principal="*")).encode()

@@ -3,57 +3,19 @@
 import asyncio
 
 import pytest
-from msgspec.structs import replace
 
-from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys, DomainChange
-from keystead.core.keys.record import KeyChange, KeyRecord, KeyTokenChange, KeyTransaction
+from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys
 from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import QuorumNotMet, StateMismatch
-from keystead.identifiers import KeyId, key_arn
+from keystead.identifiers import key_arn
 from keystead.services.coordinator.domain_key_rotation.rotator import POLL_INTERVAL_SECONDS
-from keystead.services.coordinator.key_maintenance import DamagedKeyRemover
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.forgery import remove_approvals
-from tests.simulators.modules import ACCOUNT, REGION, FrontEnd
-from tests.unit.services.coordinator.domain_key_rotation.test_rotator import RotationScenario, start_rotation_scenario
-from tests.unit.services.coordinator.test_key_maintenance import InProcessConnection
-
-
-class BlockedRotation:
-    """A rotation that is blocked by a damaged key token and a damaged metadata record."""
-
-    def __init__(self, world: CoordinationWorld, rotation: RotationScenario) -> None:
-        self.world = world
-        self.rotation = rotation
-        self.front = FrontEnd(world.domain)
-        self.modules = [InProcessConnection(host) for host in world.domain.hosts]
-        keys, clock = world.keys, world.domain.clock
-        self.discarding = DamagedKeyRemover(world.coordinator.ledger, keys, keys, self.modules, clock, world.report)
-
-    def make_approved_request(self, change: DomainChange) -> bytes:
-        """Return a signed request to change the installed state."""
-        current = self.world.hosts[0].module.membership.installed_domain
-        self.world.domain.founded = current.state, current.hash
-        return self.world.domain.make_approved_request(change)
-
-    async def store_damaged_key(self, *, head: bool) -> KeyId:
-        """Store a key with a damaged metadata record, or else a damaged key token."""
-        key = self.front.create()
-        whole, newest = self.front.records[key], self.world.state.newest_key_id
-        record = (
-            KeyRecord(corrupt_last_byte(whole.head), whole.tokens, {})
-            if head
-            else replace(whole, tokens={1: b"damaged"})
-        )
-        tokens = tuple([KeyTokenChange(number, newest, token) for number, token in record.tokens.items()])
-        change = KeyChange(key, ACCOUNT, REGION, b"", record.head, newest, tokens, record.attachments)
-        await self.world.keys.apply(KeyTransaction((change,)))
-        return key
-
-
-def corrupt_last_byte(content: bytes) -> bytes:
-    """Return the bytes with the last one changed."""
-    return content[:-1] + bytes((content[-1] ^ 1,))
+from tests.simulators.modules import ACCOUNT, REGION
+from tests.unit.services.coordinator.domain_key_rotation.blocked_rotation import BlockedRotation
+from tests.unit.services.coordinator.domain_key_rotation.rotation_scenario import (
+    start_rotation_scenario,
+)
 
 
 def test_a_blocked_rotation_continues_once_a_quorum_discards_the_damage() -> None:

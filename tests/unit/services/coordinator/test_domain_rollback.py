@@ -10,7 +10,7 @@ from keystead.persistence.domain.domain_tokens import UPSERT_SUBMITTED_TOKEN_SQL
 from keystead.persistence.engines import engine
 from keystead.services.coordinator import domain_rollback
 from tests.simulators.modules import ModuleDomain
-from tests.unit.persistence.test_domain_directory import make_disk_with_genesis
+from tests.unit.persistence.domain.genesis_disk import make_disk_with_genesis
 
 
 def run_on_database(folder, script):

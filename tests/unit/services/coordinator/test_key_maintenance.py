@@ -3,7 +3,7 @@
 import asyncio
 import json
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 import pytest
@@ -15,7 +15,6 @@ from keystead.core.protocols.module_session.messages import (
     AttestDue,
     DomainTokenInstalledResponse,
     EndDue,
-    ErrorResponse,
     Ingest,
     KeysDueForDeletionResponse,
     Request,
@@ -28,30 +27,11 @@ from keystead.identifiers import KeyId
 from keystead.services.coordinator.key_maintenance import KEYS_PER_PAGE, SWEEP_INTERVAL_SECONDS, KeySweeper
 from tests.simulators.loop import simulate
 from tests.simulators.memory_keys import MemoryKeyRepository
-from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain, ModuleHost
+from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain
+from tests.unit.services.coordinator.in_process_connection import InProcessConnection
 
 DAY_MS = 86_400_000
 WEEK_MS = 7 * DAY_MS
-
-
-@dataclass
-class InProcessConnection:
-    """A connection to a module in this process."""
-
-    host: ModuleHost
-    up: bool = True
-    asked: list[Request] = field(default_factory=list)
-
-    async def send_admin_request(self, request: Request) -> Response:
-        """Send the request and let other tasks run."""
-        await asyncio.sleep(0)
-        self.asked.append(request)
-        if not self.up:
-            raise PeerUnavailable("down")
-        answer = self.host.call(request)
-        if isinstance(answer, ErrorResponse):
-            raise answer.to_exception()
-        return answer
 
 
 class World:

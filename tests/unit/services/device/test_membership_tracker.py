@@ -6,7 +6,7 @@ from keystead.core.domain.domain_token import hash_token
 from keystead.errors import NotExportable, PromiseMissing, SignatureError
 from keystead.services.device.domain import DomainMembershipTracker
 from tests.simulators.forgery import forge_token
-from tests.unit.core.domain.test_promise import NAMES, PARTIES, SUCCESSOR
+from tests.unit.core.domain.example_domain import NAMES, PARTIES, SUCCESSOR
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from keystead.errors import ServiceError
 from keystead.services.kmip import refusal_log
 from keystead.services.kmip.object_limit import ObjectLimit
 from tests import kmip_messages as kmip
-from tests.unit.services.kmip.test_kmip_operations import MemoryClient
+from tests.unit.services.kmip.memory_client import MemoryClient
 
 
 def test_concurrent_and_failed_creations_count_exactly():

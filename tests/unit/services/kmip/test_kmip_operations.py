@@ -28,9 +28,9 @@ from keystead.errors import ServiceError
 from keystead.services.kmip import operations
 from keystead.services.kmip.object_store import KmipCaller
 from tests import kmip_messages as kmip
-from tests.acceptance.kmip_client import KmipClient
 from tests.kmip_messages import make_attribute, make_batch_item, make_cipher_parameters, make_unique_identifier
-from tests.simulators.kmip_objects import CALLER, START_SECONDS, MemoryKmipService
+from tests.simulators.kmip_objects import CALLER, START_SECONDS
+from tests.unit.services.kmip.memory_client import MemoryClient
 
 KEY = make_unique_identifier("0")
 BLOCK = ttlv.build_byte_string_item(Tag.DATA, bytes(16))
@@ -42,13 +42,6 @@ EC_PUBLIC_KEY = (
     .public_key()
     .public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 )
-
-
-class MemoryClient(KmipClient):
-    def __init__(self):
-        self.version = V1_4
-        self.service = MemoryKmipService()
-        self.exchange = self.service.exchange
 
 
 @pytest.fixture

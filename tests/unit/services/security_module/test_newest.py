@@ -23,7 +23,7 @@ from keystead.services.security_module.requests.records import (
 )
 from tests.alerts import list_triggering_metrics
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain, ModuleHost
-from tests.unit.core.keys.test_metadata import METADATA
+from tests.unit.core.keys.example_metadata import METADATA
 
 INTERNAL_ERROR_CODE = "KMSInternalException"
 DAY_MS = 86_400_000

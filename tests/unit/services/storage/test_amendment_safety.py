@@ -16,7 +16,7 @@ from keystead.core.objects.requests import ObjectName
 from keystead.services.storage.records.orphans import find_orphaned_amendments
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore, StoreResponse
-from tests.unit.services.storage.test_objects import CONTENT, Installation, run_with_installation
+from tests.unit.services.storage.installation import CONTENT, Installation, run_with_installation
 
 RETAIN_UNTIL = "x-amz-object-lock-retain-until-date"
 

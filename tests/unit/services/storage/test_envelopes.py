@@ -12,7 +12,7 @@ from keystead.errors import RepositoryUnavailable
 from keystead.services.storage.format_level import FormatLevelCache
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import SimClock
-from tests.unit.services.storage.test_objects import CONTENT, change_stored_headers, run_with_installation
+from tests.unit.services.storage.installation import CONTENT, change_stored_headers, run_with_installation
 
 HEADERS = {"content-type": "text/x", "content-encoding": "br, zstd", "x-amz-meta-a_b": "ü  b", "x-amz-meta-c": ""}
 

@@ -1,7 +1,6 @@
 """The storage service keeps the records of buckets in a bucket of its own."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 
@@ -9,27 +8,7 @@ from keystead.errors import ServiceError
 from keystead.services.storage.records.bucket_records import BucketRecordStore, SystemBucketTaken
 from keystead.services.storage.records.ttl_cache import TtlCache
 from tests.simulators.simulated_host import SettableClock
-
-
-class Store:
-    """An object store that refuses objects of buckets that it does not have."""
-
-    def __init__(self, *buckets):
-        self.buckets = dict.fromkeys(buckets, ())
-        self.rules = 0
-
-    async def read(self, _method, _name, query="", _headers=None, _body=b""):
-        assert query == "lifecycle"
-        self.rules += 1
-        return SimpleNamespace(status=200), b""
-
-    async def make_bucket(self, name):
-        self.buckets.setdefault(name, ())
-
-    async def put(self, name, content, _condition):
-        bucket, _, key = name.partition("/")
-        self.buckets[bucket] = (*self.buckets[bucket], (key, content))
-        return True
+from tests.unit.services.storage.records.record_stores import Store
 
 
 def test_the_first_record_makes_the_bucket_for_all():

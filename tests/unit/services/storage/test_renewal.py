@@ -15,7 +15,7 @@ from keystead.services.storage.records.ttl_cache import TtlCache
 from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, SettableClock
 from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS, Database, Domain, Host, Wire
-from tests.unit.services.storage.test_records import Store as EmptyStore
+from tests.unit.services.storage.records.record_stores import Store as EmptyStore
 
 MINUTE_MS = 60_000
 NAMES = [f"bucket-{number:03}" for number in range(150)]

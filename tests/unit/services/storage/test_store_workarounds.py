@@ -13,7 +13,7 @@ from keystead.services.storage.store.versions import StoredVersion
 from keystead.services.storage.workarounds.null_versions import ObjectVersions
 from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware, detect_object_store_product
 from tests.simulators.object_store import SimObjectStore, StoreResponse
-from tests.unit.services.storage.test_objects import run_with_installation
+from tests.unit.services.storage.installation import run_with_installation
 
 DRAFT_TAG = {"Key": "state", "Value": "draft"}
 RULES = encode_document(

@@ -16,8 +16,8 @@ from keystead.services.storage.store import write_locks
 from keystead.services.storage.store.write_locks import WriteLockManager
 from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.simulators.storage_service import REGION
-from tests.unit.services.storage.test_authorization import RECORD_PATH, build_request, get_error_code, run_guarded
-from tests.unit.services.storage.test_objects import CONTENT, run_with_installation
+from tests.unit.services.storage.guarded_requests import RECORD_PATH, build_request, get_error_code, run_guarded
+from tests.unit.services.storage.installation import CONTENT, run_with_installation
 
 WHOLE_BUCKET_OPERATIONS = {"DeleteBucket", "PutBucketVersioning", "PutObjectLockConfiguration"}
 PARALLEL_OPERATIONS = {"CreateMultipartUpload", "UploadPart", "UploadPartCopy"}

@@ -6,7 +6,7 @@ import pytest
 
 from keystead.admin.provision.admission.host_keys import read_host_keys
 from keystead.errors import NotFoundError
-from tests.unit.admin.test_host_services import make_host
+from tests.unit.admin.provision.host_files import make_host
 
 
 @pytest.fixture

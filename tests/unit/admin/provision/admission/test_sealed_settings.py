@@ -15,7 +15,7 @@ from keystead.core.domain.quorum import QuorumRules
 from keystead.errors import ForbiddenError
 from keystead.host.data_directory import DataDirectory
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
-from tests.unit.admin.test_host_services import make_host
+from tests.unit.admin.provision.host_files import make_host
 
 TLS_KEY = "var/lib/keystead/cryptography/tls.key"
 REQUEST_KEY = "var/lib/keystead/run/settings.key"

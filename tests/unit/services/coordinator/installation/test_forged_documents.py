@@ -16,7 +16,7 @@ from tests.simulators.coordination import run_coordination_scenario
 from tests.simulators.forgery import break_signature, forge_genesis, forge_token, remove_approvals
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
 from tests.simulators.modules import ModuleDomain
-from tests.unit.services.coordinator.test_abandoning import (
+from tests.unit.services.coordinator.installation.abandonment import (
     make_abandon_request,
     request_abandonment,
     submit_half_promised_token,
