@@ -15,9 +15,9 @@ QUICK_SHARE_OF_TIME = 0.15
 CONSISTENCY_TESTS = (
     "tests/unit/test_",
     "tests/unit/interfaces/",
-    "tests/unit/admin/test_policy_review.py",
+    "tests/unit/admin/iam/test_policy_review.py",
     "tests/unit/core/test_failpoints.py",
-    "tests/unit/host/test_service_table.py",
+    "tests/unit/host/config/test_service_table.py",
 )
 """These always stay, because they notice a forgotten step of any change, such as an outdated reference page."""
 

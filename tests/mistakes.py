@@ -42,11 +42,11 @@ _CONTEXT = "core/operations/context.py"
 _SIGNATURE = "core/protocols/sigv4/client_signature.py"
 _PROOF = "core/protocols/proof.py"
 _REPLICATION = "core/operations/lifecycle/replication.py"
-_MODULE_SIGNER_TESTS = "unit/services/security_module/test_signers.py"
+_MODULE_SIGNER_TESTS = "unit/services/security_module/whole/test_signers.py"
 _PROOF_VECTOR_TESTS = "vectors/test_proof.py"
 _REPLICATED_SIGNER_TESTS = "simulation/test_replicated_signers.py"
-_ASYMMETRIC_KEY_TESTS = "unit/services/authentication/test_asymmetric_keys.py"
-_DATA_KEY_TESTS = "unit/services/security_module/test_data_keys_of_objects.py"
+_ASYMMETRIC_KEY_TESTS = "unit/services/authentication/test_authenticator_asymmetric_keys.py"
+_DATA_KEY_TESTS = "unit/services/security_module/whole/test_data_keys_of_objects.py"
 _SIGNER_MISTAKES = {
     "no signature will do": Mistake(
         _SIGNERS, "if signers and (signed is None or", "if signers and (signed is not None and", _MODULE_SIGNER_TESTS
@@ -129,8 +129,8 @@ _TRUST = "core/identities/web_trust.py"
 _WEB_TRUST_TESTS = "unit/core/identities/test_web_trust.py"
 _TOKEN_TESTS = "unit/core/identities/test_web_tokens.py"
 _TRUST_TESTS = "unit/core/identities/test_trust.py"
-_WEB_IDENTITY_TESTS = "unit/services/authentication/test_web_identity.py"
-_FETCHER_TESTS = "unit/services/fetcher/test_fetcher.py"
+_WEB_IDENTITY_TESTS = "unit/services/authentication/whole/test_web_identity.py"
+_FETCHER_TESTS = "unit/services/fetcher/test_issuers.py"
 _TOKEN_MISTAKES = {
     "a forged token will do": Mistake(
         _TOKENS, "SignatureError:\n            continue", "SignatureError:\n            pass", _TOKEN_TESTS
@@ -179,11 +179,11 @@ _REVOCATIONS = "core/identities/revocations.py"
 _USERS_AND_ROLES = "core/identities/operations/users_and_roles.py"
 _CREDENTIALS = "services/authentication/snapshot.py"
 _REQUESTS = "services/authentication/identity_requests.py"
-_ASSUME_ROLE_TESTS = "unit/services/authentication/test_assume_role.py"
-_REVOCATION_TESTS = "unit/core/identities/test_session_ends.py"
-_IAM_PERMISSION_TESTS = "unit/services/authentication/test_iam_rights.py"
+_ASSUME_ROLE_TESTS = "unit/services/authentication/whole/test_assume_role.py"
+_REVOCATION_TESTS = "unit/core/identities/test_revocations.py"
+_IAM_PERMISSION_TESTS = "unit/services/authentication/whole/test_iam_rights.py"
 _USER_SESSION = "core/identities/operations/session_token.py"
-_USER_SESSION_TESTS = "unit/services/authentication/test_session_token.py"
+_USER_SESSION_TESTS = "unit/services/authentication/whole/test_session_token.py"
 _ROLE_MISTAKES = {
     "a user's session outlives its access key": Mistake(
         _USER_SESSION, "origin=caller.access_key_id", 'origin=""', _USER_SESSION_TESTS
@@ -192,7 +192,7 @@ _ROLE_MISTAKES = {
         _REQUESTS,
         "await self._trail.record(_build_session_event(event, result.session, result.events))",
         "pass",
-        "unit/services/authentication/test_identity_trail.py",
+        "unit/services/authentication/test_audit_trail.py",
     ),
     "a trust policy keeps names": Mistake(
         "core/identities/trust.py", "PolicyKind.TRUST, existing, author", "PolicyKind.TRUST, {}, author", _TRUST_TESTS
@@ -215,16 +215,16 @@ _ROLE_MISTAKES = {
         "core/identities/session.py",
         "session.chain_started_at <= session.issued <=",
         "session.issued <=",
-        "unit/services/authentication/test_forged_sessions.py",
+        "unit/services/authentication/whole/test_forged_sessions.py",
     ),
     "a higher generation undoes a revocation": Mistake(
         "core/identities/merging.py",
         "if is_in_other and other_generation",
         "if other_generation",
-        "unit/services/authentication/test_forks.py",
+        "unit/services/authentication/test_sharing_forks.py",
     ),
     "an inactive access key signs": Mistake(
-        _CREDENTIALS, "if key.active", "if True", "unit/services/authentication/test_terraform_calls.py"
+        _CREDENTIALS, "if key.active", "if True", "unit/services/authentication/whole/test_terraform_calls.py"
     ),
     "a user is found in any account": Mistake(
         _USERS_AND_ROLES,
@@ -247,8 +247,8 @@ _ROLE_MISTAKES = {
 }
 
 _PAGES = "core/audit/event_pages.py"
-_COMPROMISED_READER_TESTS = "unit/services/event_reader/test_captured.py"
-_EVENT_LOOKUP_TESTS = "unit/services/event_reader/test_looking_up.py"
+_COMPROMISED_READER_TESTS = "unit/services/event_reader/whole/test_captured.py"
+_EVENT_LOOKUP_TESTS = "unit/services/event_reader/test_server.py"
 _EVENT_MISTAKES = {
     "a reader may leave events out": make_disabled_condition(
         _PAGES, "digest != expected_end.digest", _COMPROMISED_READER_TESTS
@@ -263,7 +263,7 @@ _EVENT_MISTAKES = {
         "core/audit/accounts.py",
         "blocks.PARAMETERS_CONTEXT_KEY}",
         'blocks.PARAMETERS_CONTEXT_KEY, "access-key"}',
-        "unit/services/event_reader/test_access_keys.py",
+        "unit/services/event_reader/whole/test_access_keys.py",
     ),
 }
 
@@ -276,7 +276,7 @@ _KMIP_MISTAKES = {
         "services/authentication/server.py",
         "Permission.KMIP if isinstance",
         "Permission.SERVE if isinstance",
-        "unit/services/authentication/test_kmip_requests.py",
+        "unit/services/authentication/test_authenticator_kmip.py",
     ),
 }
 
@@ -292,10 +292,10 @@ _PERMISSION_MISTAKES = {
         "services/security_module/requests/sessions.py",
         "state",
         "VOUCH",
-        "unit/services/security_module/test_pipeline.py",
+        "unit/services/security_module/requests/whole/test_pipeline.py",
     ),
     "every operator is a link": make_ignored_permission(
-        "services/link/trust.py", "domain_state", "LINK", "unit/services/link/test_links.py"
+        "services/link/trust.py", "domain_state", "LINK", "unit/services/link/whole/test_links.py"
     ),
     "every operator announces database hosts": make_ignored_permission(
         "core/protocols/introductions.py", "state", "CARRY", "unit/core/test_database_hosts.py"

@@ -90,7 +90,7 @@ SWEEP_PLAN: Final[Plan] = {"coordinator": frozenset({DurableWriteKind.KEY_CHANGE
 UPGRADE_PLAN: Final[Plan] = {"coordinator": frozenset({DurableWriteKind.FORMAT_LEVEL})}
 """Who finishes an upgrade."""
 IDENTITY_STORE_PLAN: Final[Plan] = {"principal": frozenset({DurableWriteKind.REGISTER})}
-"""Which command changes users; ``tests/unit/persistence/test_register_changes.py`` kills it at each step."""
+"""Which command changes users; ``tests/unit/persistence/stores/test_shared_store_changes.py`` kills it at each step."""
 ARCHIVING_PLAN: Final[Plan] = {
     "audit": frozenset({DurableWriteKind.FILE_REPLACEMENT}),
     "module-1": frozenset({DurableWriteKind.AUDIT_REMOVAL}),

@@ -1,6 +1,6 @@
 """The requests of Terraform's AWS provider for keys and for who may use them, with the variables of ``keystead env``.
 
-``tests/unit/services/authentication/test_terraform_calls.py`` has each resource of AWS IAM by itself.
+``tests/unit/services/authentication/whole/test_terraform_calls.py`` has each resource of AWS IAM by itself.
 """
 
 import json

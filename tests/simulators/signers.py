@@ -1,6 +1,7 @@
 """Clients that sign with a private key, as AWS Signature Version 4A does.
 
-``tests/unit/services/authentication/test_asymmetric_keys.py`` shows that AWS's own client signs in the same way.
+``tests/unit/services/authentication/test_authenticator_asymmetric_keys.py`` shows that AWS's own client signs
+in the same way.
 """
 
 from datetime import UTC, datetime

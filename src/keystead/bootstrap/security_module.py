@@ -1,7 +1,7 @@
 """The entry point of the security module.
 
 Everything that this file imports, directly or not, runs in the process that holds the domain keys in plaintext.
-``tests/unit/bootstrap/test_loading.py`` therefore pins the list of loaded files.
+``tests/unit/bootstrap/whole/test_loading.py`` therefore pins the list of loaded files.
 
 The process runs the self-tests of its primitives and hardens itself before it reads a secret or accepts a connection.
 All libraries must be loaded by then, because the seccomp filter forbids new executable memory.

@@ -37,7 +37,7 @@ NEED_NO_SIGNATURE = {
     device.UnwrapKeyRequest,
 }
 CHECKED = {archiving.RemoveAuditFileRequest, device.SetDomainTokenRequest, device.WrapKeyRequest}
-"""The last one needs SoftHSM, so ``tests/unit/services/device/test_domain_keys.py`` tests its check."""
+"""The last one needs SoftHSM, so ``tests/unit/services/device/whole/test_domain_keys.py`` tests its check."""
 
 
 def test_every_message_is_listed():

@@ -499,7 +499,7 @@ def test_another_process_produces_the_same_trace() -> None:
         subprocess.run(
             [sys.executable, "-m", "tests.unit.transport.pool_history", "7"],
             env={"PYTHONHASHSEED": seed, "PYTHONPATH": "src:."},
-            cwd=Path(__file__).parents[3],
+            cwd=Path(__file__).parents[4],
             capture_output=True,
             check=True,
         ).stdout.decode()

@@ -8,7 +8,7 @@ import pytest
 
 from keystead.core.protocols.module_session import messages, work
 
-RELEASES = Path(__file__).parents[3] / "releases"
+RELEASES = Path(__file__).parents[4] / "releases"
 RELEASED_MESSAGES = json.loads(max(RELEASES.glob("*/messages.json")).read_text())
 DECODERS: dict[str, Callable[[bytes], object]] = {
     "calls": messages.decode_call,

@@ -10,7 +10,7 @@ from keystead.errors import NotFoundError, OperatorError
 from keystead.host.config.schema import AuthenticationConfiguration, CryptographyConfiguration
 from keystead.host.config.toml_io import load
 
-SAMPLES = Path(__file__).parents[3] / "deploy" / "systemd" / "configuration"
+SAMPLES = Path(__file__).parents[5] / "deploy" / "systemd" / "configuration"
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from keystead.core.protocols.module_session import connection, operator_connecti
 
 State = TypeVar("State", bound=Enum)
 Event = TypeVar("Event", bound=Enum)
-SPECIFICATION = Path(__file__).parents[5] / "spec" / "module-session.md"
+SPECIFICATION = Path(__file__).parents[6] / "spec" / "module-session.md"
 
 
 def format_life_cycle_table(title: str, transitions: Mapping[tuple[State, Event], State], events: type[Event]) -> str:

@@ -161,7 +161,7 @@ def test_the_allowed_operations_match_the_page_and_the_specification():
     named = re.findall(r'(?:call|callForKey|list)\(\s*"([\w.]+)"|operation: "([\w.]+)"', SCRIPTS)
     assert {one or other for one, other in named} == ALLOWED_OPERATIONS
     rows = re.findall(
-        r"^\| that (read|change) \| (.*) \|$", (Path(__file__).parents[3] / "spec/console.md").read_text(), re.MULTILINE
+        r"^\| that (read|change) \| (.*) \|$", (Path(__file__).parents[4] / "spec/console.md").read_text(), re.MULTILINE
     )
     effects = {name: {"read": "reading"}.get(effect, effect) for effect, names in rows for name in names.split(", ")}
     assert effects == {name: TABLE[name].effect for name in ALLOWED_OPERATIONS}

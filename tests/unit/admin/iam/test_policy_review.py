@@ -9,7 +9,7 @@ import pytest
 from keystead.admin.iam.policy_review import KNOWN_ACTIONS, KNOWN_CONDITION_KEYS, find_policy_problems
 from keystead.core.policy.document import PolicyKind, parse_policy
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[4]
 
 
 def find_statement_problems(**elements: object) -> tuple[str, ...]:

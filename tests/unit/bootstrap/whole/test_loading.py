@@ -21,7 +21,7 @@ UNNEEDED_IMPORTS_BY_SERVICE = {
     "keystores": {"keystead.core.operations.table"},
 }
 """Modules that take long to load."""
-SECURITY_MODULE_IMPORTS = Path(__file__).with_name("security_module_imports.txt")
+SECURITY_MODULE_IMPORTS = Path(__file__).parents[1] / "security_module_imports.txt"
 """The Keystead modules and third-party packages that run next to the domain keys, one name per line."""
 LIST_SECURITY_MODULE_IMPORTS = """
 import sys

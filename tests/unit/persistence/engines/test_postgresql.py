@@ -546,7 +546,7 @@ def test_sessions_of_a_vanished_host_end_soon() -> None:
 def test_a_database_user_who_only_reads_suffices_for_the_storage_service(server: PostgresqlServer) -> None:
     """With the grants that the manual names."""
     name = server.create_database()
-    manual = (Path(__file__).parents[3] / "docs" / "how-to" / "postgresql.md").read_text()
+    manual = (Path(__file__).parents[4] / "docs" / "how-to" / "postgresql.md").read_text()
     for statement in re.findall(r"^(?:CREATE USER|GRANT .* TO) keystead_storage;$", manual, re.MULTILINE):
         server.query(statement, name)
     url = server.format_url(name).replace("//keystead@", "//keystead_storage@")

@@ -14,7 +14,7 @@ from keystead.identifiers import AccountId
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 
-CONFIGURATION = Path(__file__).parents[3] / "deploy" / "systemd" / "configuration"
+CONFIGURATION = Path(__file__).parents[5] / "deploy" / "systemd" / "configuration"
 EXPECTED_INSTALLATION = Installation(account_id="111122223333", region="eu-central-1", domain="ab" * 32)
 
 

@@ -11,7 +11,7 @@ from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICE
 from keystead.host.data_directory import DataDirectory, RegionDirectory
 from keystead.host.plan import IdentityEndpoint, StartupPlan
 
-SYSTEMD = Path(__file__).parents[3] / "deploy" / "systemd"
+SYSTEMD = Path(__file__).parents[4] / "deploy" / "systemd"
 
 
 def test_every_service_has_an_entry_point() -> None:
