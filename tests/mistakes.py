@@ -1,6 +1,7 @@
 """Deliberate mistakes that ``tests/mutations`` cannot generate, and the tests that notice each.
 
-``tests/unit/test_mistakes.py`` shows that each one can be made, ``tests/acceptance/test_mistakes.py`` makes them.
+``tests/unit/test_mistakes.py`` shows that each one can be made,
+``tests/acceptance/attacks/test_mistakes.py`` makes them.
 """
 
 from pathlib import Path

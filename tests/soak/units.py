@@ -8,12 +8,12 @@ from pathlib import Path
 from zlib import crc32
 
 REPETITION_PARTS = {
-    "acceptance/test_chaos.py::test_acknowledged_changes_survive_kills_at_random_moments": 2,
-    "acceptance/test_s3_model.py::test_random_histories_match_the_model": 6,
-    "acceptance/test_s3_model_under_faults.py::test_one_client": 5,
-    "acceptance/test_s3_model_under_faults.py::test_concurrent_clients": 5,
-    "acceptance/test_s3_model_under_faults.py::test_killed_storage_service": 3,
-    "acceptance/test_s3_model_under_faults.py::test_killed_object_store": 2,
+    "acceptance/faults/test_chaos.py::test_acknowledged_changes_survive_kills_at_random_moments": 2,
+    "acceptance/storage/test_s3_model.py::test_random_histories_match_the_model": 6,
+    "acceptance/storage/test_s3_model_under_faults.py::test_one_client": 5,
+    "acceptance/storage/test_s3_model_under_faults.py::test_concurrent_clients": 5,
+    "acceptance/storage/test_s3_model_under_faults.py::test_killed_storage_service": 3,
+    "acceptance/storage/test_s3_model_under_faults.py::test_killed_object_store": 2,
     "hosts/test_random_faults.py::test_no_acknowledged_change_is_lost_and_service_returns": 7,
     "operators/test_histories.py::test_random_histories": 6,
     "properties/test_domain_life.py::test_random_histories_keep_the_domain_consistent_and_able_to_change": 4,
@@ -22,15 +22,15 @@ REPETITION_PARTS = {
 }
 """Long randomized tests. Each part has its own seed, and an equal share of what ``choose_repetitions`` returns."""
 CASE_PARTS = {
-    "acceptance/test_automatic_backups.py": 2,
-    "acceptance/test_documents.py": 3,
-    "acceptance/test_every_durable_step.py::test_rotations_survive_a_kill_on_both_sides_of_every_step": 1,
-    "acceptance/test_mistakes.py": 8,
-    "acceptance/test_released_data.py": 2,
-    "acceptance/test_s3_model_under_faults.py": 5,
-    "acceptance/test_s3_model_under_faults.py::test_concurrent_clients": 2,
-    "acceptance/test_s3_model_under_faults.py::test_every_two_changes_of_an_object_take_turns_on_two_services": 4,
-    "acceptance/test_s3_model_under_faults.py::test_killed_storage_service": 2,
+    "acceptance/backup/test_automatic_backups.py": 2,
+    "acceptance/guides/test_documents.py": 3,
+    "acceptance/faults/test_every_durable_step.py::test_rotations_survive_a_kill_on_both_sides_of_every_step": 1,
+    "acceptance/attacks/test_mistakes.py": 8,
+    "acceptance/releases/test_released_data.py": 2,
+    "acceptance/storage/test_s3_model_under_faults.py": 5,
+    "acceptance/storage/test_s3_model_under_faults.py::test_concurrent_clients": 2,
+    "acceptance/storage/test_s3_model_under_faults.py::test_every_two_changes_of_an_object_take_turns_on_two_services": 4,  # noqa: E501
+    "acceptance/storage/test_s3_model_under_faults.py::test_killed_storage_service": 2,
     "hosts/test_faults.py::test_clients_lose_nothing_under_any_fault": 2,
     "hosts/test_joined_hosts.py::test_a_lost_installation_is_restored_from_the_backup_of_one_host": 2,
     "hosts/test_joined_hosts.py::test_the_database_is_restored_to_a_point_before_a_rotation": 2,

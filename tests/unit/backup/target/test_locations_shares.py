@@ -1,4 +1,4 @@
-"""Directories that refuse chmod and chown. ``tests/acceptance/test_backup_shares.py`` mounts such file systems."""
+"""Directories that refuse chmod and chown. ``tests/acceptance/backup/test_backup_shares.py`` mounts real ones."""
 
 import errno
 import os

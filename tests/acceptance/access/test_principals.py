@@ -287,7 +287,7 @@ def test_clients_open_sessions_with_credential_process(
     service: Service, register: Register, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     register("role/batch", allow("GenerateRandom"))
-    program = Path(__file__).parents[2] / ".venv" / "bin" / "keystead"
+    program = Path(__file__).parents[3] / ".venv" / "bin" / "keystead"
     asked = f"{program} principal session role/batch --name night --json --data {service.data}"
     (tmp_path / "config").write_text(f"[profile batch]\nregion = us-east-1\ncredential_process = {asked}\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
