@@ -23,6 +23,7 @@ from keystead.core.objects.operations import OPERATIONS as S3_OPERATIONS
 from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.aws_json.extension import OPERATIONS as KMS_OPERATIONS
 from keystead.host.config import schema as files
+from keystead.host.config.module_schema import ModuleConfiguration, TrustedRegionsConfiguration
 from keystead.host.terminal import ExitStatus
 
 Facts: TypeAlias = dict[str, Any]
@@ -45,8 +46,8 @@ CONFIGURATIONS: Final[Mapping[str, type[msgspec.Struct]]] = {
     "kmip": files.KmipConfiguration,
     "link": files.LinkConfiguration,
     "metrics": files.MetricsConfiguration,
-    "module": files.ModuleConfiguration,
-    "partners of a module": files.TrustedRegionsConfiguration,
+    "module": ModuleConfiguration,
+    "partners of a module": TrustedRegionsConfiguration,
     "storage": files.StorageConfiguration,
 }
 """Each kind of configuration file."""

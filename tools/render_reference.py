@@ -19,7 +19,7 @@ from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.rendering import COMMON_ERROR_STATUSES
 from keystead.core.protocols.aws_json.shapes import ERRORS
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
-from keystead.host.config import schema
+from keystead.host.config import common_schema, module_schema, schema
 from keystead.transport.http.parsing import REJECTION_RESPONSES as HTTP_REFUSALS
 from tools.markdown import GENERATED_NOTICE, render_table
 from tools.render_command_line import render_page as render_command_line_page
@@ -194,14 +194,16 @@ ones to watch. Metrics contain only numbers and names chosen by Keystead or its 
 
 A metric has no sample until its first event. Counters restart at zero when the process restarts.
 """
+_SCHEMAS: Final = (common_schema, module_schema, schema)
+_COMMON_BASES: Final = {"BaseServiceConfiguration", "CachingServiceConfiguration"}
 
 
 def render_configuration_page() -> str:
     """Return every field of every service's configuration."""
-    tree = ast.parse(inspect.getsource(schema))
+    tree = ast.parse("".join(map(inspect.getsource, _SCHEMAS)))
     classes = {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
     sections = (
-        _render_configuration_section(node, classes) for name, node in classes.items() if not name.startswith("_")
+        _render_configuration_section(node, classes) for name, node in classes.items() if name not in _COMMON_BASES
     )
     return _CONFIGURATION + GENERATED_NOTICE + _RELOADED_FILES + "".join(sections)
 
@@ -268,7 +270,8 @@ PAGES: Final[Mapping[Path, Callable[[], str]]] = {
 
 def _format_default(value: ast.expr) -> str:
     """Return the default value as written; for a constant, its value."""
-    return repr(getattr(schema, value.id)) if isinstance(value, ast.Name) else ast.unparse(value)
+    constants = {name: constant for module in _SCHEMAS for name, constant in vars(module).items()}
+    return repr(constants[value.id]) if isinstance(value, ast.Name) else ast.unparse(value)
 
 
 def _format_type(annotation: ast.expr) -> str:
@@ -279,12 +282,12 @@ def _format_type(annotation: ast.expr) -> str:
 
 
 def _list_class_body(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> list[ast.stmt]:
-    private = [ast.unparse(base) for base in struct.bases if ast.unparse(base).startswith("_")]
-    return [*struct.body, *chain.from_iterable(_list_class_body(classes[name], classes) for name in private)]
+    common = [ast.unparse(base) for base in struct.bases if ast.unparse(base) in _COMMON_BASES]
+    return [*struct.body, *chain.from_iterable(_list_class_body(classes[name], classes) for name in common)]
 
 
 def _render_configuration_section(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> str:
-    """Return the section for a class. Fields of a private base class come last, because it has no section."""
+    """Return the section for a class. Fields of a common base class come last, because it has no section."""
     title = (ast.get_docstring(struct) or "").rstrip(".")
     body = _list_class_body(struct, classes)
     rows = []

@@ -13,7 +13,7 @@ from keystead.core.domain.quorum import OperatorThreshold
 from keystead.core.domain.state import DomainState
 from keystead.core.protocols.module_session.messages import Greeting, decode_reply
 from keystead.core.request_ids import format_request_id
-from keystead.host.config.schema import AUDIT_DIRECTORY
+from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, format_token_file_name
 from keystead.primitives.openssh import verify_sshsig
 from tests.simulators.history import AuditRecord, History, InstalledState

@@ -24,12 +24,8 @@ from botocore.config import Config
 
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
-from keystead.host.config.schema import (
-    AuditConfiguration,
-    CoordinatorConfiguration,
-    CryptographyConfiguration,
-    ModuleConfiguration,
-)
+from keystead.host.config.module_schema import ModuleConfiguration
+from keystead.host.config.schema import AuditConfiguration, CoordinatorConfiguration, CryptographyConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.data_directory import INSTALLATION_FILE, locate_repository
 from keystead.host.endpoint import build_client_environment

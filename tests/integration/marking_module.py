@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from keystead.bootstrap.security_module import run_module
-from keystead.host.config.schema import ModuleConfiguration
+from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.toml_io import load
 from keystead.primitives.randomness import SystemRandomness
 

@@ -26,7 +26,8 @@ from keystead.core.domain.state import Permission
 from keystead.core.protocols import links
 from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose
-from keystead.host.config.schema import CoordinatorConfiguration, LinkConfiguration, LinkPeer, ModuleConfiguration
+from keystead.host.config.module_schema import ModuleConfiguration
+from keystead.host.config.schema import CoordinatorConfiguration, LinkConfiguration, LinkPeer
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from keystead.admin.provision.layouts.kubernetes import build_objects, issue_https_certificates
 from keystead.errors import NotFoundError
+from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.pods import (
     ARCHIVER_KEY_FILE,
     AUTHENTICATION_SERVICES,
@@ -35,7 +36,6 @@ from keystead.host.config.schema import (
     IssuerKeyFetcherConfiguration,
     LinkConfiguration,
     MetricsConfiguration,
-    ModuleConfiguration,
 )
 from keystead.host.config.toml_io import dump, load
 from keystead.host.service_names import locate_key_of_other_host

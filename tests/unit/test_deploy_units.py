@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.production import (
     DOMAIN_DIRECTORY_OWNERSHIP,
     KEY_REPOSITORY_OWNERSHIP,
@@ -30,7 +31,6 @@ from keystead.host.config.schema import (
     KmipConfiguration,
     LinkConfiguration,
     MetricsConfiguration,
-    ModuleConfiguration,
     StorageConfiguration,
 )
 from keystead.host.config.toml_io import load

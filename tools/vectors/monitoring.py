@@ -3,7 +3,8 @@
 import msgspec
 
 from keystead.core import metrics
-from keystead.core.metrics import DurationHistogram, Sample
+from keystead.core.common_metrics import Sample
+from keystead.core.metrics import DurationHistogram
 from keystead.core.protocols.monitoring import REPORT_CODEC, MonitoringReport
 
 Vector = dict[str, str]

@@ -20,7 +20,7 @@ from keystead.bootstrap.runtime.loop_thread import run_on_own_thread
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
-from keystead.core import metrics
+from keystead.core import common_metrics, metrics
 from keystead.core.audit.identity_events import build_event_for_local_action
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.request_ids import RequestIdGenerator
@@ -314,8 +314,8 @@ class _AuthenticationProcess:
             + self._identity_requests.verdict_counts
         )
         samples = (
-            metrics.AUDIT_TRAIL_BYTES_METRIC.sample(trail_usage.size),
-            metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(trail_usage.free),
+            common_metrics.AUDIT_TRAIL_BYTES_METRIC.sample(trail_usage.size),
+            common_metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(trail_usage.free),
             metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(self._credentials.has_rotatable_keys),
             metrics.IDENTITY_STORE_ROLLBACKS_METRIC.sample(self._sharing.rollback_count),
             metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(self._sharing.lacks_key),

@@ -18,8 +18,8 @@ from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.service_config import load_operator_identity, watch_module_addresses
 from keystead.core import metrics
+from keystead.core.common_metrics import SampleSource
 from keystead.core.domain_key_rotation.rotation import RotationLimits
-from keystead.core.metrics import SampleSource
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, Refusal, RepositoryBusy, RepositoryUnavailable

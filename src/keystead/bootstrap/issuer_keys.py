@@ -7,9 +7,9 @@ from contextlib import AbstractContextManager
 from msgspec.structs import replace
 
 from keystead.core.audit.identity_events import build_event_for_local_action
+from keystead.core.common_metrics import Sample
 from keystead.core.identities import fetch_report
 from keystead.core.identities.issuers import IssuerKey, apply_fetched_keys
-from keystead.core.metrics import Sample
 from keystead.core.ports import Network
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import service_names

@@ -12,7 +12,8 @@ from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.service_config import load_operator_identity, parse_tcp_address
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
-from keystead.core import metrics, ports
+from keystead.core import ports
+from keystead.core.common_metrics import SampleSource
 from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, EXTERNAL_STORE_TYPE
 from keystead.core.operations.quotas import KEY_STORE_REQUESTS_QUOTA
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -56,7 +57,7 @@ def serve(config: Path) -> int:
 
 
 async def _serve(configuration: schema.KeyStoresConfiguration, domain: domain_directory.DomainDirectory) -> None:
-    sample_sources: list[metrics.SampleSource] = []
+    sample_sources: list[SampleSource] = []
 
     async def monitoring_report() -> MonitoringReport:
         return MonitoringReport("", tuple([sample for samples in sample_sources for sample in samples()]))
@@ -75,7 +76,7 @@ async def _serve(configuration: schema.KeyStoresConfiguration, domain: domain_di
 async def _serve_while_holding_lease(
     configuration: schema.KeyStoresConfiguration,
     domain: domain_directory.DomainDirectory,
-    sample_sources: list[metrics.SampleSource],
+    sample_sources: list[SampleSource],
 ) -> None:
     """Wait until this host gets the lease on the shared key store registry, then serve key store requests.
 
@@ -147,7 +148,7 @@ async def _serve_key_stores(
     registry: KeyStoreRegistry,
     fetch_keys: sharing.KeyFetcher,
     shutdown: asyncio.Task[None],
-    sample_sources: list[metrics.SampleSource],
+    sample_sources: list[SampleSource],
 ) -> None:
     """Serve key store requests until ``shutdown`` finishes.
 

@@ -28,7 +28,12 @@ from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.text import decode_text
 from keystead.errors import DeviceUnavailable, FormatError, OperatorError, UsageError
-from keystead.host.config.schema import AUDIT_DIRECTORY, ROOT_SECRET_ID_BYTES, ROOT_SECRET_ID_FILE, ModuleConfiguration
+from keystead.host.config.module_schema import (
+    AUDIT_DIRECTORY,
+    ROOT_SECRET_ID_BYTES,
+    ROOT_SECRET_ID_FILE,
+    ModuleConfiguration,
+)
 from keystead.host.config.toml_io import load
 from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostClock, HostDisk, HostLog

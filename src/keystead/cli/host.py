@@ -13,8 +13,9 @@ from keystead.cli.ignored_options import list_given_options
 from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, UpDataOption
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.errors import UsageError
+from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
 from keystead.host.config.production import IDENTITY_PORT, STORAGE_PORT, DeploymentLayout
-from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS, KMIP_PORT
+from keystead.host.config.schema import KMIP_PORT
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.cores import ALL_CORES, MIN_MODULES_IN_NEW_DOMAIN
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY

@@ -9,7 +9,7 @@ from keystead.cli import host
 from keystead.cli.host import AuditKeep, IdentityTlsCert, IdentityTlsKey, RootOption
 from keystead.cli.options import DEFAULT_REQUEST_LIFETIME, ExpiresOption, JsonOption, OutputOption, SignWithOption
 from keystead.host import service_names
-from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS
+from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
 
 app = typer.Typer(name="add-service", help="Set up and start another service on this host.", no_args_is_help=True)
 

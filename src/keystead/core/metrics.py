@@ -1,90 +1,27 @@
-"""The names and help texts of all services' metrics, and the counters behind them.
+"""The metrics that a security module does not report, the counters behind them, and the list of all metrics.
 
 Counting only increments numbers, so it adds almost nothing to a request. Samples are built when the metrics are read.
 Label values are chosen by the program or its operator, never by a customer.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
-from typing import Final, Literal, TypeAlias
+from typing import Final
 
-import msgspec
-
-MetricType: TypeAlias = Literal["counter", "gauge", "histogram", "summary"]
+from keystead.core import common_metrics, module_metrics
+from keystead.core.common_metrics import (
+    Metric,
+    Sample,
+    define_metric,
+)
 
 BUCKET_BOUNDS_SECONDS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 """Upper bounds of a histogram's buckets. One more bucket counts all longer durations."""
+_define_front_end_metric = partial(define_metric, "front end")
 
-
-class Sample(msgspec.Struct, frozen=True, array_like=True):
-    """The value of a metric for one combination of labels."""
-
-    metric: str
-    labels: tuple[str, ...]
-    value: float
-    """The sum of all durations, if it is a histogram or a summary."""
-    counts: tuple[int, ...] = ()
-    """Number of durations in each bucket of a histogram, or their total number in a summary."""
-
-
-SampleSource: TypeAlias = Callable[[], Iterable[Sample]]
-"""Returns the current samples of one component of the process."""
-
-
-class Metric(msgspec.Struct, frozen=True):
-    """A metric that a process exports."""
-
-    process: str
-    """The services that export the metric."""
-    kind: MetricType
-    name: str
-    meaning: str
-    labels: tuple[str, ...]
-
-    def sample(self, value: float, *labels: str) -> Sample:
-        """Return a sample of a counter or gauge."""
-        return Sample(self.name, labels, float(value))
-
-
-METRICS: Final[dict[str, Metric]] = {}
-"""Every metric by its name, in the order of the reference page."""
-
-
-def _define_metric(process: str, kind: MetricType, name: str, meaning: str, *labels: str) -> Metric:
-    metric = METRICS[name] = Metric(process, kind, name, meaning, labels)
-    return metric
-
-
-_define_common_metric = partial(_define_metric, "every process")
-_define_front_end_metric = partial(_define_metric, "front end")
-
-PROCESS_UP_METRIC: Final = _define_metric(
+PROCESS_UP_METRIC: Final = define_metric(
     "each process, at the exporter", "gauge", "keystead_up", "1 if the process responds, else 0"
-)
-PROCESS_READY_METRIC: Final = _define_common_metric(
-    "gauge", "keystead_ready", "1 while the process is ready to serve, else 0"
-)
-CPU_SECONDS_METRIC: Final = _define_common_metric("counter", "process_cpu_seconds_total", "CPU time used")
-RESIDENT_MEMORY_BYTES_METRIC: Final = _define_common_metric("gauge", "process_resident_memory_bytes", "Resident memory")
-OPEN_FILE_DESCRIPTORS_METRIC: Final = _define_common_metric("gauge", "process_open_fds", "Open file descriptors")
-PROCESS_START_TIME_METRIC: Final = _define_common_metric(
-    "gauge", "process_start_time_seconds", "Process start time, as Unix time"
-)
-CACHE_BUDGET_BYTES_METRIC: Final = _define_common_metric(
-    "gauge", "keystead_cache_budget_bytes", "Memory that all caches may use together"
-)
-CACHE_BYTES_METRIC: Final = _define_common_metric(
-    "gauge", "keystead_cache_bytes", "Upper estimate of a cache's memory", "cache"
-)
-CACHE_HITS_METRIC: Final = _define_common_metric(
-    "counter", "keystead_cache_hits_total", "Lookups that found an entry", "cache"
-)
-CACHE_MISSES_METRIC: Final = _define_common_metric(
-    "counter", "keystead_cache_misses_total", "Lookups that found no entry", "cache"
-)
-CACHE_EVICTIONS_METRIC: Final = _define_common_metric(
-    "counter", "keystead_cache_evictions_total", "Entries removed because the budget was full", "cache"
 )
 
 FRONT_END_REQUESTS_METRIC: Final = _define_front_end_metric(
@@ -150,7 +87,7 @@ DATABASE_CLOCK_OFFSET_METRIC: Final = _define_front_end_metric(
 DATABASE_STANDBY_IN_USE_METRIC: Final = _define_front_end_metric(
     "gauge", "keystead_database_standby_in_use", "1 while keys are read from a standby, because no primary responds"
 )
-_define_database_metric = partial(_define_metric, "front end, coordinator")
+_define_database_metric = partial(define_metric, "front end, coordinator")
 DATABASE_CALL_DURATION_METRIC: Final = _define_database_metric(
     "histogram",
     "keystead_database_duration_seconds",
@@ -161,7 +98,7 @@ DATABASE_CALL_DURATION_METRIC: Final = _define_database_metric(
 DATABASE_FAILURES_METRIC: Final = _define_database_metric(
     "counter", "keystead_database_failures_total", "Database calls that failed or timed out", "region", "call"
 )
-CONNECTED_MODULES_METRIC: Final = _define_metric(
+CONNECTED_MODULES_METRIC: Final = define_metric(
     "front end, authentication service",
     "gauge",
     "keystead_modules_connected",
@@ -169,7 +106,7 @@ CONNECTED_MODULES_METRIC: Final = _define_metric(
     "region",
 )
 
-_define_coordinator_metric = partial(_define_metric, "coordinator")
+_define_coordinator_metric = partial(define_metric, "coordinator")
 
 COORDINATOR_IS_LEADER_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_coordinator_leads", "1 while this coordinator is the leader"
@@ -214,25 +151,25 @@ BACKUP_TEST_TIME_METRIC: Final = _define_coordinator_metric(
     "Time of the last encrypted backup that passed its test, as Unix time, by result: proved or checked",
     "result",
 )
-LOST_DATABASE_WRITES_METRIC: Final = _define_metric(
+LOST_DATABASE_WRITES_METRIC: Final = define_metric(
     "coordinator",
     "gauge",
     "keystead_lost_changes",
     "Committed changes of keys that the database lacks, until an operator recovers them or accepts the loss",
 )
-ROLLED_BACK_KEYS_METRIC: Final = _define_metric(
+ROLLED_BACK_KEYS_METRIC: Final = define_metric(
     "coordinator", "gauge", "keystead_rolled_back_keys", "Keys that are blocked because their rows were rolled back"
 )
-KEY_INDEX_FAILING_METRIC: Final = _define_metric(
+KEY_INDEX_FAILING_METRIC: Final = define_metric(
     "coordinator", "gauge", "keystead_key_index_failing", "1 while this host cannot compare the keys with its index"
 )
-JOURNAL_COPY_FAILING_METRIC: Final = _define_metric(
+JOURNAL_COPY_FAILING_METRIC: Final = define_metric(
     "coordinator",
     "gauge",
     "keystead_journal_copy_failing",
     "1 while this host cannot update its copy of the change journal, and so may not detect lost changes",
 )
-_define_backup_metric = partial(_define_metric, "coordinator, with a continuous backup", "gauge")
+_define_backup_metric = partial(define_metric, "coordinator, with a continuous backup", "gauge")
 CONTINUOUS_BACKUP_LAG_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_lag_seconds", "Time since the backup target last had every change"
 )
@@ -262,7 +199,7 @@ KEYS_LEFT_TO_REWRAP_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_rotation_remaining_keys", "Keys that a rotation still has to rewrap"
 )
 
-AUTHENTICATION_RESULTS_METRIC: Final = _define_metric(
+AUTHENTICATION_RESULTS_METRIC: Final = define_metric(
     "authentication service",
     "counter",
     "keystead_authentication_verdicts_total",
@@ -270,57 +207,57 @@ AUTHENTICATION_RESULTS_METRIC: Final = _define_metric(
     "verdict",
 )
 
-IDENTITY_STORE_UPGRADED_METRIC: Final = _define_metric(
+IDENTITY_STORE_UPGRADED_METRIC: Final = define_metric(
     "authentication service",
     "gauge",
     "keystead_register_has_own_keys",
     "1 if users, sessions and buckets are encrypted under rotatable keys; 0 if under a single fixed key",
 )
-IDENTITY_STORE_ROLLBACKS_METRIC: Final = _define_metric(
+IDENTITY_STORE_ROLLBACKS_METRIC: Final = define_metric(
     "authentication service",
     "counter",
     "keystead_register_went_back_total",
     "Number of times that the shared database had an older identity store than this host",
 )
-IDENTITY_STORE_KEY_MISSING_METRIC: Final = _define_metric(
+IDENTITY_STORE_KEY_MISSING_METRIC: Final = define_metric(
     "authentication service",
     "gauge",
     "keystead_register_lacks_key",
     "1 while the shared database has a newer identity store whose key no other host provides",
 )
-KMIP_CERTIFICATE_EXPIRY_METRIC: Final = _define_metric(
+KMIP_CERTIFICATE_EXPIRY_METRIC: Final = define_metric(
     "authentication service",
     "gauge",
     "keystead_kmip_client_expiration_timestamp_seconds",
     "Earliest expiry among the registered certificates of a KMIP client, as Unix time",
     "client",
 )
-KMIP_CLIENT_PERMITTED_METRIC: Final = _define_metric(
+KMIP_CLIENT_PERMITTED_METRIC: Final = define_metric(
     "authentication service",
     "gauge",
     "keystead_kmip_client_permitted",
     "0 if the policies or the permissions boundary of a KMIP client allow it to get no object at all",
     "client",
 )
-IDENTITY_SERVICE_HOSTNAMES_METRIC: Final = _define_metric(
+IDENTITY_SERVICE_HOSTNAMES_METRIC: Final = define_metric(
     "identity service",
     "gauge",
     "keystead_identity_names",
     "Number of public host names for which signed requests are accepted; 0 if any name is accepted",
 )
 
-KMIP_CONNECTIONS_METRIC: Final = _define_metric(
+KMIP_CONNECTIONS_METRIC: Final = define_metric(
     "KMIP service", "gauge", "keystead_kmip_connections", "Open client connections"
 )
 
-INVALID_LIFECYCLE_RULES_METRIC: Final = _define_metric(
+INVALID_LIFECYCLE_RULES_METRIC: Final = define_metric(
     "storage service",
     "gauge",
     "keystead_invalid_lifecycle_buckets",
     "Buckets with invalid lifecycle rules, which can delete too much",
 )
 
-_define_key_store_metric = partial(_define_metric, "key store service")
+_define_key_store_metric = partial(define_metric, "key store service")
 KEY_STORE_REQUEST_DURATION_METRIC: Final = _define_key_store_metric(
     "histogram", "keystead_key_store_duration_seconds", "Duration of modules' requests to custom key stores", "task"
 )
@@ -332,39 +269,7 @@ KEY_STORE_ERRORS_METRIC: Final = _define_key_store_metric(
     "error",
 )
 
-_define_module_metric = partial(_define_metric, "security module")
-MODULE_REQUESTS_METRIC: Final = _define_module_metric(
-    "counter", "keystead_module_requests_total", "Authenticated requests, including retries", "operation"
-)
-MODULE_ROLLED_BACK_RECORDS_METRIC: Final = _define_module_metric(
-    "counter", "keystead_module_rolled_back_records_total", "Key records rejected because a newer one was seen long ago"
-)
-MODULE_REJECTED_REQUESTS_METRIC: Final = _define_module_metric(
-    "counter",
-    "keystead_module_refusals_total",
-    "Requests rejected as forged, tampered with or expired, by error type",
-    "kind",
-)
-MODULE_CACHE_BYTES_METRIC: Final = _define_module_metric(
-    "gauge", "keystead_module_cache_bytes", "Memory for decrypted metadata records and compiled policies", "cache"
-)
-PROTECTED_MEMORY_BYTES_METRIC: Final = _define_module_metric(
-    "gauge", "keystead_secret_memory_bytes", "Protected memory for plaintext keys"
-)
-_define_audit_trail_metric = partial(_define_metric, "security module, authentication service")
-AUDIT_TRAIL_BYTES_METRIC: Final = _define_audit_trail_metric(
-    "gauge", "keystead_audit_trail_bytes", "Size of the audit trail on this disk"
-)
-AUDIT_DISK_FREE_BYTES_METRIC: Final = _define_audit_trail_metric(
-    "gauge", "keystead_audit_trail_free_bytes", "Free space on the disk of the audit trail"
-)
-LAST_AUDIT_SIGNATURE_TIME_METRIC: Final = _define_module_metric(
-    "gauge",
-    "keystead_audit_trail_signature_timestamp_seconds",
-    "When the audit trail was last signed up to its end, as Unix time",
-)
-
-UNARCHIVED_AUDIT_FILES_METRIC: Final = _define_metric(
+UNARCHIVED_AUDIT_FILES_METRIC: Final = define_metric(
     "archiver",
     "gauge",
     "keystead_audit_trail_missing_parts",
@@ -372,14 +277,14 @@ UNARCHIVED_AUDIT_FILES_METRIC: Final = _define_metric(
     "destination",
 )
 
-EVENT_INDEX_LAG_METRIC: Final = _define_metric(
+EVENT_INDEX_LAG_METRIC: Final = define_metric(
     "event reader",
     "gauge",
     "keystead_events_behind_seconds",
     "Time since the event index was last up to date, for the module that lags most",
 )
 
-DATABASE_SERVER_STATE_METRIC: Final = _define_metric(
+DATABASE_SERVER_STATE_METRIC: Final = define_metric(
     "database agent",
     "gauge",
     "keystead_database_server",
@@ -387,7 +292,7 @@ DATABASE_SERVER_STATE_METRIC: Final = _define_metric(
     "host",
     "standing",
 )
-_define_database_agent_metric = partial(_define_metric, "database agent", "gauge")
+_define_database_agent_metric = partial(define_metric, "database agent", "gauge")
 PATRONI_SAFE_FOR_FAILOVER_METRIC: Final = _define_database_agent_metric(
     "keystead_database_patroni_safe", "0 if a host's Patroni can lose keys in a failover, else 1", "host", "version"
 )
@@ -401,11 +306,18 @@ OLD_DATA_DIRECTORIES_METRIC: Final = _define_database_agent_metric(
     "keystead_database_former_copies", "Old data directories that each host's database server has set aside", "host"
 )
 
-_define_link_metric = partial(_define_metric, "link")
+_define_link_metric = partial(define_metric, "link")
 HOST_CONNECTED_METRIC: Final = _define_link_metric(
     "gauge", "keystead_host_connected", "1 while this host is connected to the other host", "host"
 )
 HOST_TIME_METRIC: Final = _define_link_metric("gauge", "keystead_host_time_seconds", "This host's clock, as Unix time")
+
+METRICS: Final[dict[str, Metric]] = {
+    metric.name: metric
+    for metric in (*vars(common_metrics).values(), *vars(module_metrics).values(), *globals().values())
+    if isinstance(metric, Metric)
+}
+"""Every metric by its name, in the order of the reference page. Define new ones above this list."""
 
 
 class BatchStatistics:

@@ -13,6 +13,7 @@ import msgspec
 
 from keystead.errors import NotFoundError, OperatorError
 from keystead.host.config import schema
+from keystead.host.config.module_schema import ROOT_SECRET_ID_FILE
 from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import RUN_DIRECTORY, RegionDirectory
 from keystead.host.system import HostDisk
@@ -108,7 +109,7 @@ def detect_root_slot(module: Path) -> Literal["file", "memory", "pkcs11"]:
     """Return where a module stores the root secret that encrypts its state file. This never changes for a module."""
     if (module / HSM_CONFIG_FILE).exists():
         return "pkcs11"
-    return "memory" if (module / schema.ROOT_SECRET_ID_FILE).exists() else "file"
+    return "memory" if (module / ROOT_SECRET_ID_FILE).exists() else "file"
 
 
 def locate_operator_key(name: str) -> Path:

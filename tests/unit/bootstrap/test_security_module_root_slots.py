@@ -10,7 +10,7 @@ from keystead.bootstrap.security_module import open_root_slot
 from keystead.core.domain.state import RootSlotKind
 from keystead.core.protocols import device
 from keystead.errors import OperatorError, UsageError
-from keystead.host.config.schema import ModuleConfiguration
+from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.event_log import EventLog

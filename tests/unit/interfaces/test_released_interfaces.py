@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
-from keystead.host.config import schema
+from keystead.host.config import common_schema, module_schema, schema
 from keystead.host.config.service_table import SERVICES
 from tools.describe_interfaces import CONFIGURATIONS, LOWER_BOUNDS, UPPER_BOUNDS, describe_interfaces
 
@@ -76,7 +76,8 @@ def test_every_configuration_file_is_described():
     assert SERVICES.keys() <= CONFIGURATIONS.keys()
     _, tables = msgspec.json.schema_components(CONFIGURATIONS.values())
     bases = {base.__name__ for kind in CONFIGURATIONS.values() for base in kind.__mro__}
-    defined = {name for name, kind in vars(schema).items() if isinstance(kind, type(msgspec.Struct))}
+    members = vars(common_schema) | vars(module_schema) | vars(schema)
+    defined = {name for name, kind in members.items() if isinstance(kind, type(msgspec.Struct))}
     assert defined <= tables.keys() | bases
 
 

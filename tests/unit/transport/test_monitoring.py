@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.metrics import PROCESS_READY_METRIC, Sample
+from keystead.core.common_metrics import PROCESS_READY_METRIC, Sample
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import PeerUnavailable

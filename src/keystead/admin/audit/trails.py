@@ -38,6 +38,7 @@ from keystead.core.operations.table import OPERATIONS, OPERATIONS_THAT_NEED_CONF
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
 from keystead.host import data_directory, service_names, system, terminal
 from keystead.host.config import schema
+from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.services.archiver.archives import Archive
@@ -281,10 +282,10 @@ def find_local_trails(data: Path) -> dict[str, Path]:
         )
     names = {
         *service_names.read_module_list(data),
-        *[path.parent.name for path in data.glob(f"*/{schema.AUDIT_DIRECTORY}")],
+        *[path.parent.name for path in data.glob(f"*/{AUDIT_DIRECTORY}")],
     }
     modules = sorted(names, key=lambda name: (len(name), name))
-    return {name: data / name / schema.AUDIT_DIRECTORY for name in modules} | _find_identity_trails(data)
+    return {name: data / name / AUDIT_DIRECTORY for name in modules} | _find_identity_trails(data)
 
 
 def _find_trails_of_other_regions(data: Path) -> dict[str, Path]:

@@ -22,6 +22,7 @@ from keystead.core.protocols.module_session.messages import (
 )
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.config import schema, supervised
+from keystead.host.config.module_schema import ROOT_SECRET_ID_BYTES, ROOT_SECRET_ID_FILE
 from keystead.host.service_names import (
     choose_new_module_name,
     detect_root_slot,
@@ -131,9 +132,7 @@ def _configure_root_slot(name: str, root_slot: str | None, device: schema.Hardwa
     if device is not None:
         service_names.write_hsm_configuration(Path(name), device)
     elif root_slot == "memory":
-        system.HostDisk(Path(name)).write(
-            schema.ROOT_SECRET_ID_FILE, SystemRandomness().generate_bytes(schema.ROOT_SECRET_ID_BYTES)
-        )
+        system.HostDisk(Path(name)).write(ROOT_SECRET_ID_FILE, SystemRandomness().generate_bytes(ROOT_SECRET_ID_BYTES))
 
 
 def _choose_module_name(state: DomainState) -> str:

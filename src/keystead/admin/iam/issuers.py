@@ -16,10 +16,10 @@ from keystead.admin.iam.principals import (
     read_identity_store,
     read_text,
 )
+from keystead.core.common_metrics import Sample
 from keystead.core.identities import fetch_report, issuers
 from keystead.core.identities.revocations import add_revocation
 from keystead.core.identities.store import IdentityStore
-from keystead.core.metrics import Sample
 from keystead.core.text import find_lookalike
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable
 from keystead.host import service_names

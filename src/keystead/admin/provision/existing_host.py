@@ -9,6 +9,7 @@ from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import NotFoundError
 from keystead.host import service_names
 from keystead.host.config import production, schema
+from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.service_table import SINGLE_INSTANCE_SERVICES
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory
@@ -36,7 +37,7 @@ def read_configurations(root: Path) -> Mapping[str, Any]:
         if service.name != service_names.DATABASE_AGENT_SERVICE
     }
     modules = service_names.read_module_list(prepend_root_directory(root, production.STATE_DIRECTORY))
-    types |= dict.fromkeys(modules, schema.ModuleConfiguration)
+    types |= dict.fromkeys(modules, ModuleConfiguration)
     paths = {name: _locate_configuration(root, name) for name in types}
     return {name: load(path, types[name]) for name, path in paths.items() if path.exists()}
 

@@ -7,6 +7,7 @@ import msgspec
 
 from keystead.admin.status.next_steps import Problem
 from keystead.core import metrics
+from keystead.core.common_metrics import Metric, Sample
 from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_patroni_version_failover_safe
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import builtin_database
@@ -43,7 +44,7 @@ def list_servers(agent: MonitoringReport | None) -> list[ServerReport]:
     """Return the servers that the database agent reports, sorted by host name."""
     samples = () if agent is None else agent.samples
 
-    def index_by_host(metric: metrics.Metric) -> dict[str, metrics.Sample]:
+    def index_by_host(metric: Metric) -> dict[str, Sample]:
         return {sample.labels[0]: sample for sample in samples if sample.metric == metric.name}
 
     versions = {

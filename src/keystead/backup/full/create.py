@@ -32,6 +32,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, Operator
 from keystead.host import builtin_database, service_names, system
 from keystead.host.advice import format_command
 from keystead.host.config import production, schema
+from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     LOG_DIRECTORY,
@@ -483,7 +484,7 @@ def _list_files(directory: Path) -> list[Path]:
 def _is_included_file(path: Path) -> bool:
     """Return whether to back up a file. Audit trails are excluded: they change constantly and are archived."""
     parent_name = path.parent.name
-    is_trail = parent_name == schema.AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
+    is_trail = parent_name == AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
     is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
     is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
     # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.

@@ -28,6 +28,7 @@ from keystead.core.backoff import Backoff
 from keystead.core.backup import catalog as backup_catalog
 from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof
 from keystead.core.backup.segments import SegmentChain, derive_stream_id
+from keystead.core.common_metrics import Sample
 from keystead.errors import ChangesStopped, FormatError, KeysteadError, PeerUnavailable
 from keystead.persistence.domain import backups
 from keystead.persistence.history.lost_changes import summarize_losses
@@ -61,7 +62,7 @@ class FullBackups:
         self._next_check = self._next_existence_check = self._next_attempt = self._context.clock.monotonic()
         self._retries = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS)
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Yield the metrics; there are none while automatic backups are off."""
         if self._catalog is not None:
             is_unusable = any(not entry.is_usable for entry in self._catalog.entries[-1:])

@@ -12,6 +12,7 @@ from keystead.backup.shipping.shipper import JournalShipper, describe_failure
 from keystead.backup.state import state_files
 from keystead.backup.state.state_files import BackupFailure, BackupProgress, BackupSettings
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.ports import Clock, Disk
 from keystead.errors import FormatError, KeysteadError
 from keystead.primitives.digest import sha256
@@ -51,7 +52,7 @@ class ContinuousBackup:
         self._shipper: JournalShipper | None = None
         self._upload_lock = asyncio.Lock()
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Yield the metrics; there are none while continuous backup is off."""
         if self._settings is None:
             return

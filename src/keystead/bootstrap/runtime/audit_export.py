@@ -9,7 +9,7 @@ from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.ports import ChannelHandler, Clock, Network
 from keystead.errors import Refusal
-from keystead.host.config.schema import AuditTrailConfiguration
+from keystead.host.config.common_schema import AuditTrailConfiguration
 from keystead.transport.audit_trail_server import ArchivableTrail, ArchiverConnection, AuditFileRemovalPolicy
 
 

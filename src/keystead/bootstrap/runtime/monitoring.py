@@ -7,8 +7,8 @@ from mmap import PAGESIZE
 from pathlib import Path
 from typing import Final
 
-from keystead.core import metrics
-from keystead.core.metrics import Sample
+from keystead.core import common_metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.ports import Clock
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.primitives.cache import PROCESS_BUDGET
@@ -73,20 +73,22 @@ def _serve_http(port: int, report: ReadReport, monitoring: str | None) -> Callab
 
 def _read_process_samples(started: float) -> Iterator[Sample]:
     """Yield the metrics that every process reports about itself, under their standard Prometheus names."""
-    yield metrics.PROCESS_START_TIME_METRIC.sample(started)
-    yield metrics.CPU_SECONDS_METRIC.sample(time.process_time())
+    yield common_metrics.PROCESS_START_TIME_METRIC.sample(started)
+    yield common_metrics.CPU_SECONDS_METRIC.sample(time.process_time())
     with suppress(OSError):  # no proc file system
-        yield metrics.RESIDENT_MEMORY_BYTES_METRIC.sample(
+        yield common_metrics.RESIDENT_MEMORY_BYTES_METRIC.sample(
             int((_PROC_SELF_DIRECTORY / "statm").read_text().split()[1]) * PAGESIZE
         )
-        yield metrics.OPEN_FILE_DESCRIPTORS_METRIC.sample(sum(1 for _ in (_PROC_SELF_DIRECTORY / "fd").iterdir()))
+        yield common_metrics.OPEN_FILE_DESCRIPTORS_METRIC.sample(
+            sum(1 for _ in (_PROC_SELF_DIRECTORY / "fd").iterdir())
+        )
 
 
 def _read_cache_samples() -> Iterator[Sample]:
-    yield metrics.CACHE_BUDGET_BYTES_METRIC.sample(PROCESS_BUDGET.limit_bytes)
+    yield common_metrics.CACHE_BUDGET_BYTES_METRIC.sample(PROCESS_BUDGET.limit_bytes)
     for name, statistics in list(PROCESS_BUDGET.statistics.items()):
         if statistics.hits or statistics.misses or statistics.size_bytes:  # a service imports caches that it never uses
-            yield metrics.CACHE_BYTES_METRIC.sample(statistics.size_bytes, name)
-            yield metrics.CACHE_HITS_METRIC.sample(statistics.hits, name)
-            yield metrics.CACHE_MISSES_METRIC.sample(statistics.misses, name)
-            yield metrics.CACHE_EVICTIONS_METRIC.sample(statistics.evictions, name)
+            yield common_metrics.CACHE_BYTES_METRIC.sample(statistics.size_bytes, name)
+            yield common_metrics.CACHE_HITS_METRIC.sample(statistics.hits, name)
+            yield common_metrics.CACHE_MISSES_METRIC.sample(statistics.misses, name)
+            yield common_metrics.CACHE_EVICTIONS_METRIC.sample(statistics.evictions, name)

@@ -16,7 +16,7 @@ from keystead.core.key_text import (
 )
 from keystead.errors import FormatError, OperatorError, Refusal
 from keystead.host import system
-from keystead.host.config import schema
+from keystead.host.config.module_schema import TrustedRegionsConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.small_files import read_small_file
 from keystead.identifiers import DomainId, Region
@@ -79,7 +79,7 @@ class TrustedRegions:
         """
         if not self._file.is_file():
             return
-        partners = load(self._file, schema.TrustedRegionsConfiguration).partners
+        partners = load(self._file, TrustedRegionsConfiguration).partners
         states = {}
         for partner in partners:
             location = (partner.domain_directory, partner.domain)

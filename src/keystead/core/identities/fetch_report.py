@@ -7,7 +7,7 @@ them, because identity providers can influence their labels.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from keystead.core.metrics import Sample
+from keystead.core.common_metrics import Sample
 
 DOWNLOAD_FAILED_METRIC_NAME: Final = "issuer_fetch_failure"
 UNUSABLE_KEY_METRIC_NAME: Final = "issuer_key_skipped"

@@ -4,8 +4,8 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.common_metrics import Metric, Sample
 from keystead.core.encoding import StrictCodec
-from keystead.core.metrics import Metric, Sample
 
 _MAX_TIMESTAMP_SECONDS: Final = 2**43
 """Larger values, including infinity, are not valid timestamps."""

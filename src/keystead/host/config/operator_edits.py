@@ -8,7 +8,7 @@ from typing import Any, get_type_hints
 
 import msgspec
 
-from keystead.host.config.schema import SET_BY_UP_COMMAND_ANNOTATION
+from keystead.host.config.common_schema import SET_BY_UP_COMMAND_ANNOTATION
 from keystead.host.config.toml_io import Configuration
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 from keystead.errors import NotFoundError, UsageError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io
+from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.data_directory import INSTALLATION_FILE, Installation
 from keystead.host.listener import ALL_ADDRESSES
@@ -186,7 +187,7 @@ def _merge(initial: Configuration, derived: Configuration, derived_fields: Colle
 
 def _apply_values(configuration: msgspec.Struct, service: str, values: PodValues) -> msgspec.Struct:
     match configuration:
-        case schema.ModuleConfiguration():
+        case ModuleConfiguration():
             return replace(configuration, name=service)
         case schema.AuditConfiguration():
             return replace(configuration, signing_key=str(pods.ARCHIVER_KEY_FILE), group_may_connect=True)

@@ -1,24 +1,25 @@
-"""The schema of each service's configuration file. Paths are relative to the working directory of the process.
+"""The schema of each service's configuration file. That of the security module is in ``module_schema``.
+
+Paths are relative to the working directory of the process.
 
 The schemas are separate from the entry points, so that a process that writes the files does not have to import the
 services. The docstrings here are rendered into ``docs/reference/configuration.md``.
 """
 
-from typing import Annotated, Final, Literal, TypeAlias, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
+from keystead.host.config.common_schema import (
+    AuditTrailConfiguration,
+    BaseServiceConfiguration,
+    CachingServiceConfiguration,
+    SetByUp,
+)
 
-AUDIT_DIRECTORY: Final = "audit"
-"""Name of the audit trail's directory, inside a module's directory."""
 IAM_AUDIT_TRAIL_DIRECTORY_PREFIX: Final = "trail-"
 """Prefix of the directory of the authentication service's audit trail. Its operator ID follows."""
-DEFAULT_AUDIT_RETENTION_DAYS: Final = 30
-"""How long archived audit files stay on the module's disk by default."""
-ROOT_SECRET_ID_FILE: Final = "slot-name"  # noqa: S105 - not a secret
-"""File with the name under which other modules hold a module's in-memory root secret. The name is not secret."""
-ROOT_SECRET_ID_BYTES: Final = 16
 KMIP_PORT: Final = 5696
 """The port that IANA has assigned to KMIP."""
 
@@ -28,91 +29,8 @@ Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,63}\Z")]
 HOST_AND_PORT_PATTERN: Final = r"\A(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?\Z"
 """``HOST`` or ``HOST:PORT``, as in a URL."""
 
-T = TypeVar("T")
-SET_BY_UP_COMMAND_ANNOTATION: Final = "set by keystead up"
-SetByUp: TypeAlias = Annotated[T, SET_BY_UP_COMMAND_ANNOTATION]
-"""Marks an optional field that ``keystead up`` sets at each start. Edits of other optional fields are preserved."""
 
-
-class _BaseServiceConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The fields that the configurations of all services share."""
-
-    monitoring: SetByUp[str | None] = None
-    """Address at which the service reports health and metrics, such as ``unix:run/NAME.monitoring.sock``."""
-
-
-class _CachingServiceConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Fields of every service that caches keys, policies or callers."""
-
-    cache_mib: Annotated[int, msgspec.Meta(ge=1)] | None = None
-    """Memory for the caches of all of the service's processes, in MiB. The default fits the host or container."""
-
-
-class AuditTrailConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Fields of every service that has an audit trail."""
-
-    audit_listen: SetByUp[str | None] = None
-    """Address at which the archiver, and for a module also the event reader, reads the audit trail; the group of the
-    socket's directory may connect, or only this user."""
-    archiver: SetByUp[str] = ""
-    """OpenSSH public key file of the archiver; without it, no audit file is ever removed."""
-    audit_keep: SetByUp[Annotated[int, msgspec.Meta(ge=0)]] = DEFAULT_AUDIT_RETENTION_DAYS
-    """Days for which archived audit files stay on this disk."""
-    audit_share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.5
-    """Maximum size of the trail, as a fraction of its size plus free space; above it, archived files expire earlier."""
-
-
-class ModuleConfiguration(AuditTrailConfiguration, frozen=True, forbid_unknown_fields=True):
-    """Configuration of a security module."""
-
-    name: str
-    """Name of the module in its log."""
-    directory: str
-    """Directory of the module's identity keys and its installed domain token; only this module may read it."""
-    listen: str
-    """Address for operators, such as ``unix:run/module-1.sock``."""
-    pin: str
-    """File with the hexadecimal ID of the only domain that the module may join; read until it is a member."""
-    strict: bool = False
-    """Refuse to start as root, or without ``memfd_secret`` (Linux 5.14), unlimited RLIMIT_MEMLOCK, syscall filters."""
-    group_may_connect: bool = False
-    """Whether members of the process's group may connect to its socket; otherwise only its user may."""
-    root_slot: SetByUp[Literal["file", "memory", "pkcs11"]] = "file"
-    """Where the root secret that encrypts the module's file is stored: in another file, only in the memory of
-    ``keepers``, or in the hardware security module behind ``device``."""
-    device: SetByUp[str] = ""
-    """Address of the device service for the module's hardware security module; required for the slot ``pkcs11``."""
-    keeper: SetByUp[str | None] = None
-    """Address at which the module holds the root secrets of the host's other modules; only this user may connect."""
-    keepers: SetByUp[str] = ""
-    """Pattern of the ``keeper`` sockets, such as ``/run/keystead/module-*/keeper``; needed for the slot ``memory``."""
-    attestation_roots: SetByUp[list[str]] = []
-    """PEM files with the root certificates of attestation documents; without any, recipients are rejected."""
-    key_stores: SetByUp[list[str]] = []
-    """OpenSSH public key files of the trusted key store services; without any, there are no custom key stores."""
-    partners: SetByUp[str] = ""
-    """TOML file with the domains of other regions that share keys; reloaded at runtime."""
-
-
-class PartnerDomain(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The domain of another region."""
-
-    region: str
-    """Name of the region."""
-    domain_directory: str
-    """Directory in which the domain's documents are published."""
-    domain: str
-    """Hexadecimal ID of the domain."""
-
-
-class TrustedRegionsConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Domains of other regions that a security module exchanges key material with."""
-
-    partners: list[PartnerDomain]
-    """One for each other region."""
-
-
-class CoordinatorConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class CoordinatorConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the coordinator."""
 
     listen: str
@@ -212,7 +130,7 @@ class AuthenticationConfiguration(AuditTrailConfiguration, frozen=True, forbid_u
     """Requests per second to AWS STS and AWS IAM, by the name of the quota; ``all`` sets those that are not named."""
 
 
-class CryptographyConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class CryptographyConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of a front end of the cryptography service."""
 
     operator_key: str
@@ -255,7 +173,7 @@ class CryptographyConfiguration(_CachingServiceConfiguration, frozen=True, forbi
     """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
-class StorageConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class StorageConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the storage service, an S3 endpoint that encrypts what it stores."""
 
     operator_key: str
@@ -298,7 +216,7 @@ class StorageConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unk
     """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
-class IdentityConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class IdentityConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the identity service, the endpoint of AWS STS and AWS IAM."""
 
     operator_key: str
@@ -333,7 +251,7 @@ class IdentityConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unkno
     """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
-class KmipConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class KmipConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the KMIP service."""
 
     operator_key: str
@@ -376,7 +294,7 @@ TLS_SERVER_CONFIGURATIONS: Final = (KmipConfiguration,)
 """Those of the TLS servers in the table of services, which all use modules and an authentication service."""
 
 
-class IssuerKeyFetcherConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class IssuerKeyFetcherConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the fetcher, which gets the keys of identity providers."""
 
     listen: str
@@ -391,7 +309,7 @@ class IssuerKeyFetcherConfiguration(_BaseServiceConfiguration, frozen=True, forb
     """For each of the ``hosts`` that requires a bearer token, the file that contains it; read for each request."""
 
 
-class DatabaseConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class DatabaseConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the database agent, which ``keystead init --own-database`` and ``keystead join`` write."""
 
     directory: str
@@ -412,7 +330,7 @@ class DatabaseConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unkno
     """Whether members of the process's group may connect to its sockets; otherwise only its user may."""
 
 
-class KeyStoresConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class KeyStoresConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the key store service."""
 
     directory: str
@@ -441,7 +359,7 @@ class KeyStoresConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unkn
     """Port on the loopback address for Prometheus metrics; none by default."""
 
 
-class MetricsConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class MetricsConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the metrics exporter."""
 
     port: int
@@ -454,7 +372,7 @@ class MetricsConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknow
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
 
 
-class AuditConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class AuditConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the archiver of audit trails."""
 
     directory: str
@@ -476,7 +394,7 @@ class AuditConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unkno
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
 
 
-class EventsConfiguration(_CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class EventsConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the event reader."""
 
     directory: str
@@ -527,7 +445,7 @@ class KeyStoreBackends(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Timeout for a proxy's response, in seconds."""
 
 
-class LinkConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
+class LinkConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the link process, which joins this host with others."""
 
     operator_key: str

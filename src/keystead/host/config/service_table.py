@@ -15,7 +15,8 @@ from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.host import service_names
 from keystead.host.config import request_quotas
 from keystead.host.config import schema as config_schema
-from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS
+from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
+from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.cores import ALL_CORES
 
 TLS_CERTIFICATE_FILE: Final = "tls.pem"
@@ -129,9 +130,9 @@ class LayoutPaths(msgspec.Struct, frozen=True, kw_only=True):
 
 def configure_module(
     name: str, root_slot: Literal["file", "memory", "pkcs11"], settings: HostSettings, paths: LayoutPaths
-) -> config_schema.ModuleConfiguration:
+) -> ModuleConfiguration:
     """Return the configuration of a security module."""
-    return config_schema.ModuleConfiguration(
+    return ModuleConfiguration(
         name=name,
         directory=str(paths.state / name),
         listen=paths.address(name),
@@ -477,7 +478,7 @@ class Service(msgspec.Struct, frozen=True):
 
 _SERVICE_DEFINITIONS: Final = (
     Service(service_names.HSM_SERVICE_PREFIX, config_schema.DeviceConfiguration, user_id=7610, socket_group_id=7621),
-    Service(service_names.SECURITY_MODULE, config_schema.ModuleConfiguration, user_id=7601, socket_group_id=7611),
+    Service(service_names.SECURITY_MODULE, ModuleConfiguration, user_id=7601, socket_group_id=7611),
     Service(
         service_names.COORDINATOR_SERVICE,
         config_schema.CoordinatorConfiguration,

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from keystead.core.metrics import Sample
+from keystead.core.common_metrics import Sample
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.host import service_names as names

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import schema, service_table
+from keystead.host.config.module_schema import PartnerDomain, TrustedRegionsConfiguration
 from keystead.host.config.omitted_options import describe_omitted_options
 from keystead.host.config.operator_edits import preserve_edits
 from keystead.host.config.service_table import SINGLE_INSTANCE_SERVICES, Service
@@ -119,14 +120,14 @@ def write_trusted_regions_file(regions: Sequence[RegionSpec]) -> None:
     for region in regions:
         directory = region.location.directory
         partners = [
-            schema.PartnerDomain(
+            PartnerDomain(
                 other.location.region, relpath(other.location.directory / DOMAIN_DIRECTORY, directory), other.domain
             )
             for other in regions
             if other is not region
         ]
         HostDisk(directory / RUN_DIRECTORY).write(
-            _TRUSTED_REGIONS_FILE.name, dump(schema.TrustedRegionsConfiguration(partners)).encode()
+            _TRUSTED_REGIONS_FILE.name, dump(TrustedRegionsConfiguration(partners)).encode()
         )
 
 

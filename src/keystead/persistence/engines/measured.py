@@ -6,7 +6,8 @@ from time import monotonic
 from typing import TypeVar
 
 from keystead.core import metrics
-from keystead.core.metrics import DurationHistogram, Sample
+from keystead.core.common_metrics import Sample
+from keystead.core.metrics import DurationHistogram
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence import database
 

@@ -10,8 +10,9 @@ import msgspec
 
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import AuditEntry, TrailReader, read_header
+from keystead.core.common_metrics import Sample
 from keystead.core.encoding import StrictCodec
-from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC, Sample
+from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.core.ports import Disk, Network
 from keystead.errors import FormatError, PeerUnavailable, Refusal, TrailBroken
 from keystead.primitives.digest import sha256

@@ -11,9 +11,9 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.common_metrics import Sample
 from keystead.core.identities import fetch_report
 from keystead.core.identities.issuers import IssuerKey, Issuers, parse_key_set
-from keystead.core.metrics import Sample
 from keystead.errors import PeerUnavailable
 from keystead.services.authentication.error_reporting import report_errors
 

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Final, Literal, Protocol
 
 from keystead.core import journal, metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.domain import change_request
 from keystead.core.ports import Clock
 from keystead.errors import InstallationDenied, KeysteadError
@@ -72,7 +73,7 @@ class JournalManager:
         self._is_working = True
         self._next_prune = clock.monotonic() + FIRST_PRUNE_DELAY_SECONDS
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Yield the metrics of the journal."""
         yield metrics.LOST_DATABASE_WRITES_METRIC.sample(0 if self._losses is None else self._losses.changes)
         yield metrics.JOURNAL_COPY_FAILING_METRIC.sample(not self._is_working)

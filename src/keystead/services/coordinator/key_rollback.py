@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from keystead.core import journal, metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.current_records import NO_RECORD, Fingerprint
 from keystead.errors import KeysteadError
 from keystead.identifiers import KeyId
@@ -54,7 +55,7 @@ class KeyRollbackMonitor:
         self._is_working = True
         self._is_sweep_due = True
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Yield the metrics of the index."""
         yield metrics.ROLLED_BACK_KEYS_METRIC.sample(self._blocked_count)
         yield metrics.KEY_INDEX_FAILING_METRIC.sample(not self._is_working)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 import msgspec
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.domain.backup_secrets import has_secret_outside_hosts
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.core.ports import Clock, Randomness
@@ -145,7 +146,7 @@ class DomainMetrics:
         """Set how many requests a member has rejected because of altered records."""
         self._altered[member] = refused
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Yield the metrics of the domain and its current members."""
         status = self._status
         if status is None:
@@ -201,7 +202,7 @@ async def describe_unreadable_keys(database: Database, ledger: DomainTokenChain)
         return ""
 
 
-async def read_backup_metrics(database: Database, ledger: DomainTokenChain) -> list[metrics.Sample]:
+async def read_backup_metrics(database: Database, ledger: DomainTokenChain) -> list[Sample]:
     """Return the metrics of the last backup; none if the database does not respond."""
     try:
         taken, needed = await read_last_backup(database) or (0, None)

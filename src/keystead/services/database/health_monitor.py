@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from keystead.core import database_health, metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.database_health import DiskStatus, ServerStatus, Standing
 from keystead.core.ports import Network
 from keystead.core.protocols.introductions import DatabaseHostAnnouncement
@@ -45,7 +46,7 @@ class HealthMonitor:
         self.disks: Mapping[str, DiskStatus] = {}
         self.standings: Mapping[str, Standing] = {}
 
-    def list_samples(self) -> Iterator[metrics.Sample]:
+    def list_samples(self) -> Iterator[Sample]:
         """Return the metrics, from which ``keystead status`` also learns the state of the database."""
         for host, standing in self.standings.items():
             yield metrics.DATABASE_SERVER_STATE_METRIC.sample(1, host, standing)

@@ -9,8 +9,9 @@ from typing import Final
 from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, AuditRecordsForAccount
 from keystead.core.audit.lookup import filter_by_attribute
+from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import DomainState
-from keystead.core.metrics import EVENT_INDEX_LAG_METRIC, Sample
+from keystead.core.metrics import EVENT_INDEX_LAG_METRIC
 from keystead.core.ports import Clock, Network
 from keystead.core.protocols.event_counts import (
     AUDIT_EVENT_COUNTS_CODEC,

@@ -11,6 +11,7 @@ from typing import Final
 
 from keystead.core import metrics
 from keystead.core.clocks import ClockOffset, HostClockReport, estimate_offset, find_skewed_hosts, should_stop_serving
+from keystead.core.common_metrics import Sample
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Network
 from keystead.core.protocols.monitoring import REPORT_CODEC, MonitoringReport
 from keystead.errors import FormatError, PeerUnavailable, RepositoryError
@@ -56,7 +57,7 @@ class ClockMonitor:
         """Return each other host's latest report, by name; None for a host that did not respond."""
         return self._hosts
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Yield metric samples for each other host's clock offset, readiness and certificate expiry time.
 
         The database's clock offset is included too. Network latency makes a measured offset a range. The value closest

@@ -11,7 +11,8 @@ from time import monotonic
 from typing import Final
 
 from keystead.core import metrics
-from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, DurationHistogram, Sample
+from keystead.core.common_metrics import Sample
+from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, DurationHistogram
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.aws_json.rendering import COMMON_ERROR_STATUSES, INTERNAL_ERROR_STATUS, get_error_status
 from keystead.core.protocols.aws_json.shapes import ERRORS

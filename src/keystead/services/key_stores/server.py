@@ -4,11 +4,12 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import DomainState
 from keystead.core.key_stores.administration import find_store
 from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore, KeyStoreError, bind_backing_key
 from keystead.core.keys.metadata import BackingKey
-from keystead.core.metrics import DurationHistogram, Sample
+from keystead.core.metrics import DurationHistogram
 from keystead.core.operations.key_store_port import build_key_unavailable_error
 from keystead.core.operations.quotas import (
     KEY_STORE_REQUESTS_QUOTA,

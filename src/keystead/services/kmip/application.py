@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.kmip import messages, ttlv
 from keystead.core.kmip.constants import BatchOption, Operation, Reason
 from keystead.core.kmip.messages import BatchItem, Request
@@ -58,7 +59,7 @@ class KmipApplication:
         self._report_failure = report_failure
         self._outcomes: Counter[tuple[str, str]] = Counter()
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Yield the number of operations, by outcome."""
         for labels, count in self._outcomes.items():
             yield metrics.FRONT_END_REQUESTS_METRIC.sample(count, *labels)

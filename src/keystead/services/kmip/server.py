@@ -11,6 +11,7 @@ from typing import Final, Protocol
 import msgspec
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.kmip import messages, ttlv
 from keystead.errors import KmipError, ServiceError
 from keystead.primitives.digest import sha256
@@ -98,7 +99,7 @@ class KmipServer:
         """Accept no more connections, and make ``serve`` return when all requests are finished."""
         self._stopping.set()
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Yield the number of connections."""
         yield metrics.KMIP_CONNECTIONS_METRIC.sample(len(self._connections))
 

@@ -5,8 +5,8 @@ Anyone who may connect learns how often each operation is used, but not by whom 
 
 from collections.abc import Iterator
 
-from keystead.core import metrics
-from keystead.core.metrics import Sample
+from keystead.core import common_metrics, module_metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.primitives.secret import get_arena
 from keystead.services.security_module.module import SecurityModule
@@ -22,15 +22,15 @@ def build_report(module: SecurityModule) -> MonitoringReport:
 def _collect_samples(module: SecurityModule) -> Iterator[Sample]:
     executor = module.executor
     for operation, count in executor.operation_counts.items():
-        yield metrics.MODULE_REQUESTS_METRIC.sample(count, operation)
+        yield module_metrics.MODULE_REQUESTS_METRIC.sample(count, operation)
     for kind, count in executor.refusal_counts.items():
-        yield metrics.MODULE_REJECTED_REQUESTS_METRIC.sample(count, kind)
-    yield metrics.MODULE_ROLLED_BACK_RECORDS_METRIC.sample(executor.rollback_count)
+        yield module_metrics.MODULE_REJECTED_REQUESTS_METRIC.sample(count, kind)
+    yield module_metrics.MODULE_ROLLED_BACK_RECORDS_METRIC.sample(executor.rollback_count)
     for cache, size in executor.cache_sizes_in_bytes.items():
-        yield metrics.MODULE_CACHE_BYTES_METRIC.sample(size, cache)
-    yield metrics.PROTECTED_MEMORY_BYTES_METRIC.sample(get_arena().mapped_bytes)
+        yield module_metrics.MODULE_CACHE_BYTES_METRIC.sample(size, cache)
+    yield module_metrics.PROTECTED_MEMORY_BYTES_METRIC.sample(get_arena().mapped_bytes)
     usage = module.trail.get_disk_usage()
-    yield metrics.AUDIT_TRAIL_BYTES_METRIC.sample(usage.size)
-    yield metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(usage.free)
+    yield common_metrics.AUDIT_TRAIL_BYTES_METRIC.sample(usage.size)
+    yield common_metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(usage.free)
     if module.trail_signed_at_ms:
-        yield metrics.LAST_AUDIT_SIGNATURE_TIME_METRIC.sample(module.trail_signed_at_ms / 1000)
+        yield module_metrics.LAST_AUDIT_SIGNATURE_TIME_METRIC.sample(module.trail_signed_at_ms / 1000)

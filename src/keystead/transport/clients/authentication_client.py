@@ -19,6 +19,7 @@ import msgspec
 
 from keystead.core import metrics
 from keystead.core.backoff import Backoff
+from keystead.core.common_metrics import Sample
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
     AuthenticatedRequest,
@@ -129,7 +130,7 @@ class AuthenticationClient:
         self._ticks = 0
         self._ticker: asyncio.TimerHandle | None = None
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Return the metrics for the batches of requests that are sent to the authentication service."""
         return self._batch_metrics.collect_samples(len(self._waiting), "authentication", "")
 

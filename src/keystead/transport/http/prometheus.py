@@ -10,14 +10,8 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
-from keystead.core.metrics import (
-    BUCKET_BOUNDS_SECONDS,
-    METRICS,
-    PROCESS_READY_METRIC,
-    PROCESS_UP_METRIC,
-    Metric,
-    Sample,
-)
+from keystead.core.common_metrics import PROCESS_READY_METRIC, Metric, Sample
+from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, METRICS, PROCESS_UP_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.transport.monitoring import REPORT_TIMEOUT_SECONDS

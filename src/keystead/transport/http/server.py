@@ -15,6 +15,7 @@ from time import gmtime, strftime
 from typing import Final, cast
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.ports import Clock
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.http import parsing
@@ -347,7 +348,7 @@ class HttpServer:
         """Accept no more connections, and make ``serve`` return when all requests are finished."""
         self._stopping.set()
 
-    def collect_samples(self) -> Iterator[metrics.Sample]:
+    def collect_samples(self) -> Iterator[Sample]:
         """Return the metric samples about connections."""
         yield metrics.HTTP_CONNECTIONS_METRIC.sample(len(self._shared.connections))
         for reason, count in self._shared.rejections.items():

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Final
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import ChangeResultResponse, ReportChangeResult
@@ -50,7 +51,7 @@ class ConnectedModules(ModuleClientListener):
         """Number of modules that currently accept requests."""
         return sum(module.connection is not None and module.connection.has_session for module in self._modules)
 
-    def collect_samples(self, region: str) -> Iterator[metrics.Sample]:
+    def collect_samples(self, region: str) -> Iterator[Sample]:
         """Return the metric samples about the region's modules."""
         yield metrics.CONNECTED_MODULES_METRIC.sample(self.live_count, region)
 

@@ -28,6 +28,7 @@ from typing import Final
 import msgspec
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.keys.record import KeyRecord
 from keystead.core.ports import Buffer, Clock, Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
@@ -190,7 +191,7 @@ class ModulePool(ConnectedModules):
             raise PeerUnavailable("this service has no session with a security module yet")
         return session
 
-    def collect_samples(self, region: str) -> Iterator[metrics.Sample]:
+    def collect_samples(self, region: str) -> Iterator[Sample]:
         """Yield metrics about the region's modules and the batches of requests sent to them."""
         yield from super().collect_samples(region)
         yield from self._batch_metrics.collect_samples(len(self._waiting) + len(self._waiting_slow), "modules", region)

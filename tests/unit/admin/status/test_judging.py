@@ -16,6 +16,7 @@ from keystead.admin.status.report import HostReport
 from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS
 from keystead.core.backup.stream_reports import StreamReport
+from keystead.core.common_metrics import Sample
 from keystead.core.protocols.coordination import DomainStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable
@@ -39,7 +40,7 @@ SOUND = HostFacts(
 )
 
 
-def with_report(service: str, sample: metrics.Sample | None) -> HostFacts:
+def with_report(service: str, sample: Sample | None) -> HostFacts:
     report = None if sample is None else MonitoringReport("", (sample,))
     processes = {**SOUND.services.processes, service: {service: report}}
     return replace(SOUND, services=replace(SOUND.services, processes=processes))

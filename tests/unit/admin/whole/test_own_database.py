@@ -8,6 +8,7 @@ from keystead.admin.provision.database import database_setup
 from keystead.admin.status import database_servers
 from keystead.cli.app import run_cli
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host.builtin_database import DATABASE_URL
 from keystead.host.config import production
@@ -70,7 +71,7 @@ def test_commands_log_in_as_the_coordinator_if_they_can(tmp_path: Path) -> None:
     assert locate_repository(tmp_path) == production.add_credentials_to_url(DATABASE_URL, tmp_path / "coordinator")
 
 
-def make_agent_report(*further: metrics.Sample, version: str | None = "4.1.5", **standings: str) -> MonitoringReport:
+def make_agent_report(*further: Sample, version: str | None = "4.1.5", **standings: str) -> MonitoringReport:
     """Return what an agent reports. That of version 0.3 tells no version of Patroni."""
     samples = [metrics.DATABASE_SERVER_STATE_METRIC.sample(1, *one) for one in standings.items()]
     samples += [metrics.PATRONI_SAFE_FOR_FAILOVER_METRIC.sample(1, host, version) for host in standings if version]

@@ -14,7 +14,7 @@ from keystead.bootstrap.runtime.trust_anchors import (
 )
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import OperatorError
-from keystead.host.config.schema import PartnerDomain, TrustedRegionsConfiguration
+from keystead.host.config.module_schema import PartnerDomain, TrustedRegionsConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostDisk
 from tests.simulators.loop import simulate

@@ -11,9 +11,10 @@ import pytest
 from msgspec import inspect
 from msgspec.structs import replace
 
-from keystead.host.config import schema, supervised
+from keystead.host.config import supervised
+from keystead.host.config.module_schema import ROOT_SECRET_ID_FILE, ModuleConfiguration
 from keystead.host.config.operator_edits import find_editable_fields
-from keystead.host.config.schema import CoordinatorConfiguration, DeviceConfiguration, ModuleConfiguration
+from keystead.host.config.schema import CoordinatorConfiguration, DeviceConfiguration
 from keystead.host.config.service_table import SERVICES, HostSettings, TlsServerSettings
 from keystead.host.config.supervised import RegionSpec, prepare_coordinator, prepare_module
 from keystead.host.config.toml_io import dump, load
@@ -51,7 +52,7 @@ def write_all(plan: StartupPlan, database: str | None = None) -> dict[str, Any]:
     for name in served.modules:
         Path(name).mkdir(exist_ok=True)
     Path("module-1", HSM_CONFIG_FILE).write_text('library = "a"\ntoken = "b"\npin_file = "c"\ndomain_keys = true\n')
-    Path("module-2", schema.ROOT_SECRET_ID_FILE).touch()
+    Path("module-2", ROOT_SECRET_ID_FILE).touch()
     for name in served.modules:
         prepare_module(name, plan, served.location)
     prepare_coordinator(served)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable
 from keystead.services.frontend import clock_comparison
@@ -122,7 +123,7 @@ def test_hosts_learn_whether_others_serve_and_when_their_certificates_expire(tmp
     async def main() -> None:
         async with run_three_hosts(tmp_path, SettableClock()) as (first, second, _):
 
-            async def until_told(sample: metrics.Sample) -> None:
+            async def until_told(sample: Sample) -> None:
                 await first.wait_until(lambda: sample in first.clocks.collect_samples())
 
             await until_told(metrics.HOST_READY_METRIC.sample(1, "host-b"))

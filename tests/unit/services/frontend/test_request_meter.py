@@ -3,7 +3,8 @@
 import pytest
 
 from keystead.core import metrics
-from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, Sample
+from keystead.core.common_metrics import Metric, Sample
+from keystead.core.metrics import BUCKET_BOUNDS_SECONDS
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.services.frontend.request_meter import RequestMetrics
 from tests.unit.services.frontend.fakes import CONTENT_TYPE, KEY, FrontEnd, make_failure, run_with_front_end
@@ -11,7 +12,7 @@ from tests.unit.services.frontend.fakes import CONTENT_TYPE, KEY, FrontEnd, make
 ENCRYPT = f'{{"KeyId":"{KEY}","Plaintext":"aGVsbG8="}}'.encode()
 
 
-def get_samples(meter: RequestMetrics, metric: metrics.Metric) -> dict[tuple[str, ...], float]:
+def get_samples(meter: RequestMetrics, metric: Metric) -> dict[tuple[str, ...], float]:
     """Return the samples of a metric by their labels."""
     return {sample.labels: sample.value for sample in meter.collect_samples() if sample.metric == metric.name}
 

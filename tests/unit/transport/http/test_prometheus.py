@@ -5,7 +5,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.registry import Collector
 
 from keystead.core import metrics
-from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, METRICS, DurationHistogram, Sample
+from keystead.core.common_metrics import Sample
+from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, METRICS, DurationHistogram
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.transport.http.prometheus import Reports, build_metric_families
 

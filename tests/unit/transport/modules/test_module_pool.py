@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import DomainKeyEntry
-from keystead.core.metrics import Sample
 from keystead.core.protocols.module_session.messages import Identify
 from keystead.core.protocols.module_session.work import (
     MAX_ITEMS_PER_FRAME,

@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, RetireDomainKey
 from keystead.core.domain.state import DomainKeyStatus, DomainState
 from keystead.core.domain_key_rotation.repository import KeysToRewrapReader, RemainingKeyCounts, RotationRepository
@@ -24,7 +25,6 @@ from keystead.core.domain_key_rotation.rotation import (
     list_reasons_to_keep_old_keys,
 )
 from keystead.core.keys.repository import WriteFenceForDomainKeys
-from keystead.core.metrics import Sample
 from keystead.core.ports import Clock
 from keystead.errors import (
     ConflictError,

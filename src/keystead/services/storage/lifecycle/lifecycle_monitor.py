@@ -7,7 +7,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from keystead.core.metrics import INVALID_LIFECYCLE_RULES_METRIC, Sample
+from keystead.core.common_metrics import Sample
+from keystead.core.metrics import INVALID_LIFECYCLE_RULES_METRIC
 from keystead.core.objects.document_schemas import rebuild_document
 from keystead.core.objects.lifecycle import check_lifecycle_rules
 from keystead.errors import ServiceError

@@ -24,6 +24,7 @@ from keystead.admin.repository.move import move_repository
 from keystead.core.domain.fingerprints import compute_host_fingerprint
 from keystead.core.domain.state import Permission
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
+from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.other_hosts import PeerHost
 from keystead.host.config.production import (
     CONTAINER_USER_AND_GROUP_IDS,
@@ -40,7 +41,6 @@ from keystead.host.config.schema import (
     DeviceConfiguration,
     HardwareSecurityModule,
     IdentityConfiguration,
-    ModuleConfiguration,
     StorageConfiguration,
 )
 from keystead.host.config.service_table import TlsServerSettings
