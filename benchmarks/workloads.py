@@ -164,6 +164,7 @@ def _prepare_first_use(server: Server, requests: Sequence[bytes], options: Optio
 
 def _prepare_many_keys(server: Server, requests: Sequence[bytes], options: Options) -> Load:
     chosen = random.Random(1).choices(requests, k=3 * len(requests))  # noqa: S311 - not a secret
+    send_each_once(server.port, chosen)  # a first use changes the key's record, so it leaves the caches cold
     return partial(run_load, server, partial(apply_load, server.port, chosen, options.seconds))
 
 

@@ -150,7 +150,10 @@ two CreateKey requests in the replica's region. A ReKey or ReKeyBatch that creat
 To change quotas, use `keystead up --request-quota CreateKey=20`, once for each quota, or
 `request_quotas = { CreateKey = 20.0, all = inf }` in the [configuration](configuration.md) of a front end. `all` sets
 every quota that is not named, and `inf` means no limit. The key store service enforces `CustomKeyStore` per key store,
-and reads that quota from its own configuration.
+and reads that quota from its own configuration. Services read their quotas when they start.
+
+In the Helm chart, use `--set cryptography.config.request_quotas.CreateKey=20`. The other quotas keep their rates. The
+quotas of AWS STS and AWS IAM belong under `authentication.config`, and those of KMIP under `kmip.config`.
 
 Each KMIP service has its own counters for `KmipRequests` and `KmipChanges`, and takes the limits from `request_quotas`
 in its own configuration. KMIP has no error that tells a client to retry, so a request over these quotas waits for its

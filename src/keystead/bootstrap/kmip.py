@@ -57,7 +57,7 @@ def serve(config: Path) -> int:
         network, addresses[0], identity.operator, identity.key, addresses[1:], KmipRequestBatch
     )
     rates = request_quotas.compute_rates(configuration.request_quotas, 1)
-    executor = region.build_request_executor(AdmissionController(clock, rates), randomness)
+    executor = region.build_request_executor(AdmissionController(clock, rates, service="kmip"), randomness)
     limit = ObjectLimit(
         configuration.max_objects_per_client or max(1, configuration.most_keys // 2),
         lambda client: kmip_index.count_objects(region.request_queries, client),

@@ -190,7 +190,8 @@ def _create_key_service(
     clock: Clock,
     randomness: SystemRandomness,
 ) -> SecurityModuleKmsClient:
-    admission = AdmissionController(clock, request_quotas.compute_rates(configuration.request_quotas, 1))
+    rates = request_quotas.compute_rates(configuration.request_quotas, 1)
+    admission = AdmissionController(clock, rates, service="storage")
     executions = {
         served.region: served.build_request_executor(admission, randomness, writer=KeyCreationWaiter(served.reader))
         for served in regions

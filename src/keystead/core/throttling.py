@@ -1,10 +1,18 @@
 """The text with which the errors of all protocols describe a request quota."""
 
+from typing import Final, Literal, TypeAlias
 
-def describe_quota(name: str, rate: float) -> str:
+ServiceWithQuotas: TypeAlias = Literal["authentication", "cryptography", "keystores", "kmip", "storage"]
+_SERVICES_OF_CHART: Final = ("authentication", "cryptography", "kmip")
+
+
+def describe_quota(name: str, rate: float, service: ServiceWithQuotas) -> str:
     """Name a quota, its value, and the setting that raises it. ``rate`` is this server's share of the quota."""
-    return (
-        f"The request quota {name} allows {round(rate, 6):.12g} per second on this server. An operator can raise it "
-        f"with request_quotas = {{ {name} = RATE }} in the service's configuration file or, if keystead up runs the "
-        f"server, with its option --request-quota {name}=RATE."
+    text = (
+        f"The request quota {name} allows {round(rate, 6):.12g} per second on this server. To raise it, restart "
+        f"keystead up with --request-quota {name}=RATE. In production, add {name} = RATE to request_quotas in "
+        f"{service}.toml on each host, and restart that service."
     )
+    if service in _SERVICES_OF_CHART:
+        text += f" With Helm, set the value {service}.config.request_quotas.{name}=RATE instead."
+    return text

@@ -13,7 +13,7 @@ from keystead.core.protocols.authentication import AuthenticatedRequest
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.proof import read_unverified_claims
-from keystead.core.throttling import describe_quota
+from keystead.core.throttling import ServiceWithQuotas, describe_quota
 from keystead.errors import ServiceError
 from keystead.key_requests.ports import QuotaKey, RequestRateLimiter
 
@@ -54,10 +54,15 @@ class AdmissionController:
     """Enforces the request quotas of each account and region. Owned by one event loop."""
 
     def __init__(
-        self, clock: Clock, rates: Mapping[str, float] = REQUEST_QUOTAS, counts: RequestRateLimiter | None = None
+        self,
+        clock: Clock,
+        rates: Mapping[str, float] = REQUEST_QUOTAS,
+        counts: RequestRateLimiter | None = None,
+        service: ServiceWithQuotas = "cryptography",
     ) -> None:
         """``rates`` maps each quota to requests per second. Pass ``counts`` to share quotas with other processes."""
         self._clock = clock
+        self._service = service
         self._rates = rates
         self._counts = InProcessRateLimiter() if counts is None else counts
 
@@ -85,7 +90,7 @@ class AdmissionController:
 
     def build_quota_error(self, quota: str) -> ServiceError:
         """Return the error for a request that exceeds this quota."""
-        return build_throttling_error(describe_quota(quota, self._rates[quota]))
+        return build_throttling_error(describe_quota(quota, self._rates[quota], self._service))
 
     def try_consume_key_creation_quota(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
         """Return whether the quotas allow this change now.

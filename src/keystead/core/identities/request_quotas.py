@@ -72,7 +72,8 @@ class RequestLimiter:
         interval = self._compute_interval_ns(quota)
         burst = self._burst_seconds[quota] * _NANOSECONDS_PER_SECOND
         if self.charge(quota, payer, 0) + interval > max(burst, interval):
-            raise ServiceError("Throttling", f"Rate exceeded: {quota}. {describe_quota(quota, self._rates[quota])}")
+            advice = describe_quota(quota, self._rates[quota], "authentication")
+            raise ServiceError("Throttling", f"Rate exceeded: {quota}. {advice}")
         self.charge(quota, payer, 1)
 
     def charge(self, quota: str, payer: Hashable, requests: int) -> int:

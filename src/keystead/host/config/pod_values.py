@@ -205,9 +205,13 @@ def _set_fields(name: str, configuration: Configuration, fields: Mapping[str, An
     advice = "correct the value config of this service; docs/reference/configuration.md lists the fields"
     if reserved := fields.keys() & {*_DERIVED_FIELDS, *_DATABASE_FIELDS, "regions", "domain"}:
         raise UsageError(f"the chart itself sets {', '.join(sorted(reserved))} for {name}", advice)
+    inherited = msgspec.to_builtins(configuration)
+    combined = {**inherited, **fields}
+    if isinstance(quotas := fields.get("request_quotas"), dict):  # raising one quota must not reset the others
+        combined["request_quotas"] = inherited.get("request_quotas", {}) | quotas
     try:
         # Not strict, because "helm --set" passes 0.5 and inf as strings.
-        return msgspec.convert({**msgspec.to_builtins(configuration), **fields}, type(configuration), strict=False)
+        return msgspec.convert(combined, type(configuration), strict=False)
     except msgspec.ValidationError as error:
         raise UsageError(f"the configuration of {name} is invalid: {error}", advice) from None
 

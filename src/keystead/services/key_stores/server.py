@@ -141,7 +141,7 @@ class RequestHandler:
         """Count a request against the key store's quota, or raise ThrottlingException without counting it."""
         due = spend_quota(self._quota_states.get(store.id, 0.0), self._clock.monotonic(), self._rate)
         if due is None:
-            raise build_throttling_error(describe_quota(KEY_STORE_REQUESTS_QUOTA, self._rate))
+            raise build_throttling_error(describe_quota(KEY_STORE_REQUESTS_QUOTA, self._rate, "keystores"))
         self._quota_states[store.id] = due
 
     def _require_connected_store(self, request: key_store_requests.KeyStoreRequest) -> KeyStore:

@@ -13,7 +13,7 @@ from keystead.core.keys.record import KeyRecord
 from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
 from keystead.core.protocols.key_store_requests import KeyStoreRequest, KeyStoreResponse, sign_request, sign_response
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob, KeyStoreCiphertextBlob, decode_any_blob
-from keystead.errors import FormatError, NotAMember, ProofReplayed, Refusal, SignatureError
+from keystead.errors import FormatError, NotAMember, ProofReplayed, Refusal, ServiceError, SignatureError
 from keystead.identifiers import KeyId
 from keystead.services.key_stores import reconciliation
 from tests.simulators.key_stores import (
@@ -449,6 +449,8 @@ def test_each_key_store_has_a_request_quota(
             service.decrypt(ciphertext)
         with expect_service_error("ThrottlingException"):
             service.call("GenerateRandom", number_of_bytes=1, custom_key_store_id=store)
+    with pytest.raises(ServiceError, match=r"quota CustomKeyStore allows 3 per second.* in keystores\.toml"):
+        service.decrypt(ciphertext)
     service.encrypt(other)
     service.clock += 334
     assert service.decrypt(ciphertext) == SECRET

@@ -5,6 +5,7 @@ from pathlib import PurePath
 
 import pytest
 
+from keystead.core.throttling import describe_quota
 from keystead.errors import UsageError
 from keystead.host.config.pod_values import FetcherValues, PodValues, configure_pod
 from tests.unit.bootstrap.pod.mounts import build_initial_files
@@ -37,6 +38,16 @@ def test_an_added_module_is_like_the_first_but_has_its_own_paths():
 def test_an_added_kmip_service_has_the_limits_of_the_front_end():
     kmip = configure("kmip")["role"]
     assert (kmip.most_keys, kmip.request_quotas) == (7, {"CreateKey": 3})
+
+
+@pytest.mark.parametrize("rate", [20, "inf"])
+@pytest.mark.parametrize(
+    ("service", "quota"), [("cryptography", "CreateAlias"), ("authentication", "StsRequests"), ("kmip", "KmipChanges")]
+)
+def test_the_value_that_a_throttling_error_advises_raises_only_that_quota(service, quota, rate):
+    ((workload, field, name),) = re.findall(r"(\w+)\.config\.(\w+)\.(\w+)=RATE", describe_quota(quota, 5, service))
+    configuration = configure(workload, config={"role": {field: {name: rate}}})["role"]
+    assert configuration.request_quotas == {"CreateKey": 3, quota: float(rate)}
 
 
 def test_edits_of_the_config_map_stay_unless_a_value_replaces_them():
@@ -80,6 +91,8 @@ def test_a_service_trusts_the_proxies_of_the_chart(service):
         ({"fetcher": FetcherValues()}, "fetcher.hosts"),
         ({"config": {"role": {"audit_kept": 1}}}, "unknown field `audit_kept`"),
         ({"config": {"role": {"audit_keep": -1}}}, "audit_keep"),
+        ({"config": {"role": {"cache_mib": "64Mi"}}}, "cache_mib"),
+        ({"config": {"role": {"request_quotas": 20}}}, "request_quotas"),
         ({"config": {"role": {"regions": []}}}, "the chart itself sets regions"),
     ],
 )
