@@ -2,8 +2,11 @@
 
 from pathlib import Path
 
+import pytest
+
+from keystead.bootstrap.runtime.process import apply_cache_setting
 from keystead.host.memory import choose_cache_budget
-from keystead.primitives.cache import DEFAULT_BUDGET_BYTES
+from keystead.primitives.cache import DEFAULT_BUDGET_BYTES, PROCESS_BUDGET
 
 MIB = 2**20
 
@@ -44,3 +47,10 @@ def test_the_limit_of_a_cgroup_v1_container_applies(tmp_path: Path) -> None:
 
 def test_the_budget_is_capped_without_a_limit(tmp_path: Path) -> None:
     assert 0 < choose_cache_budget(runs_alone=True, root=tmp_path) <= DEFAULT_BUDGET_BYTES
+
+
+def test_a_setting_that_exceeds_the_memory_is_ignored_with_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
+    before = PROCESS_BUDGET.limit_bytes
+    apply_cache_setting(256 * MIB)  # bytes instead of MiB
+    assert PROCESS_BUDGET.limit_bytes == before
+    assert "cache_mib = 268435456 is ignored" in capsys.readouterr().err

@@ -23,7 +23,7 @@ from keystead.bootstrap import ServiceName
 from keystead.core import failpoints, log_throttle, ports
 from keystead.core.printable import escape_unprintable_json
 from keystead.errors import OperatorError
-from keystead.host.memory import choose_cache_budget
+from keystead.host.memory import choose_cache_budget, read_available_bytes
 from keystead.host.terminal import convert_os_error, print_message, report_startup_error
 from keystead.primitives.cache import PROCESS_BUDGET
 
@@ -233,6 +233,13 @@ def run_service(service: str, config: Path, supervisor: int | None = None) -> in
 
 def apply_cache_setting(cache_mib: int | None, workers: int = 1) -> None:
     """Replace the default budget of the caches if the configuration sets one, or if the service has several workers."""
+    if cache_mib is not None and cache_mib >= (available_mib := read_available_bytes() // 2**20):
+        # Not an error, because the service must still start after a move to a smaller host.
+        print_message(
+            f"cache_mib = {cache_mib} is ignored, because this service has only {available_mib} MiB of memory",
+            "set it to a smaller number of MiB, or remove it",
+        )
+        cache_mib = None
     if cache_mib is not None:
         PROCESS_BUDGET.limit_bytes = cache_mib * 2**20 // workers
     elif workers > 1:
