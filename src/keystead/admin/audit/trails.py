@@ -22,13 +22,13 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.key_names import resolve_key_name
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import access_keys, archiving, blocks, events
+from keystead.core.audit.corrections import apply_corrections
 from keystead.core.audit.identity_events import DEACTIVATED_ACCESS_KEY_CODE, is_identity_event
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
 from keystead.core.audit.unstored_changes import (
     MAYBE_STORED_PREFIX,
     NOT_STORED_PREFIX,
     UNCONFIRMED_CODE,
-    apply_corrections,
 )
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS

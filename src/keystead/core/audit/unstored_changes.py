@@ -4,16 +4,9 @@ A change is recorded before it is stored. Unless the front end then confirms it,
 record with a code.
 """
 
-from collections import deque
-from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Final
-
-from msgspec.structs import replace
+from typing import Final
 
 from keystead import errors
-
-if TYPE_CHECKING:
-    from keystead.core.audit.reading import AuditEntry
 
 MIN_FORMAT_LEVEL_FOR_CORRECTIONS: Final = 5
 NOT_STORED_PREFIX: Final = "NotStored:"
@@ -43,27 +36,3 @@ def choose_correction_code(error: errors.KeysteadError) -> str:
 def is_correction(code: str) -> bool:
     """Whether an audit record with this code corrects an earlier record of the same request."""
     return code.startswith((NOT_STORED_PREFIX, MAYBE_STORED_PREFIX, IDENTITY_CONFLICT_CODE))
-
-
-def apply_corrections(entries: Iterable["AuditEntry"]) -> Iterator["AuditEntry"]:
-    """Yield the entries, which must be oldest first, with each correction's code moved to the record that it corrects.
-
-    A correction whose record is not among the entries is yielded as it is.
-    """
-    held: deque[list[AuditEntry]] = deque()
-    successes: dict[tuple[bytes, bytes], list[AuditEntry]] = {}
-    for entry in entries:
-        while held and held[0][0].time + CORRECTION_WINDOW_MS < entry.time:
-            (oldest,) = cell = held.popleft()
-            if successes.get((oldest.module, oldest.use.id)) is cell:
-                del successes[oldest.module, oldest.use.id]
-            yield oldest
-        request = (entry.module, entry.use.id)
-        if is_correction(entry.use.code) and request in successes:
-            cell = successes.pop(request)
-            cell[0] = replace(cell[0], use=replace(cell[0].use, code=entry.use.code))
-            continue
-        held.append([entry])
-        if not entry.use.code:
-            successes[request] = held[-1]
-    yield from (entry for (entry,) in held)

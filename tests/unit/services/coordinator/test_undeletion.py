@@ -7,10 +7,10 @@ import pytest
 from msgspec.structs import replace
 
 from keystead import errors
+from keystead.core.audit.corrections import apply_corrections
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.lookup import list_lookup_attributes
 from keystead.core.audit.reading import TrailReader
-from keystead.core.audit.unstored_changes import apply_corrections
 from keystead.core.keys.metadata import BackingKey
 from keystead.core.keys.undeletion import require_reversible_deletion
 from keystead.core.protocols.module_session.messages import UndeleteKey

@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.audit.accounts import list_key_arns_visible_to_caller
+from keystead.core.audit.corrections import apply_corrections
 from keystead.core.audit.event_pages import (
     QueryResultForModule,
     VerifiedEvents,
@@ -18,7 +19,6 @@ from keystead.core.audit.event_pages import (
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.lookup import parse_user_name
 from keystead.core.audit.reading import AuditEntry
-from keystead.core.audit.unstored_changes import apply_corrections
 from keystead.core.domain.state import DomainState
 from keystead.core.operations.access.events import EventAuthorizationResponse, build_event_page_query
 from keystead.core.ports import Clock

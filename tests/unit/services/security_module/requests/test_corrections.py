@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.audit.trails import AuditSearch, StoredTrail
+from keystead.core.audit.corrections import apply_corrections
 from keystead.core.audit.reading import AuditEntry, AuditFilter, TrailReader
 from keystead.core.audit.unstored_changes import (
     CORRECTION_WINDOW_MS,
     MIN_FORMAT_LEVEL_FOR_CORRECTIONS,
     UNCONFIRMED_CODE,
-    apply_corrections,
 )
 from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.protocols.module_session import messages
