@@ -11,6 +11,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 CLIENTS := .venv-clients
 PROGRAMS := $(CLIENTS)/programs
+FALLBACK_PROGRAMS := .venv-programs
 KUBERNETES := .venv-kubernetes
 SOAK_PROGRAMS := .venv-soak
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet install
@@ -26,7 +27,7 @@ SOAK_ONLY_TESTS = $(shell cat tests/soak/soak-only.txt)
 SOAK_OPTIONS = $(UNITS) $(MINUTES:%=--minutes=%) $(TIMES:%=--times=%) $(JOBS:%=--jobs=%) $(SEED:%=--seed=%) $(if $(RECORD),--record="$(RECORD)")
 
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-11s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-15s %s\n", $$1, $$2}'
 
 install: $(VENV)/.installed ## install Keystead and its dependencies into .venv
 
@@ -40,14 +41,14 @@ lint: development tools/biome/node_modules/.installed ## check formatting, lint 
 	$(BIN)/mypy src
 	$(BIN)/lint-imports
 
-check: lint ## run the linters and the quick unit tests; do this before every commit
+check: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters and the quick unit tests; do this before every commit
 	$(QUICK_PYTEST)
 
 long-tests: development ## measure which unit tests take too long for make check; needs an idle machine
 	$(QUICK_PYTEST) --list-long-tests --durations=10
 
 # There are more workers than cores, because tests also wait. A test in tests/walk runs API_COVERAGE_TESTS.
-test: system-packages development $(CLIENTS)/.installed ## run the linters and all tests except those of make soak
+test: development $(FALLBACK_PROGRAMS)/.installed $(CLIENTS)/.installed ## run the linters and all tests except those of make soak
 	@$(MAKE) --no-print-directory --jobs=2 lint $(VENV)/.compiled-tests
 	$(PYTEST) -n 3 -m "not soak" $(addprefix --ignore=,$(API_COVERAGE_TESTS) $(SOAK_ONLY_TESTS))
 
@@ -103,7 +104,7 @@ development: $(VENV)/.installed-dev
 
 kubernetes: $(KUBERNETES)/.installed
 
-system-packages:
+system-packages: ## install the Debian packages without which make test leaves out some tests; needs root or sudo
 	@PYTHON="$(PYTHON)" .ci/system-packages
 
 $(VENV)/.installed: pyproject.toml requirements/run.lock requirements/build.lock
@@ -124,6 +125,11 @@ $(VENV)/.compiled-tests: $(VENV)/.installed-dev
 
 # Debian 12 has no SOPS, its Node is too old for the AWS SDK, and its age has no post-quantum keys.
 $(PROGRAMS)/.installed: tests/clients/programs.txt | $(VENV)/.installed-dev
+	$(INSTALL_CONDA_PACKAGES)
+	@touch $@
+
+# Tests prefer the system's programs. With these, they need neither Debian nor root.
+$(FALLBACK_PROGRAMS)/.installed: tests/programs.txt | $(VENV)/.installed-dev
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@
 

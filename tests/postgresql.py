@@ -2,6 +2,7 @@
 
 import atexit
 import os
+import pwd
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -13,16 +14,21 @@ from tempfile import mkdtemp
 
 import psutil
 
-USER = "postgres" if os.geteuid() == 0 else None
-"""The server refuses to run as root; Debian's package makes this user."""
+from tests.programs import FALLBACK_DIRECTORY
+
+_HAS_OWN_USER = any(user.pw_name == "postgres" for user in pwd.getpwall())
+USER = ("postgres" if _HAS_OWN_USER else "nobody") if os.geteuid() == 0 else None
+"""The server refuses to run as root."""
 _numbers = count()
 _MEMORY_DIRECTORY = Path("/dev/shm")  # noqa: S108 - for mkdtemp
 _MIN_FREE_MEMORY_BYTES = 2 << 30
 
 
 def find_program_directory() -> Path:
-    """Return the ``bin`` directory of the newest installed PostgreSQL version."""
-    return max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
+    """Return the ``bin`` directory of Debian's newest PostgreSQL, or else of the one that ``make test`` installs."""
+    return max(
+        Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name), default=FALLBACK_DIRECTORY
+    )
 
 
 class PostgresqlServer:

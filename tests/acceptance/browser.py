@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -13,6 +12,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.acceptance.service import REPOSITORY
 from tests.forking.programs import get_keystead_command
+from tests.programs import require_program
 
 PAGE_TIMEOUT_MS = 60_000
 FOREIGN_HOSTNAME = "rebound.test"
@@ -29,8 +29,7 @@ _CHROMIUM_FLAGS = (
 def run_chromium() -> Iterator[Browser]:
     """Run the browser with a new profile and without a window."""
     # The full browser would also render its own toolbars for each tab.
-    program = shutil.which("chromium-headless-shell")
-    assert program is not None, "these tests need Chromium: install the package chromium-headless-shell"
+    program = require_program("chromium-headless-shell", "chromium-headless-shell")
     expect.set_options(timeout=PAGE_TIMEOUT_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program, args=_CHROMIUM_FLAGS)

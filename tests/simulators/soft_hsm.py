@@ -5,6 +5,8 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
+from tests.programs import require_program
+
 LIBRARY = next(
     (
         path
@@ -20,8 +22,13 @@ LIBRARY = next(
 PASSWORD = "sesame-9"
 
 
+def require_soft_hsm() -> None:
+    require_program("softhsm2-util", "softhsm2")
+
+
 def make_tokens(folder: Path, *labels: str) -> Mapping[str, str]:
     """Create a token for each label with ``PASSWORD`` as the user's PIN; return the environment that locates them."""
+    require_soft_hsm()
     tokens, configuration = folder / "tokens", folder / "softhsm2.conf"
     tokens.mkdir()
     configuration.write_text(f"directories.tokendir = {tokens}\nlog.level = ERROR\n")
@@ -55,12 +62,15 @@ class UnreliableHsm:
 
     def __init__(self, folder: Path) -> None:
         """Compile the wrapper library into the directory."""
+        require_soft_hsm()
         self._directory = folder
         self.library = str(folder / "unreliable.so")
         source = Path(__file__).with_name("unreliable_hsm.c")
         named = (f'-DSOFTHSM="{LIBRARY}"', f'-DFOLDER="{folder}"')
         flags = ("-std=gnu11", "-Wall", "-Werror", "-shared", "-fPIC")
-        subprocess.run(["cc", *flags, *named, str(source), "-o", self.library, "-ldl"], check=True)
+        subprocess.run(
+            [require_program("cc", "gcc"), *flags, *named, str(source), "-o", self.library, "-ldl"], check=True
+        )
 
     def fail(self, function: str, value: int, times: int = 1) -> None:
         """Make the next calls of a function return this value."""

@@ -35,6 +35,7 @@ from keystead.host.config.schema import (
 )
 from keystead.host.config.toml_io import load
 from keystead.services.key_stores.proxy import MAX_CONCURRENT_REQUESTS_PER_HOST
+from tests.programs import require_program
 from tests.unit.shipped_units import ROOT, UNIT_DIRECTORY, parse
 
 SERVER = UNIT_DIRECTORY / "keystead-database-server.service"
@@ -339,7 +340,12 @@ def test_systemd_understands_the_units(tmp_path: Path) -> None:
     for path in [*SERVICES, SERVER, UNIT_DIRECTORY / "keystead.target"]:
         text = path.read_text().replace("/opt/keystead/bin/keystead", "/bin/true")
         (tmp_path / path.name).write_text(text)
-    command = ["systemd-analyze", "verify", "--man=no", *sorted(map(str, tmp_path.iterdir()))]
+    command = [
+        require_program("systemd-analyze", "systemd"),
+        "verify",
+        "--man=no",
+        *sorted(map(str, tmp_path.iterdir())),
+    ]
     verified = subprocess.run(command, capture_output=True, text=True, check=False)
     complaints = [line for line in verified.stderr.splitlines() if "keystead" in line]
     assert (complaints, verified.returncode) == ([], 0)

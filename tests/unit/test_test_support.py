@@ -30,6 +30,7 @@ def test_neither_the_kernel_nor_another_worker_takes_a_port_before_it_is_bound()
 
 MIXED_TESTS = """
 import pytest
+from tests.programs import require_program
 
 @pytest.fixture
 def broken_setup():
@@ -56,7 +57,7 @@ def test_call():
 def test_teardown(broken_teardown): ...
 
 def test_skipped():
-    pytest.skip()
+    require_program("no-such-program", "its-package")
 
 def test_last(earlier_tests):
     assert not earlier_tests
@@ -77,11 +78,11 @@ def test_failure(crashing_teardown):
 """
 
 
-def run_in_workers(source, directory):
+def run_in_workers(source, directory, **variables):
     (directory / "test_example.py").write_text(source)
-    plugins = ("-p", "xdist.plugin", "-p", "tests.scheduling", "-p", "tests.reporting")
+    plugins = ("-p", "xdist.plugin", "-p", "tests.scheduling", "-p", "tests.programs")
     options = ("-q", "-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder", "--max-worker-restart=0")
-    environment = {"PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment = {"PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
     command = [sys.executable, "-m", "pytest", *plugins, *options]
     result = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
     assert result.returncode == pytest.ExitCode.TESTS_FAILED, result.stdout
@@ -90,7 +91,14 @@ def run_in_workers(source, directory):
 
 @pytest.mark.slow
 def test_workers_start_at_both_ends_of_the_queue_and_report_every_outcome(tmp_path):
-    assert "1 failed, 3 passed, 1 skipped, 2 errors" in run_in_workers(MIXED_TESTS, tmp_path)
+    output = run_in_workers(MIXED_TESTS, tmp_path)
+    assert "1 failed, 3 passed, 1 skipped, 2 errors" in output
+    assert "not run: 1 of the tests in test_example.py: install the package its-package" in output
+
+
+@pytest.mark.slow
+def test_a_missing_program_is_a_failure_in_continuous_integration(tmp_path):
+    assert "2 failed, 3 passed, 2 errors" in run_in_workers(MIXED_TESTS, tmp_path, KEYSTEAD_RUN_ALL_TESTS="1")
 
 
 @pytest.mark.slow

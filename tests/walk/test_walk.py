@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from botocore.model import ServiceModel
 
+from tests.simulators.soft_hsm import require_soft_hsm
 from tests.walk.items import list_declared_items
 from tools.generate_shapes import load_kms_model
 
@@ -73,5 +74,6 @@ def test_the_suite_covers_the_service_model_except_for_the_reasons(tmp_path: Pat
     environment = {**os.environ, "WALK_RECORD": str(tmp_path)}
     run = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stdout
+    require_soft_hsm()  # without it, the suite has left out its tests of key stores
     covered = {item for part in tmp_path.iterdir() for item in part.read_text().splitlines()}
     assert compare_with_reasons(covered) == {}

@@ -39,7 +39,7 @@ from tests.acceptance.service import (
 )
 from tests.acceptance.shifted_clock import shift_clock
 from tests.postgresql import running_server
-from tests.simulators.soft_hsm import LIBRARY
+from tests.simulators.soft_hsm import LIBRARY, require_soft_hsm
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -307,6 +307,7 @@ def test_released_objects_are_read(released: ReleasedInstallation) -> None:
 @parametrize_archives(*sorted(RELEASES.glob("*/devices.tar.xz")))
 def test_keys_in_released_devices_work(released: ReleasedInstallation) -> None:
     """The modules' root secrets, domain keys, and customers' keys are in tokens of SoftHSM."""
+    require_soft_hsm()
     for device in released.data.glob("module-*/device.toml"):
         text = device.read_text().replace("FOLDER", str(released.folder)).replace("LIBRARY", LIBRARY)
         device.write_text(text)

@@ -1,0 +1,31 @@
+"""A pytest plugin for the programs that tests run: it finds them, and lists the tests that lack one."""
+
+import os
+import shutil
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+FALLBACK_DIRECTORY = Path(__file__).parents[1] / ".venv-programs" / "bin"
+"""``make test`` installs ``programs.txt`` here, for systems that lack these programs."""
+
+
+def require_program(name: str, package: str) -> str:
+    """Return the path of a program that only the system can provide. Without it, the test is listed as not run."""
+    path = shutil.which(name)
+    if path is None:
+        end_test = pytest.fail if os.environ.get("KEYSTEAD_RUN_ALL_TESTS") else pytest.skip
+        end_test(f"install the package {package}")
+    return path
+
+
+def pytest_configure() -> None:
+    os.environ["PATH"] = os.pathsep.join([*os.get_exec_path(), str(FALLBACK_DIRECTORY)])
+
+
+def pytest_terminal_summary(terminalreporter) -> None:
+    skipped = terminalreporter.stats.get("skipped", [])
+    counts = Counter((report.fspath, report.longrepr[2].removeprefix("Skipped: ")) for report in skipped)
+    for (file, reason), count in sorted(counts.items()):
+        terminalreporter.write_line(f"not run: {count} of the tests in {file}: {reason}")
