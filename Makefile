@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 # Some container images disable Python's bytecode cache. Every process that a test starts would then recompile its modules.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: help install up lint check long-tests test soak soak-options soak-packages soak-setup soak-status bench dist format lock development kubernetes system-packages
+.PHONY: help install up lint check long-tests test soak soak-options soak-packages soak-setup soak-status bench dist audit format lock development kubernetes system-packages
 
 PYTHON ?= $(shell .ci/python)
 VENV := .venv
@@ -73,6 +73,11 @@ bench: system-packages $(VENV)/.installed-bench ## run the benchmarks; needs an 
 
 dist: install ## build the wheel, the sdist, the chart, an SBOM and their checksums from the last commit, into dist/
 	$(BIN)/python -m tools.build_release
+
+# Without --strict, a package that cannot be looked up would pass.
+audit: ## check the locked packages for known vulnerabilities; needs pip-audit and the internet
+	@command -v pip-audit >/dev/null || { echo "make audit needs pip-audit: install it with pip or pipx" >&2; exit 1; }
+	for lock in requirements/*.lock; do pip-audit --strict --disable-pip --requirement "$$lock"; done
 
 format: development tools/biome/node_modules/.installed ## format the code and apply the automatic lint fixes
 	$(BIN)/ruff format .
