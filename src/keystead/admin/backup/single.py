@@ -63,11 +63,12 @@ def take_encrypted_backup(
         target = commands.choose_backup_file(directory.absolute(), suffix)
         manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
         entry, _, file = writer.encrypt_and_prove(copy, manifest, data, keys, target.name, None)
-        if entry.proof is Proof.FAILED:  # its other keys are of use, but it must not count as a backup
+        has_failed = entry.proof is Proof.FAILED
+        if has_failed:  # its other keys are of use, but it must not count as a backup
             target = target.with_name(f"failed-{target.name}")
         move_file_into_directory(directory_fd, file, target.name)
         os.fsync(directory_fd)
-    if entry.proof is Proof.FAILED:
+    if has_failed:
         raise OperatorError(
             f"{target} is written, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
         )
