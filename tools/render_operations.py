@@ -139,7 +139,8 @@ second carries over to the next, which allows short bursts. Every authenticated,
 not it succeeds.
 
 The front ends of one host share their counters, but each host or pod counts separately. If you run front ends on
-several hosts or pods, set `front_ends` in the front ends' configuration to the number of hosts or pods. Each host or
+several hosts or pods, set `front_ends` in the front ends' configuration to the number of hosts or pods. With 0,
+joined hosts count themselves. Each host or
 pod then allows an equal share of every rate, so the quotas hold for the whole installation as long as your load
 balancer spreads requests evenly. An account that sends all its requests to one host gets only that host's share.
 

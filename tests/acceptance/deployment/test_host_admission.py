@@ -71,10 +71,10 @@ def test_two_operators_add_a_host_and_remove_the_first(hosts: list[Host]) -> Non
         add_with_a_second_signature(first, second)
         other = second.create_client(report)
         assert retry_until_success(lambda: other.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
-        front_end = load_config_with_peer_addresses(
-            first.configuration / "cryptography.toml", CryptographyConfiguration
-        )
-        assert front_end.front_ends == 2
+        file = first.configuration / "cryptography.toml"
+        assert load_config_with_peer_addresses(file, CryptographyConfiguration).front_ends == 1
+        file.write_text(f"front_ends = 0\n{file.read_text()}")
+        assert load_config_with_peer_addresses(file, CryptographyConfiguration).front_ends == 2
 
         first.kill()
         for _ in range(2):

@@ -39,7 +39,7 @@ PROBLEMS: dict[str, tuple[dict[str, Any], str]] = {
         "cannot use the certificate certificate.pem",
     ),
     "a quota of a name that is none": ({"request_quotas": {"Encrypt": 5.0}}, "there is no request quota Encrypt"),
-    "no front end": ({"front_ends": 0}, "Expected `int` >= 1"),
+    "negative front ends": ({"front_ends": -1}, "Expected `int` >= 0"),
     "no key for any account": ({"most_keys": 0}, "Expected `int` >= 1"),
     "no operator key": ({"operator_key": "nowhere"}, "cannot read the operator key nowhere"),
     "an operator key that is none": ({"operator_key": "/dev/null"}, "/dev/null is not an OpenSSH Ed25519 private key"),

@@ -25,7 +25,6 @@ ACCEPTED_CHANGES = {
     ("chart/networkPolicy/upload/cidr", "default"): {3},
     ("chart/networkPolicy/upload/port", "required"): {3},
     ("command/init/--modules", "default"): {2},
-    ("configuration/cryptography/front_ends", "default"): {2, 3, 4, 5},
 }
 """Each changed entry and fact, with the releases that differ. The upgrade guide must list them all."""
 

@@ -153,8 +153,8 @@ class CryptographyConfiguration(CachingServiceConfiguration, frozen=True, forbid
     """Private key of the certificate, PEM without a passphrase; reloaded at runtime."""
     request_quotas: SetByUp[dict[str, float]] = {}
     """Requests per second for each account, by quota; ``all`` for quotas not named, inf for no limit."""
-    front_ends: Annotated[int, msgspec.Meta(ge=1)] | None = None
-    """Number of hosts that each allow a share of these quotas; by default all joined hosts. Reloaded at runtime."""
+    front_ends: Annotated[int, msgspec.Meta(ge=0)] = 1
+    """Number of hosts that each allow a share of these quotas; 0 for all joined hosts. Reloaded at runtime."""
     most_keys: SetByUp[Annotated[int, msgspec.Meta(ge=1)]] = MAX_KEYS_PER_ACCOUNT
     """Maximum number of keys of an account in each region, in any state; existing keys stay."""
     metrics_port: int | None = None
