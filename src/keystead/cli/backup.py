@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.cli.options import DataOption, JsonOption, NewDataOption, resolve_data_directory
 from keystead.errors import UsageError
 from keystead.host.advice import format_command
@@ -14,6 +13,7 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 if TYPE_CHECKING:
     from keystead.admin.backup.restore.adoption import Survivor
+    from keystead.admin.cluster.kubectl import Cluster
 
 BackupFileArgument = Annotated[Path, typer.Argument(help="The backup file.")]
 S3SettingsOption = Annotated[
@@ -141,7 +141,7 @@ def set_up(  # noqa: PLR0913 - one for each option
         keep=keep,
         keep_days=keep_days,
     )
-    if cluster := get_selected_cluster():
+    if cluster := _get_cluster():
         from keystead.admin.backup.pods import recipients
 
         raise typer.Exit(recipients.set_up_backups(cluster, options, as_json=as_json))
@@ -181,7 +181,7 @@ def drill(
     from keystead.admin.backup.settings.continuous import parse_optional_target
 
     replay = parse_optional_target(source, s3_settings)
-    if cluster := get_selected_cluster():
+    if cluster := _get_cluster():
         from keystead.admin.backup.pods.drill import run_drill as drill_cluster
 
         raise typer.Exit(drill_cluster(cluster, replay, recovery_key, backup_path or (), as_json=as_json))
@@ -245,7 +245,7 @@ def _change_recipients(data: Path, new_key: Path | None, removed: list[str] | No
     from keystead.admin.backup.pods import recipients
     from keystead.admin.backup.settings import setup
 
-    if cluster := get_selected_cluster():
+    if cluster := _get_cluster():
         return recipients.change_recipients(cluster, new_key, removed, as_json=as_json)
     return setup.change_recipients(data, new_key, removed, as_json=as_json)
 
@@ -351,7 +351,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
     """Restore a backup to a data directory, which must be new or empty. With --namespace, print Kubernetes objects."""
     from keystead.host.restore_marker import mark_restore_begun
 
-    cluster = None if dry_run else get_selected_cluster()
+    cluster = None if dry_run else _get_cluster()
     if not dry_run and cluster is None:
         mark_restore_begun(data)
     password = None if database and not adopt_database else database_password_file
@@ -429,3 +429,9 @@ def _parse_survivor(
     if any(conflicting):
         raise UsageError("an adopted database keeps all its changes", "omit --until, --changes-from and --against")
     return Survivor(urls, password, is_confirmed)
+
+
+def _get_cluster() -> "Cluster | None":
+    from keystead.admin.cluster.kubectl import get_selected_cluster
+
+    return get_selected_cluster()
