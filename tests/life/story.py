@@ -125,8 +125,9 @@ class _Clients:
                 assert self._call_kmip(address, KmipClient.get, identifier) == key
 
     def _call(self, address: str, operation: str, **parameters: Any) -> Any:
-        def resolve(_name: str, port: int, *_: object) -> list[tuple[Any, ...]]:
-            return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (address, port))]
+        def resolve(name: str, port: int, *_: object) -> list[tuple[Any, ...]]:
+            found = "127.0.0.1" if name == "localhost" else address  # a cluster's other threads call its API server
+            return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (found, port))]
 
         trusted = self._session.get_scoped_config()["ca_bundle"]  # the environment must not override it
         client = self._session.create_client("kms", verify=trusted, config=Config(proxies={}))
