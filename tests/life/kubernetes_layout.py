@@ -16,6 +16,7 @@ from tests.life.story import PROFILE
 KEYSTEAD = "keystead --namespace kms"
 TARGET = "s3://kept/backups"
 _ARCHIVE = "s3://kept/trails"
+_SMALL_REQUESTS = {"requests": {"cpu": "100m"}}
 _KMIP_NAME = "keystead-kmip.kms.svc"
 _UPGRADE = "helm upgrade keystead deploy/helm/keystead --namespace kms --values values.yaml"
 _WAIT = f"{NAMESPACED_KUBECTL} rollout status statefulset,deployment --selector app.kubernetes.io/name=keystead"
@@ -35,6 +36,8 @@ class KubernetesLayout:
             "database": {"authority": (cluster.desk / "database.crt").read_text()},
             "backup": {"target": TARGET},
             "kmip": {"enabled": True, "replicas": 1},
+            # Two small nodes must have room for all pods while the third is drained.
+            **{name: {"resources": _SMALL_REQUESTS} for name in ("modules", "authentication", "cryptography")},
             "events": {"enabled": True},
             "archiver": {"enabled": True, "destinations": [_ARCHIVE], "envFrom": [{"secretRef": {"name": "bucket"}}]},
             "networkPolicy": {"archive": {"port": BUCKET_PORT}, "upload": {"port": BUCKET_PORT}},
@@ -73,14 +76,14 @@ class KubernetesLayout:
 
     def lose_namespace(self) -> None:
         """The database survives, with a key that never reached the bucket."""
-        self._cluster.type(f"{NAMESPACED_KUBECTL} delete statefulset keystead-coordinator --cascade foreground")
+        self._cluster.type(f"{NAMESPACED_KUBECTL} delete statefulset keystead-coordinator --cascade=foreground")
         self._cluster.type(f"keystead key create unshipped --profile {PROFILE}")
         self._delete_namespace()
         self._restore("--old-modules-are-gone --adopt-database")
         self._cluster.type(f"keystead encrypt password --key unshipped --output sealed --profile {PROFILE}")
 
     def grow(self) -> None:
-        self._set_values(modules={"count": 3})
+        self._set_values(modules={"count": 3, "resources": _SMALL_REQUESTS})
         self._cluster.type(_UPGRADE, _ADMIT, _WAIT)
 
     def lose_first_host(self) -> None:
