@@ -420,7 +420,7 @@ def is_left_out_of_backups(
         return False
     if database.last_backup is None or not database.last_backup.encrypted:
         return False
-    # Pods have no backups of their own, because a job covers all of them.
+    # Pods have no backups of their own, because one backup covers all of them.
     return has_units and bool(services.hosts or backups.restore_warnings)
 
 
