@@ -1,6 +1,8 @@
 """The archiver copies what modules wrote, continues after any interruption, and acknowledges only what is archived."""
 
 import asyncio
+import ctypes
+import os
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
@@ -12,7 +14,6 @@ from keystead.core.audit.archiving import verify_audit_file
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.errors import TrailBroken
-from keystead.host.service_user import act_as_user
 from keystead.host.system import HostDisk
 from keystead.services.archiver.archiver import (
     POLL_INTERVAL_SECONDS,
@@ -428,7 +429,12 @@ def test_a_trail_of_another_user_is_left_alone(world: World, monkeypatch: pytest
     (former,) = Path().iterdir()
     former.chmod(0)
     Path().chmod(0o777)
-    with act_as_user("nobody"):  # root could read it
+    # Root could read it. Unlike seteuid, this leaves the threads of earlier tests alone.
+    set_file_user = ctypes.CDLL(None).setfsuid
+    set_file_user(65534)
+    try:
         world.update(ArchivedTrail(DirectoryArchive(Path(), HostDisk), world.module.trail, world.log))
+    finally:
+        set_file_user(os.geteuid())
     former.chmod(0o700)
     assert read_record_numbers(world.list_archived_files()["trail-2"]) == [1, 2, 3, 4, 5, 6]
