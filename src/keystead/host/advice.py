@@ -19,7 +19,7 @@ from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 _COMMANDS_WITHOUT_INSTALLATION: Final = (
     *("access import", "backup keygen", "backup verify", "client-model", "health", "help", "host emergency"),
     *("host grow", "identify", "join", "kmip add-to-kubernetes", "login", "operator keygen", "operator sign"),
-    *("host add", "host remove"),
+    *("host add", "host admit", "host remove"),
     *("objects check-store", "objects decrypt", "objects rewrap", "serve", "upgrade host", "version"),
 )
 _CLIENT_COMMANDS: Final = (
