@@ -79,10 +79,11 @@ def test_lock_files_agree() -> None:
     The other clients have one of their own: aiobotocore wants a botocore of its own.
     """
     shared = [path for path in LOCKS if path.stem != "clients"]
-    pins = [re.findall(r"^([a-z0-9._-]+)\S*?==(\S+)", path.read_text(), re.MULTILINE) for path in shared]
+    pattern = r"^([a-z0-9._-]+)\S*?==(\S+)( ; python_full_version >= \S+)?"  # a newer Python may need another one
+    pins = [re.findall(pattern, path.read_text(), re.MULTILINE) for path in shared]
     versions: dict[str, set[str]] = {}
-    for name, version in (pin for lock in pins for pin in lock):
-        versions.setdefault(name, set()).add(version)
+    for name, version, python in (pin for lock in pins for pin in lock):
+        versions.setdefault(name + python, set()).add(version)
     assert versions
     assert not {name: found for name, found in versions.items() if len(found) > 1}
 

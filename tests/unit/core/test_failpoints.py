@@ -82,6 +82,8 @@ def test_every_sync_of_a_running_service_is_a_durable_step() -> None:
         "host/data_directory.py",
         "host/open_directories.py",
         "host/synchronous_files.py",
+        "admin/provision/database/grow.py",
+        "admin/provision/database/switch.py",
         "backup/full/archive.py",
         "backup/full/create.py",
         "backup/full/encrypted_file.py",

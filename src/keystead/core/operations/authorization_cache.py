@@ -19,7 +19,7 @@ from keystead.primitives.cache import Cache, CacheBudget, estimate_strings_bytes
 _REQUEST_OVERHEAD_BYTES: Final = 500
 _KEY_OVERHEAD_BYTES: Final = 800
 """Covers the name under which the request refers to the key."""
-_ENCRYPTION_CONTEXT_KEY_PREFIX: Final = "kms:encryptioncontext"
+_ENCRYPTION_CONTEXT_KEY_PREFIXES: Final = ("kms:encryptioncontext:", "kms:encryptioncontextkeys")
 
 
 class AuthorizationCache:
@@ -69,7 +69,7 @@ class _ConditionKeyDependencies:
         self.any_read: Final = any(self.names)
         all_names = [name for keys in self.names for name in keys]
         self.reads_only_encryption_context: Final = all(
-            name.startswith(_ENCRYPTION_CONTEXT_KEY_PREFIX) for name in all_names
+            name.startswith(_ENCRYPTION_CONTEXT_KEY_PREFIXES) for name in all_names
         )
         self.memory_bytes: Final = 250 + estimate_strings_bytes(all_names)
 

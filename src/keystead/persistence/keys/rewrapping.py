@@ -13,7 +13,7 @@ from keystead.core.keys.record import KeyChange
 from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, KeyId
-from keystead.persistence.database import Database, Rows, Transaction, Value
+from keystead.persistence.database import Database, Rows, T, Transaction, TransactionWork, Value
 from keystead.persistence.history.journal_pending import ChangeRecorder
 from keystead.persistence.keys.key_writer import require_writable_domain_key
 from keystead.persistence.value_lists import build_placeholders
@@ -174,15 +174,17 @@ class SqlRewrapWriter(repository.RewrappedKeyWriter):
 
     async def unmark_left_behind(self, key_id: KeyId) -> None:
         """Make a key count as needing a rewrap again."""
-        with mark_durable_write(DurableWriteKind.RESEALING):
-            await self._database.write(lambda transaction: transaction.execute(_UNMARK_SKIPPED_KEY, (key_id,)))
+        await self._write(lambda transaction: transaction.execute(_UNMARK_SKIPPED_KEY, (key_id,)))
 
     async def rewrap(
         self, rotation: int, moved: Sequence[repository.RewrapOutcome], now: int
     ) -> repository.RewrapResult:
         """Store rewrapped records in one transaction, skipping keys that have changed since they were listed."""
+        return await self._write(partial(_save_rewrapped_keys, rotation, moved, now, self._recorder))
+
+    async def _write(self, work: TransactionWork[T]) -> T:
         with mark_durable_write(DurableWriteKind.RESEALING):
-            return await self._database.write(partial(_save_rewrapped_keys, rotation, moved, now, self._recorder))
+            return await self._database.write(work)
 
 
 def _build_key_page_parameters(domain_key: DomainKeyId, after: KeyId, limit: int) -> tuple[Value, ...]:
