@@ -114,8 +114,8 @@ def _convert(options: HostOptions, switch: DatabaseSwitch) -> None:
     installation, current = require_installation(_STATE), existing_host.read_configurations(_ROOT)
     settings = _build_settings(installation, options)
     changed = configure_grown_host(current, settings)
-    _check_host(options)
     switch.require_old_database()  # before any other copy of the keys is discarded
+    _check_host(options)
     if _WORK_DIRECTORY.exists():
         _discard_preparations(switch)
     database_setup.require_no_server()

@@ -51,10 +51,13 @@ class DatabaseSwitch:
     def require_old_database(self) -> None:
         """Raise ForbiddenError or RepositoryUnavailable unless the SQLite file has a repository."""
         safe_paths.require_trusted_link(self._source)
+        advice = "restore a backup: see docs/how-to/back-up-and-restore.md"
+        if not self._source.exists():
+            raise ForbiddenError(f"{self._source} is missing", advice)
         with sqlite.open_read_only(self._source) as connection:
             ((has_domain,),) = connection.execute(DATABASE_HAS_DOMAIN_SQL)
         if not has_domain:
-            raise ForbiddenError(f"{self._source} is empty", "restore a backup: see docs/how-to/back-up-and-restore.md")
+            raise ForbiddenError(f"{self._source} is empty", advice)
 
     def stage(self, texts: Mapping[str, str]) -> None:
         """Store the gate, and each service's configuration for the time after the switch."""
