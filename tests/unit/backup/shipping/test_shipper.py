@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 import pytest
 
 from keystead.backup.shipping.service import ContinuousBackup
+from keystead.core.domain.change_request import AddDomainKey
 from keystead.host.system import HostDisk
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.stores.stream_reports import read_stream_reports
@@ -46,6 +47,21 @@ def test_an_earlier_state_lacks_a_change_of_users_that_was_made_during_the_round
     host.ship()
     until = datetime.fromtimestamp(times[0] / 1000, UTC).isoformat()
     assert site.restore_host("earlier", "--until", until).open_users().identities[0].keys
+
+
+def test_a_segment_is_incomplete_if_the_domain_changed_after_its_documents_were_read(host, monkeypatch):
+    read = SqlJournal.read_durable_entries
+
+    async def publish_and_read(self, after):
+        host.domain.publish(HostDisk(host.data / "domain", public=True), host.domain.state.version)
+        return await read(self, after)
+
+    host.create_key()
+    host.domain.change(AddDomainKey())
+    with monkeypatch.context() as patch:
+        patch.setattr(SqlJournal, "read_durable_entries", publish_and_read)
+        assert not host.run(host.shipper.upload_next_segment())
+    assert host.run(host.shipper.upload_next_segment())
 
 
 def test_a_host_that_loses_every_race_for_the_journal_still_ships(site, host, monkeypatch):

@@ -10,7 +10,7 @@ from keystead.admin.backup.pods import keys
 from keystead.errors import PeerUnavailable
 from keystead.host.system import HostDisk
 from keystead.persistence.domain.domain_directory import publish_data_format_level
-from tests.simulators.backup_host import site
+from tests.simulators.backup_host import forge_domain, site
 from tests.simulators.backup_pods import pods
 
 __all__ = ["pods", "site"]
@@ -76,6 +76,17 @@ def test_the_secret_alone_adds_no_root_secrets(pods):
     pods.put_secret(original)
     with pytest.raises(PeerUnavailable, match="keeps its root secret out"):
         pods.run_round()
+
+
+def test_a_module_with_a_forged_domain_sends_no_root_secret(pods):
+    data = pods.root.with_name("keystead-module-1") / "var/lib/keystead"
+    data.unlink()  # the other pods keep the true documents
+    shutil.copytree(pods.host.data / "domain", data / "domain")
+    shutil.copy(pods.host.data / "installation.toml", data)
+    forge_domain(data)
+    pods.start()
+    assert "lacks module-1" in pods.writer.problem
+    assert "failed verification" in pods.writer.problem
 
 
 def test_one_pod_cannot_answer_for_another(pods):

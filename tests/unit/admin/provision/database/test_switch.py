@@ -15,6 +15,7 @@ from keystead.host.config import production, toml_io
 from keystead.host.data_directory import Installation
 from keystead.persistence.engines import sqlite
 from tests.acceptance.service import get_postgresql_server
+from tests.unit.host.ownership import give_to_another_user
 
 WRITE = "INSERT INTO registers (name, generation, content) VALUES (?, 1, x'00')"
 
@@ -104,4 +105,11 @@ def test_nothing_writes_or_starts_between_the_copy_and_the_switch(host: Host) ->
 
 def test_an_empty_file_does_not_count_as_the_old_database(host: Host) -> None:
     with pytest.raises(ForbiddenError, match="is empty"):
+        host.switch.require_old_database()
+
+
+def test_another_user_s_link_does_not_count_as_the_old_database(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    host.source.symlink_to(host.source.rename(host.source.with_name("other")))
+    give_to_another_user(host.source, monkeypatch)
+    with pytest.raises(ForbiddenError, match="link that another user made"):
         host.switch.require_old_database()
