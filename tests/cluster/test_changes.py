@@ -69,6 +69,10 @@ def list_restarted_containers(cluster: Cluster) -> list[tuple[str, str]]:
 def test_every_volume_is_lost_and_replaced_while_keys_are_used(cluster: Cluster) -> None:
     install_from_template(cluster)
     assert list_restarted_containers(cluster) == []
+    replace_every_volume(cluster)
+
+
+def replace_every_volume(cluster: Cluster) -> None:
     run_in_authentication_pod(cluster, 0, "keystead principal put user/ada")
     with operating.record_failures(cluster) as failed:
         lose_volume(cluster, "module-1")
@@ -76,7 +80,6 @@ def test_every_volume_is_lost_and_replaced_while_keys_are_used(cluster: Cluster)
         assert "you did not confirm" in cluster.attempt(ADMIT).stderr
         changes = admit(cluster)
         assert "the former module-1 lost" in changes
-        assert "remove authentication," in changes
 
         lose_volume(cluster, "coordinator-0")
         assert admit(cluster) == ""
@@ -84,7 +87,9 @@ def test_every_volume_is_lost_and_replaced_while_keys_are_used(cluster: Cluster)
         lose_volume(cluster, "module-2")
         lose_volume(cluster, "authentication-1")
         submit_change_that_waits(cluster)
-        assert "cancel the pending change" in admit(cluster)
+        changes += admit(cluster)
+    assert "cancel the pending change" in changes
+    assert "remove authentication," in changes
     assert failed == []
     assert "user/ada" in run_in_authentication_pod(cluster, 1, "keystead principal list")
     assert operating.decrypt(cluster) == PLAINTEXT
