@@ -94,6 +94,8 @@ def record_failures(cluster: Cluster) -> Iterator[list[tuple[float, str]]]:
     """Decrypt throughout the block. After it, the list has the time and the error of each request that failed."""
     client = shlex.join(("exec", sys.executable, "-I", str(Path(__file__).with_name("decrypting.py"))))
     connecting = [line for line in read_section_commands("Connect a client") if line.startswith("export ")]
+    shutil.copy(cluster.desk / "keystead.crt", cluster.desk / "recording.crt")  # other clients rewrite the original
+    connecting.append("export AWS_CA_BUNDLE=recording.crt")
     failed: list[tuple[float, str]] = []
     with subprocess.Popen(
         cluster.build_shell_command(*connecting, client), stdin=subprocess.PIPE, stdout=subprocess.PIPE

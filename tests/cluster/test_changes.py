@@ -99,8 +99,9 @@ def replace_every_volume(cluster: Cluster) -> None:
 def submit_change_that_waits(cluster: Cluster) -> None:
     cluster.type(
         f"{KEYSTEAD} domain request --sign-with operator_key add-domain-key &> request.log &",
-        f"until grep --quiet -i 'installing version' <({KEYSTEAD} domain status); do kill -0 $!; done",
-        "kill $!",
+        "request=$!",
+        f"until grep --quiet -i 'installing version' <({KEYSTEAD} domain status); do kill -0 $request; done",
+        "kill $request",
     )
 
 
