@@ -41,11 +41,11 @@ class ReportSender(ChannelHandler):
             channel.close()
 
 
-async def read_report(network: Network, address: str) -> MonitoringReport:
+async def read_report(network: Network, address: str, timeout_seconds: float | None = None) -> MonitoringReport:
     """Return the report of the process at an address; raises PeerUnavailable if none arrives in time."""
     receiver = _ReportReceiver()
     try:
-        async with asyncio.timeout(REPORT_TIMEOUT_SECONDS):
+        async with asyncio.timeout(timeout_seconds or REPORT_TIMEOUT_SECONDS):
             channel = await network.connect(address, receiver)
             try:
                 return await receiver.report

@@ -43,9 +43,9 @@ The link answers for every container of its pod, so a link that hangs must be re
 livenessProbe:
   httpGet: {path: /livez/{{ . }}, port: 7602}
   initialDelaySeconds: 60
-  periodSeconds: 30
-  timeoutSeconds: 10
-  failureThreshold: {{ eq . "link" | ternary 5 10 }}
+  periodSeconds: 60
+  timeoutSeconds: 60
+  failureThreshold: {{ eq . "link" | ternary 3 6 }}
 {{- end }}
 
 {{/*
@@ -171,7 +171,7 @@ spec:
       livenessProbe:
         httpGet: {path: /livez, port: {{ .portName }}, scheme: HTTPS}
         initialDelaySeconds: 60
-        timeoutSeconds: 10
+        timeoutSeconds: 60
         failureThreshold: 5
       {{- else }}
       readinessProbe:

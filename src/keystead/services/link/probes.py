@@ -11,6 +11,8 @@ from keystead.transport.http import health
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
 from keystead.transport.monitoring import read_report
 
+_LIVENESS_TIMEOUT_SECONDS: Final = 55.0
+"""A restart does not help a service that is only slow, as on an overloaded node. The chart's probes wait a minute."""
 _NOT_FOUND_RESPONSE: Final = HttpResponse(encode_response_head(HTTPStatus.NOT_FOUND, {}), b"")
 
 
@@ -69,9 +71,11 @@ class ProbeApplication:
         await asyncio.sleep(health.RESULT_CACHE_SECONDS)  # limits the rate of checks
         try:
             match path.split("/"):
-                case ["", "livez" | "readyz" as kind, name] if name in self._probed:
-                    report = await read_report(self._network, self._probed[name])
-                    is_healthy = kind == "livez" or not report.problem
+                case ["", "livez", name] if name in self._probed:
+                    await read_report(self._network, self._probed[name], _LIVENESS_TIMEOUT_SECONDS)
+                    is_healthy = True
+                case ["", "readyz", name] if name in self._probed:
+                    is_healthy = not (await read_report(self._network, self._probed[name])).problem
                 case ["", "newest-domain"]:
                     is_healthy = not await self._find_version_problem()
                 case ["", "contacts", host] if self._contacts is not None:
