@@ -15,9 +15,19 @@ def require_program(name: str, package: str) -> str:
     """Return the path of a program that only the system can provide. Without it, the test is listed as not run."""
     path = shutil.which(name)
     if path is None:
-        end_test = pytest.fail if os.environ.get("KEYSTEAD_RUN_ALL_TESTS") else pytest.skip
-        end_test(f"install the package {package}")
+        _leave_out(f"install the package {package}")
     return path
+
+
+def require_root() -> None:
+    if os.geteuid() != 0:
+        _leave_out("run them as root")
+
+
+def _leave_out(remedy: str) -> None:
+    if os.environ.get("KEYSTEAD_RUN_ALL_TESTS"):
+        pytest.fail(remedy)
+    pytest.skip(remedy)
 
 
 def pytest_configure() -> None:

@@ -93,7 +93,7 @@ def start_fork_server(program: str) -> Path:
     client.chmod(0o700)
     # The client compares its namespaces with these, which the server inherits.
     (directory / "ns").mkdir()
-    for namespace in Path("/proc/thread-self/ns").iterdir():
+    for namespace in (Path("/proc/thread-self/ns", kind) for kind in ("mnt", "net")):
         (directory / "ns" / namespace.name).symlink_to(namespace.readlink())
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         listener.bind(str(directory / "socket"))

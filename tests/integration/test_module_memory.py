@@ -27,6 +27,7 @@ from keystead.primitives.sealing import derive_key_material
 from tests.effort import choose_repetitions
 from tests.integration.marking_module import MASK, MASKED_MARK, SECRET_BYTES, compute_secret_byte
 from tests.integration.process_host import ProcessHost, running_process_domain
+from tests.programs import require_root
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
 SHA512_BLOCK_BYTES = 128
@@ -206,6 +207,7 @@ def test_no_key_is_left_in_memory(domain: ModuleDomain) -> None:
 
     Nor is the state of HMAC with the domain key or a customer's key.
     """
+    require_root()
     host = domain.hosts[0]
     assert isinstance(host, ProcessHost)
     answers = _run_operations(FrontEnd(domain))

@@ -18,6 +18,7 @@ from keystead.host.safe_paths import TrustedOwners, format_runuser_prefix, read_
 from keystead.host.system import HostDisk
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
+from tests.programs import require_root
 from tests.unit.backup.data_directories import data as data  # noqa: PLC0414  # a fixture
 from tests.unit.host.ownership import ADA, BEN, ROOT, give_to_another_user
 
@@ -95,6 +96,7 @@ def test_a_backup_can_be_written_to_another_users_directory(
     data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Who can neither read it nor see any part of it before it is complete, and is told that it can be replaced."""
+    require_root()
     theirs, seen = tmp_path / "theirs", []
     theirs.mkdir()
     give_to_another_user(theirs, monkeypatch)

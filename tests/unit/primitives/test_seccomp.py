@@ -58,6 +58,7 @@ print(json.dumps(told))
 """
 MODULE_WORKLOAD_PROGRAM = """
 import asyncio, signal, sys, tempfile, threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 import uvloop
 from keystead.host.system import HostDisk, HostLog
@@ -74,7 +75,7 @@ async def work():
     assert await reader.read() == b""
     writer.close()
     server.close()
-    assert await asyncio.to_thread(generate_rsa, "RSA_2048")
+    assert await asyncio.get_running_loop().run_in_executor(ThreadPoolExecutor(1), generate_rsa, "RSA_2048")
     signal.raise_signal(signal.SIGTERM)
     await told.wait()
 

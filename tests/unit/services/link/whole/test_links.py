@@ -488,7 +488,7 @@ def test_an_unreachable_address_is_reported(tmp_path: Path, host: str) -> None:
     async def main() -> None:
         async with run_joined_hosts(tmp_path) as (_, first, _, _):
             peer = Peer(PeerAddress("host-b", host, 1), first.trust, first.log)
-            with pytest.raises(PeerUnavailable, match=r"cannot be reached: \w"):
+            with pytest.raises(PeerUnavailable, match=r"cannot be reached: \S"):
                 await peer.connect(ForwardConnectionRequest(MODULE))
 
     run_on_uvloop(main())
