@@ -28,6 +28,7 @@ from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names
+from keystead.host.config import production
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     Endpoint,
@@ -295,7 +296,8 @@ def _find_monitoring_address(service: str) -> str:
     """Return a service's monitoring address. In production, it is derived from the coordinator socket's symlink."""
     coordinator = parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR_SERVICE))
     if coordinator.is_symlink():
-        return f"unix:{coordinator.readlink().parent.parent / service / 'monitoring'}"
+        socket = parse_socket_path(production.format_monitoring_address(service))
+        return f"unix:{coordinator.readlink().parent.parent / socket.relative_to(production.RUNTIME_DIRECTORY)}"
     return service_names.format_monitoring_address(service)
 
 

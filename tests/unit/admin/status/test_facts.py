@@ -10,8 +10,14 @@ from keystead.admin.status import facts
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.config import production
 from keystead.host.endpoint import Endpoint, write_endpoint_file
-from keystead.host.service_names import AUDIT_ARCHIVER_SERVICE, format_monitoring_address
+from keystead.host.service_names import (
+    AUDIT_ARCHIVER_SERVICE,
+    COORDINATOR_SERVICE,
+    format_monitoring_address,
+    format_socket_address,
+)
 from keystead.host.system import HostClock
 
 
@@ -32,3 +38,12 @@ def test_only_an_archive_that_does_not_catch_up_lags(tmp_path: Path, monkeypatch
             return await facts.collect_facts(tmp_path)
 
     assert asyncio.run(collect()).services.unarchived_files == {"stuck": 1}
+
+
+def test_each_service_of_a_production_host_is_asked_where_it_listens(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("run").mkdir()
+    link = Path(format_socket_address(COORDINATOR_SERVICE).removeprefix("unix:"))
+    link.symlink_to(production.RUNTIME_DIRECTORY / COORDINATOR_SERVICE / "socket")
+    for service in facts._QUERIED_SERVICES:  # noqa: SLF001
+        assert facts._find_monitoring_address(service) == production.format_monitoring_address(service)  # noqa: SLF001
