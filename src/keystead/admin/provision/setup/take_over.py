@@ -11,8 +11,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.admin.backup.settings import inheritance, notices
+from keystead.admin.provision import existing_host
 from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
-from keystead.admin.provision.setup import inherit, production_host
+from keystead.admin.provision.setup import archive_directories, inherit, production_host
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.full.recovery_keys import compute_fingerprint
@@ -47,6 +48,8 @@ def hold_back(settings: InstallationSettings, options: HostOptions) -> None:
 
 def start_and_take_over(options: HostOptions, identities: Sequence[age.Identity]) -> int:
     """Start the host, with what was held back if the operator agrees. Returns WAITING if some of that failed."""
+    if options.takes_over and DEPLOYMENT_TARGETS[options.layout].has_units:
+        _prepare_archives_again(options.root)
     held = read_settings_file(options.state_directory / RUN_DIRECTORY)
     if held is None or not _ask(held, options):
         production_host.start_services(options, wait=True)
@@ -74,6 +77,17 @@ def start_and_take_over(options: HostOptions, identities: Sequence[age.Identity]
         return ExitStatus.DONE
     _suggest_taking_over(remainder, options)
     return ExitStatus.WAITING
+
+
+def _prepare_archives_again(root: Path) -> None:
+    """Let an existing archiver write to its shares. An earlier run may have seen only their mount points."""
+    try:
+        archiver = existing_host.read_configurations(root).get(AUDIT_ARCHIVER_SERVICE)
+        if archiver is not None:
+            _check_directories(archiver.destinations, root)
+            archive_directories.prepare_directories(archiver.destinations, root)
+    except OperatorError as error:
+        print_message(f"warning: the audit trails may stay on this disk: {error.problem}", error.next_step)
 
 
 def _list_places(held: InstallationSettings) -> Iterator[str]:
@@ -146,14 +160,18 @@ def _enable_backups(held: InstallationSettings, options: HostOptions, identities
 
 def _add_service(held: InstallationSettings, service: str, root: Path) -> bool:
     try:
-        for destination in held.services[service].fields.get("destinations", ()):
-            if "://" not in destination:
-                _check_directory(prepend_root_directory(root, Path("/", destination)))
+        _check_directories(held.services[service].fields.get("destinations", ()), root)
         inherit.add_missing_services(root, replace(held, services={service: held.services[service]}))
     except OperatorError as error:
         print_message(f"warning: the {service} service was not set up: {error.problem}", error.next_step)
         return False
     return True
+
+
+def _check_directories(destinations: Sequence[str], root: Path) -> None:
+    for destination in destinations:
+        if "://" not in destination:
+            _check_directory(prepend_root_directory(root, Path("/", destination)))
 
 
 def _check_directory(directory: Path) -> None:

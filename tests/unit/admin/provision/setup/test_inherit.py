@@ -112,6 +112,16 @@ def test_an_archive_that_is_not_mounted_is_not_created_and_stops_nothing_else(or
     assert compare(original, new) == []
 
 
+def test_taking_over_again_shares_an_archive_that_was_mounted_since(original, new):
+    assert run(f"init --take-over --root {restore_host(original, new)}") == 0
+    (new / "archive" / ("ab" * 16)).mkdir()
+    (new / "archive").chmod(0o700)
+    users = new / "etc/passwd"  # the share belongs to the original's archiver, which had another ID
+    users.write_text(re.sub(r"(keystead-audit:[^:]*):\d+", r"\1:54321", users.read_text()))
+    assert run(f"init --take-over --root {new}") == 0
+    assert stat.S_IMODE((new / "archive").stat().st_mode) == 0o1770
+
+
 def test_an_address_of_the_lost_host_does_not_become_every_address(original, new, capsys):
     assert run(f"host endpoint --host 192.0.2.77 --root {original}") == 0
     assert run(f"init --root {restore_host(original, new)}") == 0
