@@ -38,7 +38,11 @@ _NEXT_STEP: Final = {"renew": "switch", "switch": "retire"}
 _DISTRIBUTION: Final = f"give {production.TRUST_FILE} to clients, and {production.KMIP_TRUST_FILE.name} to KMIP clients"
 _RESULTS: Final = {
     "share": ("the trust file is written", _DISTRIBUTION),
-    "renew": ("the trust file now covers the current certificates and the next ones", _DISTRIBUTION),
+    "renew": (
+        "the trust file now covers the current certificates and the next ones",
+        _DISTRIBUTION,
+        "it replaces the file that a profile's ca_bundle names; a client with the old file fails from the next step on",
+    ),
     "switch": ("the services present their newest certificates",),
     "retire": ("the old certificates are retired, but a client accepts them until it has the new file", _DISTRIBUTION),
 }

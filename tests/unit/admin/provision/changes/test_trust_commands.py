@@ -56,6 +56,11 @@ def test_the_advised_commands_lock_a_removed_host_out(hosts, tmp_path, capsys):
     assert not removed.list_accepted(hosts[0].read() + hosts[1].read())
 
 
+def test_renewing_says_which_clients_the_switch_locks_out(hosts, capsys):
+    assert run_step("renew", hosts) == 0
+    assert "a client with the old file fails from the next step on" in capsys.readouterr().err
+
+
 def test_no_host_may_be_left_out(hosts, capsys):
     assert run_step("renew", hosts[:1]) == ExitStatus.REFUSED
     assert "would not cover b" in capsys.readouterr().err
