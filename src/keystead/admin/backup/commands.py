@@ -20,7 +20,7 @@ from keystead.admin.backup.restore.replay import (
     read_starting_point,
     replay_changes,
 )
-from keystead.admin.backup.restore.start_advice import format_start_command
+from keystead.admin.backup.restore.start_advice import announce_restore
 from keystead.admin.backup.restore.survey import DirectorySnapshot
 from keystead.backup.full.archive import Manifest, unpack_archive
 from keystead.backup.full.create import create_backup, find_needed_domain_keys, verify_domain
@@ -346,7 +346,7 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
         ):
             warning = _CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup"))
             print_message(f"{warning}. To restore later changes too, use --changes-from")
-        print_message(f"restored; next: {format_start_command(data)}")
+        announce_restore(data)
     return ExitStatus.DONE
 
 
@@ -366,7 +366,7 @@ def restore_with_database(
     warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else no_root_slots)
     if not dry_run:
         print_message(_CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup")))
-        print_message(f"restored; next: {format_start_command(data)}")
+        announce_restore(data)
     return ExitStatus.DONE
 
 
@@ -390,7 +390,7 @@ def restore_with_continuous_backup(
     if not dry_run:
         print_message(f"stored objects are not in a backup; {_OBJECT_BACKUP_DOCS_HINT}")
         print_message(_CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup")))
-        print_message(f"restored; next: {format_start_command(data)}")
+        announce_restore(data)
     return ExitStatus.DONE
 
 

@@ -12,7 +12,7 @@ from keystead.admin.backup.restore import adoption, contents, destination, surve
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
 from keystead.admin.backup.restore.region import HostKnowledge, RegionRestore
 from keystead.admin.backup.restore.report import RestoreReport, print_report
-from keystead.admin.backup.restore.start_advice import format_start_command
+from keystead.admin.backup.restore.start_advice import announce_restore
 from keystead.admin.backup.restore.unpacking import Candidate, Unpacker
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.scratch import Scratch, create_scratch
@@ -164,7 +164,7 @@ def _suggest_start(reports: Mapping[Path, RestoreReport], data: Path, recovery_k
     for directory, needs in locked.items():
         print_message(f"restored, but the modules cannot start without {needs}", _suggest_unlocking(data / directory))
     if not locked:
-        print_message(f"restored; next: {format_start_command(data, recovery_key)}")
+        announce_restore(data, recovery_key)
 
 
 def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: Path) -> None:

@@ -2,10 +2,11 @@
 
 from pathlib import Path
 
-from keystead.backup.settings.value import InstallationSettings, read_settings_file
+from keystead.backup.settings.value import SETTINGS_FILE, InstallationSettings, read_settings_file
 from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.host.data_directory import find_main_data_directory
+from keystead.host.terminal import print_message
 
 
 def format_start_command(data: Path, recovery_key: Path = Path("FILE")) -> str:
@@ -18,3 +19,11 @@ def format_start_command(data: Path, recovery_key: Path = Path("FILE")) -> str:
         return format_command("init", "--start", *backups)
     command = format_command("init", "--operator-key", "FILE", "--start", *backups)
     return f"{command}, with the other options of the former host"
+
+
+def announce_restore(data: Path, recovery_key: Path = Path("FILE")) -> None:
+    """Print the next step after a restore."""
+    staging = production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY
+    if data.name != staging.name and (data / SETTINGS_FILE).exists():
+        print_message(f"this is a production host's backup; to replace that host, restore again with --data {staging}")
+    print_message(f"restored; next: {format_start_command(data, recovery_key)}")

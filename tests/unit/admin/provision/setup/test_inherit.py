@@ -199,3 +199,9 @@ def test_the_command_for_a_restored_host_creates_no_empty_domain(new, options):
 def test_a_mistyped_recovery_key_changes_nothing(original, new):
     assert run(f"init --recovery-key {new}/typo --root {restore_host(original, new)}") == ExitStatus.NOT_FOUND
     assert not (new / "etc/keystead").exists()
+
+
+def test_a_production_backup_that_is_restored_elsewhere_names_the_staging_directory(original, new, capsys):
+    assert run(f"backup --data {original / STATE} --to {new}/backup --with-root-slots") == 0
+    assert run(f"restore {new}/backup --data {new}/data") == 0
+    assert f"restore again with --data /{STATE}/incoming" in capsys.readouterr().err
