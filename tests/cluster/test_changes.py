@@ -1,8 +1,10 @@
 """An installation loses volumes, gains pods and services, and gets new credentials for its database."""
 
 import json
+import re
 import shutil
 from base64 import b64encode
+from contextlib import contextmanager
 
 import pytest
 from cryptography import x509
@@ -198,3 +200,56 @@ def test_an_upgrade_repairs_volumes_that_the_last_release_has_lost(cluster: Clus
     lose_volume(cluster, "authentication-0")
     assert "remove authentication," in admit(cluster)
     assert operating.decrypt(cluster) == PLAINTEXT
+
+
+def test_lost_changes_are_recovered_and_a_shredded_key_gets_a_receipt(cluster: Cluster) -> None:
+    install_from_template(cluster)
+    (delete_first_files,) = re.findall("kubectl .* delete secret .*", cluster.type(f"{KEYSTEAD} status"))
+    cluster.type(delete_first_files, f"{KEYSTEAD} access grant app --job admin", "keystead access import app.profile")
+    lose_new_key(cluster)
+    recover = f"{KEYSTEAD} repository recover"
+    poll_until(lambda: recover in cluster.attempt(f"{KEYSTEAD} status").stdout, "the report of the loss")
+    (delete_copy,) = re.findall("kubectl .* exec .*", cluster.type(f"{recover} --yes 2>&1"))
+    cluster.type(delete_copy)
+    assert operating.decrypt(cluster) == PLAINTEXT
+
+    request = f"{KEYSTEAD} domain request --sign-with operator_key"
+    shredded = cluster.type(
+        f"{request} change-parameters --retirement 1s",
+        "keystead key create tenant --profile app",
+        "keystead key allow tenant shred --profile app",
+        "keystead key shred tenant --yes --profile app 2>&1",
+        f"{KEYSTEAD} rotation begin --key operator_key",
+        f"{KEYSTEAD} rotation status --follow",
+        f"{KEYSTEAD} rotation waive-backup --key operator_key",
+    )
+    (key,) = re.findall(r"known only as ([\w-]+)", shredded)
+    status = f"{KEYSTEAD} rotation status"
+    (drop,) = poll_until(lambda: re.findall(r"drop-domain-key \w+", cluster.attempt(status).stdout), "the retirement")
+    cluster.type(f"{request} {drop}", f"{KEYSTEAD} shred receipt {key}", f"{KEYSTEAD} shred verify {key}.receipt")
+    assert operating.decrypt(cluster) == PLAINTEXT
+
+    (restart,) = re.findall("kubectl .* restart .*", cluster.type(f"{KEYSTEAD} repository accept-loss --yes 2>&1"))
+    cluster.type(restart)
+    operating.encrypt(cluster)
+
+
+def lose_new_key(cluster: Cluster) -> None:
+    """Take the database back to before the key of the file ``sealed``, as a failover to a lagging standby does."""
+    database = cluster.database
+    earlier = database.directory / "earlier"
+    with pause_database(cluster):
+        cluster.type(f"cp --archive {database.data} {earlier}")
+    poll_until(lambda: cluster.attempt("keystead key list --profile app").returncode == 0, "the front ends")
+    operating.encrypt(cluster)
+    cluster.type(f"{KEYSTEAD} status")
+    with pause_database(cluster):
+        cluster.type(f"rm --recursive {database.data}", f"mv {earlier} {database.data}")
+
+
+@contextmanager
+def pause_database(cluster: Cluster):
+    settings = re.findall(r'"-c" "(.*?)"', (cluster.database.data / "postmaster.opts").read_text())
+    cluster.database.stop("fast")
+    yield
+    cluster.database.start(*settings)

@@ -46,7 +46,7 @@ def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_
     assert "already has" in cluster.attempt(write_objects).stderr
     check_both_pods(cluster)
     check_rsa_certificate_in_secret(cluster)
-    restore_copy, *_ = read_section_commands("Make a recovery member")
+    restore_copy = "keystead restore --from FILE.age --recovery-key recovery.key --accept-gap --data copy"
     cluster.type(*read_section_commands("Back up without a bucket"), restore_copy)
     for name, directory in (("kmip", "kmip"), ("keystead-kmip", "hosts/keystead-kmip")):
         cluster.type(f"cmp kmip-objects/{name}.pub copy/{directory}/operator_key.pub")
@@ -69,7 +69,7 @@ def check_rsa_certificate_in_secret(cluster: Cluster) -> None:
 
 def check_both_pods(cluster: Cluster) -> None:
     cluster.type(CREATE_CERTIFICATE_COMMAND, *pages.read_commands(*SECTION))
-    paths = [cluster.desk / name for name in ("nas.pem", "nas.key", "ca.pem")]
+    paths = [cluster.desk / name for name in ("nas.pem", "nas.key", "nas/ca.pem")]
     files = KmipClientFiles(SERVICE_NAME, KMIP_PORT, *paths, "", "")
 
     selecting = "--selector kubernetes.io/service-name=keystead-kmip"

@@ -19,13 +19,14 @@ LOCAL_COMMANDS: Final = (
 POD_COMMANDS: Final = {
     service_names.COORDINATOR_SERVICE: (
         *("domain status", "domain install", "domain request undelete-keys", "domain request discard-damaged"),
-        *("upgrade status", "upgrade finish", "upgrade undo", "repository losses", "repository accept-loss"),
-        *("backup now", "backup list"),
+        *("upgrade status", "upgrade finish", "upgrade undo", "repository losses", "repository recover"),
+        *("shred receipt", "backup now", "backup list"),
     ),
     service_names.AUTHENTICATION_SERVICE: (
         *("access grant", "access list", "access revoke", "access who", "access issue", "access retire"),
         *("kmip add-client", "kmip renew", "kmip revoke", "kmip list-clients", "kmip restore-policy"),
         *("principal", "policy explain"),
+        "repository accept-loss",  # which writes to this service's audit trail
     ),
 }
 """These need the database or a service's files, so they run in that service's pod."""
@@ -38,6 +39,8 @@ def run_on_cluster(commands: Any, options: Mapping[str, str], arguments: list[st
     cluster = Cluster(options["--namespace"], options.get("--context", ""))
     levels = list(parse_levels(commands, arguments))
     typed = {name for level in levels for option in level.typed for name in option.opts}
+    if "--save-in" in typed:
+        raise UsageError("the database can be saved only on the coordinator's volume", "omit --save-in")
     if "--data" in typed:
         raise UsageError("--data and --namespace each name an installation", "omit one of them")
     token = SELECTED_CLUSTER.set(cluster)

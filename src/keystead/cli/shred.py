@@ -35,7 +35,7 @@ def finish(
     raise typer.Exit(finish_erasures(data, key, output, confirmed=yes, wait=not no_wait, as_json=as_json))
 
 
-@app.command("receipt", hidden=True)  # superseded by finish
+@app.command("receipt")
 def write_receipt(
     key_id: Annotated[str, typer.Argument(help="ID or ARN of the shredded key. Shredding has removed its names.")],
     *,

@@ -19,12 +19,13 @@ from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 _COMMANDS_WITHOUT_INSTALLATION: Final = (
     *("access import", "backup keygen", "backup verify", "client-model", "health", "help", "host emergency"),
     *("host grow", "identify", "join", "kmip add-to-kubernetes", "login", "operator keygen", "operator sign"),
-    *("host add", "host admit", "host remove"),
+    *("host add", "host remove"),
     *("objects check-store", "objects decrypt", "objects rewrap", "serve", "upgrade host", "version"),
 )
 _CLIENT_COMMANDS: Final = (
     *("console", "decrypt", "encrypt", "inspect", "key", "kmip create-key", "reencrypt", "sign", "verify"),
 )
+_CLUSTER_COMMANDS: Final = ("host admit",)
 _HOST_COMMANDS: Final = ("host", "init")
 _COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "objects repair", "principal", "signer", "up")
 _COMMANDS_THAT_READ_DOCUMENTS: Final = (
@@ -107,8 +108,9 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
     It acts on the selected installation, unless ``data`` or ``root`` names another one.
     """
     if cluster := _CLUSTER_OPTIONS.get():
-        is_elsewhere = is_among(" ".join(map(str, words)), (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS))
-        return format_remote_command(*words) if is_elsewhere else format_remote_command(*cluster, *words)
+        if is_among(" ".join(map(str, words)), (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS)):
+            return format_remote_command(*words)
+        return format_remote_command(*cluster, *words)
     options = _choose_options(" ".join(map(str, words)), _SELECTION.get(Selection()), data, root)
     index = len(_COMMAND_WITH_LEADING_OPTIONS)
     if words[:index] != _COMMAND_WITH_LEADING_OPTIONS:
@@ -127,7 +129,7 @@ def complete_commands(text: str) -> str:
 
 
 def _choose_options(command: str, selection: Selection, data: Path | None, root: Path | None) -> Sequence[object]:
-    if is_among(command, _COMMANDS_WITHOUT_INSTALLATION):
+    if is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLUSTER_COMMANDS)):
         return ()
     if is_among(command, _CLIENT_COMMANDS):
         return selection.client_options

@@ -52,6 +52,15 @@ def test_status_covers_all_pods(namespace: Namespace, tmp_path: Path) -> None:
     assert report["failed_checks"][-1].startswith("there is no backup")
 
 
+def test_status_asks_to_delete_the_first_files_once_all_pods_are_ready(namespace: Namespace, tmp_path: Path) -> None:
+    delete = "kubectl --namespace kms delete secret"
+    assert delete not in namespace.run("status", cwd=tmp_path).stdout
+    namespace.put("secrets", "--selector", {})
+    assert delete not in namespace.run("status", cwd=tmp_path, pending=["keystead-module-1"]).stdout
+    assert delete in namespace.run("status", cwd=tmp_path).stdout
+    (namespace.directory / "secrets.--selector").unlink()
+
+
 def test_status_needs_no_coordinator(namespace: Namespace, tmp_path: Path) -> None:
     result = namespace.run("status", cwd=tmp_path, pending=["keystead-coordinator-0"])
     assert result.returncode == ExitStatus.DONE, result.stderr
@@ -87,10 +96,14 @@ def test_a_taken_file_name_creates_no_user(namespace: Namespace, tmp_path: Path)
 
 
 def test_a_kmip_client_gets_all_of_its_files(namespace: Namespace, tmp_path: Path) -> None:
+    second, key = create_localhost_certificate(tmp_path)
+    namespace.put_secret("keystead-kmip", {"rsa.pem": second.read_bytes() + key.read_bytes()})
     result = namespace.run("kmip", "add-client", "nas", f"--output={tmp_path}/nas", cwd=tmp_path)
     assert result.returncode == 0, result.stderr
     assert {"ca.pem", "client.key", "client.pem"} <= {path.name for path in (tmp_path / "nas").iterdir()}
-    assert "BEGIN CERTIFICATE" in (tmp_path / "nas/ca.pem").read_text()
+    trusted = (tmp_path / "nas/ca.pem").read_text()
+    assert trusted.count("BEGIN") == 2
+    assert second.read_text() in trusted
 
 
 def test_a_change_is_signed_here_and_installed_there(namespace: Namespace, tmp_path: Path) -> None:
@@ -112,7 +125,9 @@ def test_no_private_key_is_sent_to_a_pod(namespace: Namespace, tmp_path: Path) -
     assert "must not enter the cluster" in result.stderr
 
 
-@pytest.mark.parametrize("words", ["up", "status --data elsewhere", "--context", "rotation", ""])
+@pytest.mark.parametrize(
+    "words", ["up", "status --data elsewhere", "--context", "rotation", "repository recover --save-in x", ""]
+)
 def test_no_command_falls_back_to_this_computer(namespace: Namespace, tmp_path: Path, words: str) -> None:
     assert namespace.run(*words.split(), cwd=tmp_path).returncode == ExitStatus.USAGE
     assert not list(tmp_path.iterdir())

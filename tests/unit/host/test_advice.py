@@ -4,14 +4,16 @@ import ast
 import re
 import shlex
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 import pytest
 
 import keystead
 from keystead.cli.app import build_cli, run_cli
+from keystead.cli.cluster import DIRECT_COMMANDS, LOCAL_COMMANDS, POD_COMMANDS
 from keystead.cli.selection import read_selection
-from keystead.host.advice import Selection, complete_commands, format_command, select_installation
+from keystead.host.advice import Selection, complete_commands, format_command, select_cluster, select_installation
 
 SOURCE = Path(keystead.__file__).parent
 PROGRAM = build_cli()
@@ -174,3 +176,9 @@ def test_the_program_selects_the_installation_for_one_command(capsys):
 def test_the_commands_in_a_message_of_a_service_are_completed_once(message):
     with select_installation(EVERYTHING):
         assert complete_commands(complete_commands(message.replace("{}", ""))) == message.replace("{}", " --data d")
+
+
+def test_every_command_for_a_cluster_is_advised_with_its_namespace() -> None:
+    with select_cluster(("--namespace", "kms")):
+        for command in chain(DIRECT_COMMANDS, LOCAL_COMMANDS, *POD_COMMANDS.values()):
+            assert format_command(*command.split()) == f"keystead --namespace kms {command}"

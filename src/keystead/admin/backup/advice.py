@@ -86,6 +86,8 @@ def suggest_finishing_upgrade(data: Path) -> str:
 
 def format_setup_command(data: Path) -> str:
     """Return the command that sets up automatic backups, to the target of the continuous backup if there is one."""
+    if is_cluster_selected():  # the target is a value of the chart
+        return format_command("backup", "setup", "--recovery-key", "recovery.key")
     target = ["TARGET"]
     with suppress(OSError):
         settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)

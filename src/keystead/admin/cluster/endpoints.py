@@ -28,7 +28,9 @@ class Server(msgspec.Struct, frozen=True):
     port: int
     chain: bytes
     authority: bytes
-    """What clients must trust; empty if its Secret does not say."""
+    """The certificates that clients must trust; empty if its Secret does not say."""
+    rsa_chain: bytes = b""
+    """The second certificate of a KMIP service."""
 
 
 class ClusterView(NamedTuple):
@@ -57,7 +59,17 @@ def read_servers(cluster: Cluster) -> dict[str, Server]:
             )
         except FormatError:
             raise OperatorError(f"the Secret {name}-tls has an invalid certificate", "replace it") from None
+    if kmip := servers.get(service_names.KMIP_SERVICE):
+        servers[service_names.KMIP_SERVICE] = msgspec.structs.replace(kmip, rsa_chain=_read_rsa_chain(cluster))
     return servers
+
+
+def _read_rsa_chain(cluster: Cluster) -> bytes:
+    files = cluster.read_object("secret", _SERVICE_OBJECTS[service_names.KMIP_SERVICE]) or {}
+    try:
+        return extract_certificates(files.get("rsa.pem", b""))  # without the private key
+    except FormatError:
+        return b""
 
 
 def _describe_server(internal_name: str, port: int, files: Mapping[str, bytes]) -> Server:

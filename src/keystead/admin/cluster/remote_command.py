@@ -18,7 +18,7 @@ from keystead.host import service_names, terminal
 
 _PRIVATE_KEY_MARKERS: Final = (b"PRIVATE KEY", b"AGE-SECRET-KEY-")
 _CA_SUFFIX: Final = ".ca.pem"
-_DEFAULT_OUTPUT_SUFFIXES: Final = (".profile", f".profile{_CA_SUFFIX}", ".request")
+_DEFAULT_OUTPUT_SUFFIXES: Final = (".profile", f".profile{_CA_SUFFIX}", ".request", ".receipt")
 _CLIENT_FILE_SUFFIXES: Final = (".pem", ".key")
 
 

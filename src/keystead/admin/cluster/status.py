@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -21,10 +22,11 @@ from keystead.core import metrics
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable, UnreachableError
 from keystead.host import service_names
-from keystead.host.advice import select_cluster
+from keystead.host.advice import format_command, select_cluster
 from keystead.host.config import production
-from keystead.host.config.pods import ADMISSION_ADVICE
 from keystead.host.system import HostClock
+
+_FIRST_FILES_SELECTOR: Final = "app.kubernetes.io/component=first-files"
 
 
 class StatusRequest(Message, frozen=True):
@@ -35,6 +37,7 @@ class StatusRequest(Message, frozen=True):
     pods: list[tuple[Pod, PodFacts]]
     unarchived_files: dict[str, int]
     check: bool
+    has_first_files: bool
 
 
 def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
@@ -46,7 +49,8 @@ def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
     lagging = [pod for pod, found in answers if _count_unarchived_files(pod, found)]
     counts = [_count_unarchived_files(pod, _fetch_facts(cluster, pod)) for pod in lagging]
     unarchived = {name: number for count in counts for name, number in count.items()}
-    request = StatusRequest(cluster, read_servers(cluster), answers, unarchived, check)
+    first_files = cluster.run("get", "secrets", "--selector", _FIRST_FILES_SELECTOR, "--output", "name")
+    request = StatusRequest(cluster, read_servers(cluster), answers, unarchived, check, bool(first_files.strip()))
     try:
         coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
         with cluster.connect(coordinator.name, coordinator.role) as pipe:
@@ -106,7 +110,7 @@ def _merge_services(request: StatusRequest) -> facts.ServiceFacts:
 
 def _judge(known: facts.HostFacts, request: StatusRequest) -> StatusReport:
     front_ends = len(known.services.list_reports(service_names.FRONT_END_SERVICE))
-    # The number of front ends says nothing about cores here, so it is no reason to recommend more modules.
+    # The number of front ends says nothing about cores here, so it must not cause advice to add modules.
     known = replace(known, unit_problems=list(_find_pod_problems(request)), module_count=front_ends)
     if not any("archiver" in pod.containers for pod, _ in request.pods):
         warning = "no archiver runs, so the audit trails fill their volumes and are lost with them"
@@ -117,14 +121,18 @@ def _judge(known: facts.HostFacts, request: StatusRequest) -> StatusReport:
 
 def _find_pod_problems(request: StatusRequest) -> Iterator[Problem]:
     for pod, found in request.pods:
-        problems = {name: "does not answer" if one is None else one.problem for name, one in found.reports.items()}
+        problems = {name: report.problem if report else "does not answer" for name, report in found.reports.items()}
         if reasons := "; ".join(f"{name}: {problem}" for name, problem in problems.items() if problem):
             advice = request.cluster.format_command("logs", pod.name, "--all-containers")
             if pod.role in {service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE}:
-                reasons += f" (if its volume is new, {ADMISSION_ADVICE})"
+                advice += f"; if its volume is new: {format_command('host', 'admit', '--key', 'FILE')}"
             yield Problem(f"in {pod.name}, {reasons}", advice)
         elif not pod.is_ready or not found.reports:
             what = "does not answer" if pod.is_ready else "is not ready"
             yield Problem(f"{pod.name} {what}", request.cluster.format_command("describe", "pod", pod.name))
     for service in sorted(request.servers.keys() - {pod.role for pod, _ in request.pods}):
         yield Problem(f"the {service} service has no pod", request.cluster.format_command("describe", "deployments"))
+    # A pod that is not ready may not have copied its files yet.
+    if request.has_first_files and all(pod.is_ready for pod, _ in request.pods):
+        delete = request.cluster.format_command("delete", "secret", "--selector", _FIRST_FILES_SELECTOR)
+        yield Problem("the Secrets with the first files still exist, and a copy of them decrypts keys", delete)

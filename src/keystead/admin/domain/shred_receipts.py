@@ -16,6 +16,7 @@ from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
+from keystead.host.advice import is_cluster_selected
 from keystead.host.data_directory import locate_repository, read_host_installations
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import KeyId, is_key_id
@@ -45,6 +46,13 @@ class ReceiptReport(msgspec.Struct, frozen=True):
     given_up: str
 
 
+def suggest_finishing_erasures() -> str:
+    """Return the way to receipts. On Kubernetes, no single place has both the database and an operator's key."""
+    if is_cluster_selected():
+        return "see docs/how-to/kubernetes.md#run-commands"
+    return format_command("shred", "finish")
+
+
 def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
     """Write a receipt, signed by every active security module, that confirms the destruction of a shredded key."""
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
@@ -56,7 +64,7 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
             f"from {format_command('audit', 'show', '--operation', 'Keystead.ShredKey')}",
         )
     target = (output or Path(f"{key_id}{RECEIPT_SUFFIX}")).resolve()
-    operator = signing.load_human_operator_key(data, key)
+    operator = signing.load_submitter_key(data, key)
     documents.enter_data_directory(data.resolve())
     body, signatures = sign_receipt(domain.state, operator, key_id)
     files.write_output(target, receipts.encode_receipt(body, signatures))
@@ -144,7 +152,7 @@ def _collect_signatures(
             raise errors.ForbiddenError(
                 f"a security module refused to sign the receipt: {refusal}",
                 f"a shredded key needs a domain key rotation ({format_command('rotation', 'status')}), a backup and "
-                f"a drop; to do all that and write the receipts: {format_command('shred', 'finish')}",
+                f"a drop; to do all that and write the receipts: {suggest_finishing_erasures()}",
             ) from refusal
         signed |= {member.id: response for member in state.members if _is_signed_by(member, response)}
     missing = [

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from keystead.admin.cluster.endpoints import CLUSTER_VIEW
 from keystead.admin.domain import files
 from keystead.admin.kmip.server import describe_server
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
@@ -47,6 +48,8 @@ def add_rsa_certificate(data: Path, *, as_json: bool) -> int:
 
 def read_rsa_certificate(data: Path) -> bytes:
     """Return the second certificate of a host that has a KMIP service, PEM; empty if there is none to read."""
+    if (cluster := CLUSTER_VIEW.get()) is not None:
+        return b"".join(server.rsa_chain for server in cluster.servers.values())
     try:
         return extract_certificates(_locate_file(data).read_bytes())
     except (OSError, FormatError, OperatorError):

@@ -21,7 +21,6 @@ from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError
 from keystead.host.data_directory import (
-    RECOVERY_COPY_DIRECTORY,
     DataDirectory,
     find_shared_services_directory,
     locate_repository,
@@ -153,7 +152,9 @@ def recover_lost_changes(
         witnessed = _run_on_database(data, partial(_list_changes_in_file, copy))
         _run_on_database(data, partial(review.inspect_changes, witnessed=witnessed))
         review.collect_confirmations(confirmed, may_ask=not yes)
-        recovered = _save_database_and_recover(data, copy, save_in or data / RECOVERY_COPY_DIRECTORY, review)
+        recovered = _save_database_and_recover(
+            data, copy, save_in or recovery_safeguards.locate_saved_databases(data), review
+        )
     return _report_recovery(data, plan, recovered, sorted(review.unconfirmed), as_json=as_json)
 
 
@@ -250,7 +251,7 @@ def _save_database_and_recover(
     saved = recovery_safeguards.save_database(data, directory)
     recovered = _run_on_database(data, recover)
     if recovered:
-        print_message(f"the replaced records are kept in {saved}: delete that file once you have checked the keys")
+        recovery_safeguards.suggest_deleting(saved)
     else:
         saved.unlink()
     if outdated:

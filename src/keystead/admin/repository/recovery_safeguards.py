@@ -12,10 +12,13 @@ from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, OperatorError
-from keystead.host.config import production
-from keystead.host.data_directory import SQLITE_FILE
+from keystead.host.advice import format_kubectl_command, is_cluster_selected
+from keystead.host.config import pods, production
+from keystead.host.data_directory import RECOVERY_COPY_DIRECTORY, SQLITE_FILE
 from keystead.host.safe_paths import resolve_private_directory
+from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import fsync_directory
+from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 from keystead.persistence.database import Queries
 from keystead.persistence.history import lost_changes
@@ -84,6 +87,25 @@ def _suggest_restore(data: Path) -> str:
     return (
         "do not accept the loss. Stop Keystead, keep its data, and restore the newest full backup from before the "
         f"rollback {place}: {format_command(*words, data=destination)}"
+    )
+
+
+def locate_saved_databases(data: Path) -> Path:
+    """Return the default directory for ``save_database``."""
+    if data == pods.COMMAND_DATA_DIRECTORY:  # which is in memory, and shared with the pod's other users
+        return production.STATE_DIRECTORY / COORDINATOR_SERVICE / RECOVERY_COPY_DIRECTORY
+    return data / RECOVERY_COPY_DIRECTORY
+
+
+def suggest_deleting(saved: Path) -> None:
+    """Print when and how to delete a saved database, which keeps keys that are shredded later."""
+    details = []
+    if is_cluster_selected():
+        container = (f"{pods.format_host_name(COORDINATOR_SERVICE)}-0", "--container", COORDINATOR_SERVICE)
+        program = f'import os; os.remove("{saved}")'  # the image has no rm
+        details.append(format_kubectl_command("exec", *container, "--", "python", "-c", program))
+    print_message(
+        f"the replaced records are kept in {saved}: delete that file once you have checked the keys", *details
     )
 
 

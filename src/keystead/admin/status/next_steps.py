@@ -151,10 +151,11 @@ def find_systemd_service_problems(
 
 def describe_database_problem(error: RepositoryError) -> Problem:
     """Return the ``Problem`` to show when the database rejects new connections while existing ones still work."""
-    return Problem(
-        f"new connections to the database fail: {error}",
-        f"if its password has changed: {format_command('host', 'password', 'FILE')} (docs/how-to/postgresql.md)",
-    )
+    if is_cluster_selected():
+        step = "put it into the Secret of database.passwordSecret (docs/how-to/kubernetes.md#change-settings)"
+    else:
+        step = f"{format_command('host', 'password', 'FILE')} (docs/how-to/postgresql.md)"
+    return Problem(f"new connections to the database fail: {error}", f"if its password has changed: {step}")
 
 
 def _format_module_name(module: ModuleStatus) -> str:
@@ -192,8 +193,8 @@ def _suggest_reading_log(service: str, data: Path, *, has_supervisor: bool) -> s
 
 def _find_module_problems(module: ModuleStatus, domain: DomainStatus, data: Path) -> Iterator[Problem]:
     name = _format_module_name(module)
-    if is_cluster_selected() and (not module.reachable or module.version is None):
-        what = "belongs to no domain yet" if module.reachable else "cannot be reached"
+    if is_cluster_selected() and not (module.reachable and module.name and module.version is not None):
+        what = "is not admitted" if module.reachable else "cannot be reached"
         admit = format_command("host", "admit", "--key", "FILE")
         yield Problem(f"{name} {what}", f"check its pod; if that has a new volume: {admit}")
     elif not module.reachable:

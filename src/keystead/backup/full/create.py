@@ -489,6 +489,7 @@ def _is_included_file(path: Path) -> bool:
     is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
     # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.
     is_left_out = is_left_out or path.parent.match("authentication/archiver")
+    is_left_out = is_left_out or parent_name == RECOVERY_COPY_DIRECTORY.name  # on a coordinator's volume
     # The host's journal copy is excluded. It is newer than the copied database, so after a restore its extra entries
     # would be reported as lost changes.
     return (
