@@ -44,6 +44,7 @@ from keystead.services.security_module.membership.promises import (
     require_no_conflicting_promise,
     select_key_to_decrypt_domain_token,
 )
+from keystead.services.security_module.state.root_slot import DAMAGED_STATE_ADVICE
 from keystead.services.security_module.state.store import DomainKeyRetirement, MembershipRecord, StateStore
 
 
@@ -109,7 +110,7 @@ class Membership:
         except errors.Refusal as refusal:
             raise errors.OperatorError(
                 f"the stored domain token failed verification: {refusal}",
-                "restore the module's directory from a backup",
+                DAMAGED_STATE_ADVICE,
             ) from refusal
         self._switch_to_domain_version(current)
 

@@ -18,7 +18,7 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.opening import decrypt_secret
 from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, seal
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import GENERATION_NUMBER_BYTES, RootSlot
+from keystead.services.security_module.state.root_slot import DAMAGED_STATE_ADVICE, GENERATION_NUMBER_BYTES, RootSlot
 
 FILE_NAME: Final = "module.sealed"
 _FORMAT_BYTE: Final = b"\x01"
@@ -100,7 +100,7 @@ class EncryptedStateFile:
         except SealError:
             raise OperatorError(
                 f"{FILE_NAME} was modified, or is encrypted under a different root secret",
-                "restore the module's directory from a backup",
+                DAMAGED_STATE_ADVICE,
             ) from None
         self._destroy_stale_root_secrets()
         return opened

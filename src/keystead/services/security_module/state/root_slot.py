@@ -20,6 +20,11 @@ from keystead.services.security_module.device import Hsm
 
 ROOT_SECRET_BYTES: Final = 32
 GENERATION_NUMBER_BYTES: Final = 8
+DAMAGED_STATE_ADVICE: Final = (
+    "keep the module's directory. If another module serves the keys, replace this one with a new module; "
+    "otherwise see docs/how-to/back-up-and-restore.md#if-a-root-secret-is-missing"
+)
+"""A module that is restored alone forgets its promises, and could fork the domain."""
 _FILE_PREFIX: Final = "root-slot"
 _PASSPHRASE_FILE_PREFIX: Final = "passphrase-slot"  # noqa: S105 - not a secret
 _FORMAT_BYTE: Final = b"\x01"
@@ -80,9 +85,7 @@ class RootSecretsInFiles:
         found = {}
         for _, content in read_root_secret_files(self._disk, _FILE_PREFIX):
             if len(content) != GENERATION_NUMBER_BYTES + ROOT_SECRET_BYTES:
-                raise OperatorError(
-                    "the file with the module's root secret is damaged", "restore the module's directory from a backup"
-                )
+                raise OperatorError("the file with the module's root secret is damaged", DAMAGED_STATE_ADVICE)
             found[int.from_bytes(content[:GENERATION_NUMBER_BYTES], "big")] = Secret.from_buffer(
                 bytearray(content[GENERATION_NUMBER_BYTES:])
             )

@@ -75,8 +75,9 @@ def test_damaged_files_stop_the_module(damage: str) -> None:
     else:
         disk.write("module.sealed", identity[:-1] + bytes((identity[-1] ^ 1,)))
     before = disk.snapshot()
-    with pytest.raises(OperatorError):
+    with pytest.raises(OperatorError) as raised:
         _open_store(disk)
+    assert raised.value.next_step.startswith("keep the module's directory")
     assert disk.snapshot() == before
 
 
