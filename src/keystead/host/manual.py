@@ -15,10 +15,12 @@ def list_reading_hints(*messages: str) -> list[str]:
 
     Returns none in a checkout, where the path itself leads to the page.
     """
-    pages = dict.fromkeys(_PAGE_PATTERN.findall(" ".join(messages)))
+    text = " ".join(messages)
+    pages = dict.fromkeys(_PAGE_PATTERN.findall(text))
     if not pages or not _is_manual_packaged():
         return []
-    return [f"to read it: keystead help {page}" for page in pages]
+    hints = [f"to read it: keystead help {page}" for page in pages]
+    return [hint for hint in hints if hint not in text]  # a message from another host has its hints already
 
 
 def find_pages(name: str) -> list[str]:

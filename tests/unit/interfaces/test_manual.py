@@ -62,3 +62,9 @@ def test_a_page_needs_no_suffix_unless_a_command_has_its_name(
 ) -> None:
     assert run_cli(["help", name]) == ExitStatus.DONE
     assert expected in capsys.readouterr().out
+
+
+def test_a_relayed_message_gets_no_second_hint(monkeypatch):
+    monkeypatch.setattr(manual, "_PACKAGE_DIRECTORY", ROOT)
+    (hint,) = manual.list_reading_hints("see docs/how-to/tls.md")
+    assert manual.list_reading_hints("host-b: see docs/how-to/tls.md", hint) == []
