@@ -69,7 +69,7 @@ def _list_verdicts(
     """Yield the peers of a pod in one direction, with their actions. As with Cilium, an ``ipBlock`` matches no pod."""
     namespace = pod["metadata"]["namespace"]
     own = [one["spec"] for one in policies if one["metadata"]["namespace"] == namespace]
-    applying = [one for one in own if kind in one["policyTypes"] and _is_selected(one["podSelector"], pod)]
+    applying = [policy for policy in own if kind in policy["policyTypes"] and _is_selected(policy["podSelector"], pod)]
     if not applying:
         return
     allowed = [

@@ -34,7 +34,7 @@ _KERNEL_SETTINGS = {
     "vm/overcommit_memory": 1,
     "vm/panic_on_oom": 0,
 }
-"""What a kubelet insists on. They apply to the whole machine, so it only gets to read these values."""
+"""The settings that a kubelet insists on. They apply to the whole machine, so it only gets to read these values."""
 
 
 class Nodes:
@@ -55,7 +55,7 @@ class Nodes:
         files = sorted(self._folder.glob("node-*/files/var/log/pods/*/*/*.log"))
         warnings = self._api.list_objects("/api/v1/events?fieldSelector=type=Warning")
         lines = [f"== {file}\n{file.read_text()[-1000:]}" for file in files]
-        lines += [f"{one['involvedObject']['name']}: {one['message']}" for one in warnings[-30:]]
+        lines += [f"{item['involvedObject']['name']}: {item['message']}" for item in warnings[-30:]]
         return "\n".join(lines)
 
     def reconcile_until(self, ending: threading.Event) -> None:
@@ -77,7 +77,7 @@ class Nodes:
 
 
 def _is_ready(found: KubeObject) -> bool:
-    return any(one["type"] == "Ready" and one["status"] == "True" for one in found["status"].get("conditions", ()))
+    return any(item["type"] == "Ready" and item["status"] == "True" for item in found["status"].get("conditions", ()))
 
 
 @contextmanager

@@ -19,4 +19,4 @@ def render_chart(*values: str) -> dict[tuple[str, str], dict[str, Any]]:
     ended = subprocess.run(command, capture_output=True, text=True, check=False)
     if ended.returncode:
         raise ValueError(ended.stderr)
-    return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(ended.stdout) if one}
+    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(ended.stdout) if item}

@@ -80,12 +80,12 @@ class ObjectStore:
     def list_unix_sockets(self) -> list[Path]:
         """Return the Unix sockets that it listens on."""
         found = psutil.Process(self.process.pid).net_connections("unix")
-        return [self.folder / one.laddr for one in found if one.laddr]
+        return [self.folder / entry.laddr for entry in found if entry.laddr]
 
     def list_tcp_ports(self) -> set[int]:
         """Return the TCP ports that it listens on."""
         found = psutil.Process(self.process.pid).net_connections("tcp")
-        return {one.laddr.port for one in found if one.status == psutil.CONN_LISTEN}
+        return {entry.laddr.port for entry in found if entry.status == psutil.CONN_LISTEN}
 
     def kill(self) -> None:
         """Kill it, and remove what it leaves outside of its folder."""

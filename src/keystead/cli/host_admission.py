@@ -130,7 +130,7 @@ def remove_hosts(  # noqa: PLR0913, options of a command
     remote_command: RemoteCommandOption = "keystead",
     as_json: JsonOption = False,
 ) -> None:
-    """From your own computer, remove hosts from the domain for good. Repeat it to resume."""
+    """From your own computer, permanently remove hosts from the domain. Repeat it to resume."""
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.admission import commands
     from keystead.admin.provision.admission.remote_host import RemoteHost

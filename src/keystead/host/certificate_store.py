@@ -88,7 +88,7 @@ def read_chains(root: Path) -> dict[str, bytes]:
 
 
 def read_trust(root: Path) -> Trust:
-    """Return what the installation's clients must trust, as far as this host knows. This needs no privileges."""
+    """Return the certificates that clients must trust, as far as this host knows. This needs no privileges."""
     anchors = {service: find_anchor(chain) for service, chain in read_chains(root).items()}
     published = Trust(_read_public(root, production.TRUST_FILE), _read_public(root, production.KMIP_TRUST_FILE))
     return published.merge(Trust(b"".join(anchors.values()), anchors.get(KMIP_SERVICE, b"")))

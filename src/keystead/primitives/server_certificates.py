@@ -112,7 +112,7 @@ def create_server_certificate(names: Sequence[str], now: int, *, uses_rsa: bool 
 
 
 def find_anchor(chain: bytes) -> bytes:
-    """Return what the clients of a server must be given: Keystead's authority, or a self-signed certificate.
+    """Return the trust anchor of a server: Keystead's authority, or a self-signed certificate.
 
     The result is empty for the chain of any other authority, which clients may know already and which may change.
     """

@@ -45,7 +45,7 @@ def context():
 
 @pytest.fixture
 def tabs(context):
-    """Return what opens a tab. No script fails in any of them."""
+    """Return a function that opens a tab. No script fails in any of them."""
     errors = []
 
     def tab(address):

@@ -15,7 +15,7 @@ JAVASCRIPT = (BIN / "node", PROGRAMS / "javascript_client.js")
 
 
 def run_client_program(service: Service, program: Sequence[Path], keys: dict[str, str]) -> dict[str, Any]:
-    """Return what a client prints, run with nothing but the variables of ``keystead env``."""
+    """Return the output of a client, run with nothing but the variables of ``keystead env``."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "PYTHON"))}
     ended = subprocess.run(
         [*map(str, program), json.dumps(keys)],

@@ -9,7 +9,9 @@ from tests.acceptance.service import Service, read_status_json, run_keystead_com
 def wait_for_states(service: Service, states: dict[str, str]) -> None:
     """Return once every module has this state; fails after a while."""
     limit = time.monotonic() + 60
-    while (found := {one["name"]: one["state"] for one in read_status_json(service.data)["modules"]}) != states:
+    while (
+        found := {module["name"]: module["state"] for module in read_status_json(service.data)["modules"]}
+    ) != states:
         assert time.monotonic() < limit, (found, service.read_logs())
         threading.Event().wait(0.2)
 

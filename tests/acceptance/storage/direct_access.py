@@ -7,7 +7,7 @@ from botocore.config import Config
 
 
 def create_object_store_client(service):
-    """Return a client of the store behind the service, as whoever controls it has."""
+    """Return a client of the store behind the service, like that of its administrator."""
     configuration = tomllib.loads((service.data / "run" / "storage.toml").read_text())
     identifier, secret = (service.data / configuration["object_store_credentials"]).read_text().split()
     return boto3.client(

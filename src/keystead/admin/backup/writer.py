@@ -48,7 +48,7 @@ _Write: TypeAlias = Callable[[Path, str, WriterRequest, IO[bytes], int], WriterR
 
 
 class BackupSource(NamedTuple):
-    """What differs between the writer of a host and that of pods."""
+    """The differences between the writer of a host and that of pods."""
 
     keys: WriterKeys
     fill_copy: Callable[..., BackupTest]

@@ -34,7 +34,7 @@ class Server(msgspec.Struct, frozen=True):
 
 
 class ClusterView(NamedTuple):
-    """What a command in a pod gets from the operator's computer."""
+    """The facts that a command in a pod gets from the operator's computer."""
 
     endpoint: Endpoint
     servers: Mapping[str, Server]

@@ -34,7 +34,7 @@ class MirrorRequest(Message, frozen=True):
 
 
 class PublicFiles(Message, frozen=True):
-    """What commands read from a data directory. They verify the documents themselves."""
+    """The files that commands read from a data directory. They verify the documents themselves."""
 
     installation: Installation
     modules: tuple[_FileName, ...]

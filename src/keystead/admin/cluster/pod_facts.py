@@ -1,4 +1,4 @@
-"""What the processes of one pod say about themselves."""
+"""The reports of one pod's processes."""
 
 import asyncio
 import os

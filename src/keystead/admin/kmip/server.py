@@ -25,7 +25,7 @@ class ServerDescription(msgspec.Struct, frozen=True):
     certificate: bytes = b""
     """The certificate chain, PEM."""
     trusted: bytes = b""
-    """What clients must trust to reach this host or any other, PEM."""
+    """The certificates that clients must trust to reach this host or any other, PEM."""
 
 
 def describe_server(data: Path) -> ServerDescription:

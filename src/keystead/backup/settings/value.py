@@ -69,7 +69,7 @@ class InstallationSettings(msgspec.Struct, frozen=True, kw_only=True):
     recovery_key_fingerprints: tuple[str, ...] = ()
     """Only to tell an operator which keys a restored host lacks."""
     left_out: tuple[str, ...] = ()
-    """What an operator must bring to a new host."""
+    """The items that an operator must bring to a new host."""
 
     def without_secrets(self) -> "InstallationSettings":
         """Return the part that a public file, such as an invitation, may contain."""
@@ -82,7 +82,7 @@ class InstallationSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     def without_services(self, *left_out: str) -> "InstallationSettings":
         """Return the settings of a host that does not run these services."""
-        return replace(self, services={name: one for name, one in self.services.items() if name not in left_out})
+        return replace(self, services={name: entry for name, entry in self.services.items() if name not in left_out})
 
 
 def read_settings_file(directory: Path) -> InstallationSettings | None:

@@ -1,4 +1,4 @@
-"""What a pod waits for before its services start. Exiting instead would add Kubernetes' back-off of minutes."""
+"""Waits for a pod's dependencies. Exiting instead would add Kubernetes' back-off of minutes."""
 
 import asyncio
 import time

@@ -1,4 +1,4 @@
-"""What the hosts of one database tell each other about their backups. No setting is ever taken from it."""
+"""Reports about backups, which the hosts of one database exchange. No setting is ever taken from them."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -32,7 +32,7 @@ TLS_DIRECTORY: Final = "/etc/keystead-tls"
 BACKUP_SERVICE: Final = "backup"
 """The container that backs up a pod's volume, or that writes the full backups in the coordinator's pod."""
 COMMAND_DATA_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "data"
-"""What operators' commands take as the data directory in the coordinator's pod. It consists of links."""
+"""The data directory of operators' commands in the coordinator's pod. It consists of links."""
 PROBE_PORT: Final = 7602
 CONTACTS_DIRECTORY: Final = production.DOMAIN_DIRECTORY / "contacts"
 """Where the coordinator's link records which pods have run, and so have used their first files."""

@@ -43,7 +43,7 @@ CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "tls.pem"
 CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.FRONT_END_SERVICE / "tls.key"
 STORAGE_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.STORAGE_SERVICE / CERTIFICATE_KEY_FILE.name
 TRUST_FILE: Final = CONFIGURATION_DIRECTORY / "trust.pem"
-"""What clients must trust to reach every service of every host."""
+"""The certificates that clients must trust to reach every service of every host."""
 KMIP_TRUST_FILE: Final = CONFIGURATION_DIRECTORY / "kmip-trust.pem"
 IDENTITY_CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "identity.pem"
 IDENTITY_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.IDENTITY_SERVICE / CERTIFICATE_KEY_FILE.name

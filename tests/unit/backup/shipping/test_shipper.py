@@ -1,4 +1,4 @@
-"""What a segment claims if the host changes while it is being built."""
+"""The claims of a segment if the host changes while it is being built."""
 
 import asyncio
 from datetime import UTC, datetime

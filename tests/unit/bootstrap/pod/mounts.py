@@ -1,4 +1,4 @@
-"""What Kubernetes mounts into the first container of a pod, as directories."""
+"""The mounts of the first container of a pod, as directories."""
 
 from pathlib import Path
 

@@ -54,7 +54,7 @@ def get_user(_asked, request):
 
 
 def assume_role(asked, request):
-    """Give a session to whoever asks."""
+    """Give a session to any caller."""
     key = asked.generate_access_key("ASIA")
     session = StsSession(key=key, arn=request.role_arn, unique_id="AROA", issued=asked.now, expires=asked.now + 900_000)
     return IamResult(content={"Provider": "local"}, session=session)
@@ -142,7 +142,7 @@ def make_signed_identity_request(
 
 
 def make_identity_request(body, headers, number=1):
-    """Return what an identity service sends."""
+    """Return the request that an identity service sends."""
     values = tuple([value.encode() for value in headers.values()])
     received = authentication.AuthenticationRequest(
         b"", ";".join(headers).encode(), values, sha256(body), "192.0.2.7", secure=True

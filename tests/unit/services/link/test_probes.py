@@ -1,4 +1,4 @@
-"""What a kubelet learns about a service that is slow."""
+"""The probes of a service that is slow."""
 
 import asyncio
 from types import SimpleNamespace

@@ -26,7 +26,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, SQ
 
 
 class Contents(msgspec.Struct, frozen=True):
-    """What decides whether a backup is outdated, besides what the coordinator knows."""
+    """The facts that make a backup outdated, besides those that the coordinator knows."""
 
     objects_digest: bytes = b""
     lacking: dict[str, ProofResult] = {}

@@ -58,7 +58,7 @@ class WriterSecret:
         key = bytearray(_CHANNEL_KEY_BYTES)
         name = pods.get_canonical_service_name(service).encode()
         derive_key_material(self.channel_key, DomainSeparationLabel.BACKUP_CHANNEL_KEY, name, key)
-        return Pin(frozenset(one.public_key for one in self.keys.recipients), self.keys.root_secrets, bytes(key))
+        return Pin(frozenset(entry.public_key for entry in self.keys.recipients), self.keys.root_secrets, bytes(key))
 
     def replace_keys(self, keys: WriterKeys) -> "WriterSecret":
         """Return the Secret for other recipients. A removed one knows the stream's key, so a new stream begins."""
@@ -69,10 +69,10 @@ class WriterSecret:
 
 
 def select_pinned_keys(keys: WriterKeys, pins: Sequence[Pin]) -> WriterKeys:
-    """Return what the modules' pins confirm. Whoever can only write Secrets must not become a recipient."""
+    """Return the keys that the modules' pins confirm. A mere editor of Secrets must not become a recipient."""
     if not pins:
         return WriterKeys()
-    recipients = [one for one in keys.recipients if all(one.public_key in pin.recipients for pin in pins)]
+    recipients = [entry for entry in keys.recipients if all(entry.public_key in pin.recipients for pin in pins)]
     strictest = min((pin.root_secrets for pin in pins), key=[False, None, True].index)
     return WriterKeys(tuple(recipients), strictest)
 

@@ -77,7 +77,7 @@ def change_recipients(cluster: Cluster, new_key: Path | None, removed: list[str]
         raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(known)}")
     leaving = known if removed is None else removed
     chosen = _select_pinned_keys(secret, pins)
-    chosen = replace(chosen, recipients=tuple(one for one in chosen.recipients if one.fingerprint not in leaving))
+    chosen = replace(chosen, recipients=tuple(entry for entry in chosen.recipients if entry.fingerprint not in leaving))
     if new_key is not None:
         chosen = _add_key(chosen, new_key)
     return _use_keys(cluster, secret, chosen, list(pins), as_json=as_json)

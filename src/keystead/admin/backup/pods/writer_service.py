@@ -44,7 +44,7 @@ _RETRY_INTERVAL_SECONDS: Final = 10.0
 
 
 class BackupValues(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What ``templates/_backup.tpl`` passes."""
+    """The values that ``templates/_backup.tpl`` passes."""
 
     namespace: str
     target: str

@@ -76,7 +76,7 @@ def adopt_databases(regions: Sequence[Path], survivor: Survivor | None, data: Pa
         return
     adopted = check_databases(regions, survivor)
     # Two modules with one identity could each promise another successor of the domain, and would fork its audit trail.
-    if not (survivor.is_confirmed or confirm("Are the backup's security modules gone for good?")):
+    if not (survivor.is_confirmed or confirm("Are the backup's security modules permanently gone?")):
         raise ForbiddenError(
             "nothing was restored, because the backup's security modules must never run twice",
             "make sure that their hosts, pods and volumes cannot start again, and add --old-modules-are-gone",
@@ -131,7 +131,7 @@ def _find_region(regions: Sequence[Path], url: str) -> Path:
 
 
 async def _find_running_services(url: str) -> list[str]:
-    """Return who renews a lease in the database, as the leading coordinator does every second."""
+    """Return the services that renew a lease in the database, as the leading coordinator does every second."""
     async with engine.open_database_context(url) as database:
         before = set(map(tuple, await database.fetch(_SELECT_LEASES)))
         if not before:

@@ -60,7 +60,7 @@ def compare_with_backup(copy: Path, region: Path) -> Comparison:
                 differences.append(f"it lacks version {version} of key {key_id}")
     proof = prove_backup(region, domain, copy)
     if proof.unreadable:
-        # A key that the backup cannot bring back either is no reason to give up the newer keys.
+        # A key that the backup cannot bring back either must not cost the newer keys.
         unreadable = set(proof.unreadable).difference(prove_backup(region, domain).unreadable)
         differences += [f"its key {key_id} does not open" for key_id in sorted(unreadable)]
     elif proof.problem:

@@ -100,7 +100,7 @@ def _is_own_target(data: Path, source: ReplayOptions) -> bool:
 
 
 def read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKnowledge:
-    """Return what an installation knows that a target should have."""
+    """Return the contents that an installation expects in a target."""
     uploaded = {}
     if _is_own_target(data, source):
         progress = continuous_files.read_state_file(data, state_files.PROGRESS_FILE, state_files.BackupProgress)

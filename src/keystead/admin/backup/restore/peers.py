@@ -33,7 +33,7 @@ def catch_up(candidate: Candidate, streams: Sequence[Stream], source: replay.Rep
 
 def list_peers_ahead(candidate: Candidate, streams: Sequence[Stream]) -> list[tuple[Stream, StoredSegment]]:
     """Return each peer that has more than the candidate, with its last segment, in the order of the journal."""
-    ends = [(one, one.last_segment) for one in streams if one.last_segment and _are_peers(one, candidate.stream)]
+    ends = [(peer, peer.last_segment) for peer in streams if peer.last_segment and _are_peers(peer, candidate.stream)]
     ahead = [(peer, last) for peer, last in ends if _is_ahead(last.segment, candidate)]
     return sorted(ahead, key=lambda end: end[1].segment.checkpoint.position)
 

@@ -101,7 +101,7 @@ class RegionRestore:
 
     @cached_property
     def _histories(self) -> dict[str, HostHistory]:
-        """What each stream restores by itself. Read this before a candidate catches up."""
+        """The data that each stream restores by itself. Read this before a candidate catches up."""
         return {name: self._build_history(candidate) for name, candidate in self._candidates.items()}
 
     def _prove(self, candidate: Candidate) -> ProofResult:

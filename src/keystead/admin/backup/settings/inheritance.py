@@ -28,7 +28,7 @@ from keystead.primitives import age
 
 
 class InheritedBackups(msgspec.Struct, frozen=True):
-    """What root on one host gives root on another. Its reader can forge backups, and its writer gets every key."""
+    """The backup settings for another host. Their reader can forge backups, and their writer gets every key."""
 
     plan: BackupPlan
     recipients: tuple[Recipient, ...]
@@ -38,7 +38,7 @@ class InheritedBackups(msgspec.Struct, frozen=True):
 
 
 def export_backups(data: Path) -> InheritedBackups | None:
-    """Return what another host needs to back up like this one; None if backups are off. Raises OperatorError."""
+    """Return this host's backup settings for another host; None if backups are off. Raises OperatorError."""
     plan = read_backup_plan(data)
     settings = _read_settings(data)
     if plan is None or settings is None:

@@ -26,7 +26,7 @@ def create_stream_directory(target: Path, stream_id: str, coordinator: Path) -> 
 
 
 def suggest_permissions(coordinator: Path) -> str:
-    """Return what a target needs so that a host can create its directory there."""
+    """Return the preparation that a target needs so that a host can create its directory there."""
     return (
         f"on a share, give the directory to the coordinator's user ID {coordinator.stat().st_uid}, with mode 755, "
         "or give it mode 1777 if hosts with other user IDs use it too"

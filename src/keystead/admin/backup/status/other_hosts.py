@@ -1,4 +1,4 @@
-"""What ``keystead status`` says about hosts that can change keys, but would leave no backup of that."""
+"""Warnings about hosts that can change keys, but would leave no backup of that."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final

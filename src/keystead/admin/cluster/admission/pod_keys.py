@@ -36,7 +36,7 @@ class ModuleKeysRequest(Message, frozen=True):
 
 
 class Workloads(msgspec.Struct, frozen=True):
-    """What the chart's values ask for, whether or not the pods exist yet."""
+    """The services that the chart's values ask for, whether or not the pods exist yet."""
 
     modules: tuple[str, ...]
     authentication: tuple[str, ...]

@@ -93,7 +93,7 @@ def check_applicants(state: DomainState, via: HostKeys, found: Sequence[tuple[Re
 
 def _join(via: RemoteHost, host: RemoteHost, options: Sequence[str]) -> None:
     print_message(f"setting up {host.name} at {host.address}")
-    via.call(steps.Connect(host.address, is_listening=False))  # a database server keeps its address for good
+    via.call(steps.Connect(host.address, is_listening=False))  # a database server cannot change its address
     invitation = via.call(steps.Invite(), bytes)
     words = ("join", "/dev/stdin", "--name", host.name, "--address", host.address, *options)
     host.ssh.run(host.destination, *words, stdin=invitation, only_warnings=True)

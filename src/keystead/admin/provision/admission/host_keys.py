@@ -20,7 +20,7 @@ from keystead.primitives.openssh import OperatorPublicKey
 
 
 class HostKeys(msgspec.Struct, frozen=True):
-    """What a host says about itself. Nothing in it is approved before an operator compares its fingerprint."""
+    """A host's description of itself. Nothing in it is approved before an operator compares its fingerprint."""
 
     domain: str
     name: str

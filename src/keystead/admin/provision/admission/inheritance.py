@@ -1,4 +1,4 @@
-"""What an admitted host receives from the host that admits it."""
+"""The settings that an admitted host receives from the host that admits it."""
 
 from pathlib import Path
 

@@ -54,12 +54,12 @@ def has_open_request(root: Path) -> bool:
 
 
 def describe_request(request: bytes) -> FingerprintCheck:
-    """Return what the operator compares before settings are sent."""
+    """Return the fingerprint that the operator compares before settings are sent."""
     return FingerprintCheck("its request for settings", compute_document_fingerprint(request), _PRINTED_BY)
 
 
 def describe_settings(fingerprint: str) -> FingerprintCheck:
-    """Return what the operator compares before settings are applied."""
+    """Return the fingerprint that the operator compares before settings are applied."""
     return FingerprintCheck("its settings", fingerprint, _PRINTED_BY)
 
 
@@ -70,7 +70,7 @@ def compute_settings_fingerprint(root: Path) -> str:
 
 def seal_settings(root: Path, request: bytes, fingerprint: str) -> bytes:
     """Return this host's settings, encrypted for the host that made the request; raises OperatorError."""
-    # Stops whoever carries the request (T1) from substituting a key, and receiving the secrets.
+    # Stops the carrier of the request (T1) from substituting a key, and receiving the secrets.
     _require_fingerprint("the request", request, fingerprint)
     randomness = SystemRandomness()
     file_key = randomness.generate_bytes(age.FILE_KEY_BYTES)
@@ -91,7 +91,7 @@ def seal_settings(root: Path, request: bytes, fingerprint: str) -> bytes:
 def receive_settings(root: Path, sealed: bytes, fingerprint: str) -> None:
     """Apply the settings, and destroy the key that opened them; raises OperatorError."""
     plaintext = _decrypt(root, sealed)
-    # Anyone can encrypt to the request's key, and whoever chooses the recipients of backups gets every key.
+    # Anyone can encrypt to the request's key, and anyone who chooses the recipients of backups gets every key.
     _require_fingerprint("the settings", plaintext, fingerprint)
     try:
         content = msgspec.json.decode(plaintext, type=_Content)

@@ -19,7 +19,7 @@ class Ssh(msgspec.Struct, frozen=True):
 
     program: tuple[str, ...]
     remote_command: str
-    """What runs ``keystead`` as root, in the syntax of the host's shell."""
+    """The command that runs ``keystead`` as root, in the syntax of the host's shell."""
 
     @classmethod
     def from_options(cls, ssh: str, remote_command: str) -> "Ssh":

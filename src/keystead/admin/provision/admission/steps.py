@@ -1,4 +1,4 @@
-"""What ``keystead host add`` and ``remove`` ask of a host. Each step can be repeated.
+"""The steps of ``keystead host add`` and ``remove`` on a host. Each can be repeated.
 
 ``keystead host step`` reads one step as JSON, and prints its result. Both ends must have the same version, so these
 messages are not a stable format.

@@ -1,7 +1,7 @@
 """``keystead host trust``: runs a step of ``host_trust`` on this host, or on all hosts over SSH.
 
 Only public certificates travel between hosts, and only through the operator. Neither the database nor a link service
-may carry them, because whoever adds to the trust file can pose as the installation.
+may carry them, because anyone who adds to the trust file can pose as the installation.
 """
 
 import shlex

@@ -54,7 +54,7 @@ DATABASE_AGENT_CONFIG_FILE: Final = production.CONFIGURATION_DIRECTORY / f"{serv
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long a new database may take to accept connections."""
 _EMPTY_SERVER_BYTES: Final = 512 * 1024 * 1024
-"""What etcd and PostgreSQL allocate, and the free space below which the agent reports a full disk."""
+"""The space that etcd and PostgreSQL allocate, and the free space below which the agent reports a full disk."""
 _MIN_FORMAT_LEVEL_FOR_SERVICE_USERS: Final = 4
 _POSTGRESQL_VERSIONS_DIRECTORY: Final = Path("/usr/lib/postgresql")
 _STAGING_DIRECTORY: Final = "own-database"

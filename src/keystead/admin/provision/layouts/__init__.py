@@ -1,1 +1,1 @@
-"""What differs between systemd, containers and Kubernetes."""
+"""The differences between systemd, containers and Kubernetes."""

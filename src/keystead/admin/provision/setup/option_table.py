@@ -22,7 +22,7 @@ class Choice(NamedTuple):
 
 
 def list_given_choices(options: HostOptions) -> list[Choice]:
-    """Return what the operator has chosen. Everything else is inherited, or has its default."""
+    """Return the options that the operator has chosen. Everything else is inherited, or has its default."""
     store, kmip = options.object_store, options.kmip
     choices = (
         Choice("--host", names.FRONT_END_SERVICE, "host", options.host),

@@ -102,7 +102,7 @@ def _list_places(held: InstallationSettings) -> Iterator[str]:
 def _ask(held: InstallationSettings, options: HostOptions) -> bool:
     print_message(f"the original host used {', '.join(_list_places(held))}")
     return options.takes_over or bool(
-        confirm("Is the original gone for good, so that this host takes its place there?")
+        confirm("Is the original permanently gone, so that this host takes its place there?")
     )
 
 

@@ -225,7 +225,7 @@ class Rotator:
         await self._require_only_shredded_keys_left(retired)
 
     async def _require_only_shredded_keys_left(self, old: tuple[DomainKeyId, ...]) -> None:
-        # Whoever can write to the database can list a live key as left behind. Only a module can tell.
+        # Anyone who can write to the database can list a live key as left behind. Only a module can tell.
         if live := await self._requeue_live_keys(old):
             raise DropDenied(
                 f"the database lists keys as shredded that no module confirms, such as {', '.join(live)}: "

@@ -20,7 +20,7 @@ INIT = "init --layout kubernetes --root objects --no-strict --operator-key opera
 
 
 def read_secret_files(objects):
-    secrets = [one for one in json.loads(objects)["items"] if one["kind"] == "Secret"]
+    secrets = [item for item in json.loads(objects)["items"] if item["kind"] == "Secret"]
     return {name: b64decode(text) for secret in secrets for name, text in secret["data"].items()}
 
 

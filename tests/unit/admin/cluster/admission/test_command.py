@@ -1,4 +1,4 @@
-"""What an admission does before it signs. ``tests/cluster/test_changes.py`` has the rest."""
+"""The checks of an admission before it signs. ``tests/cluster/test_changes.py`` has the rest."""
 
 import json
 import sys

@@ -1,4 +1,4 @@
-"""What stops a conversion before it needs systemd. ``tests/hosts`` has the rest."""
+"""The checks that stop a conversion before it needs systemd. ``tests/hosts`` has the rest."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What clients were given on the first day keeps working."""
+"""The trust file of the first day keeps working."""
 
 from cryptography import x509
 
