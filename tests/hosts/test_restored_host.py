@@ -1,4 +1,4 @@
-"""An installation with the built-in cluster is restored from the backups of a host that joined it, and grows again."""
+"""Installations on PostgreSQL lose all hosts, and are restored on a new one."""
 
 import re
 
@@ -8,7 +8,7 @@ from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.hosts import joining, own_database, pages
 from tests.hosts.machines import Machine, can_lock_memory
-from tests.hosts.site import Ciphertext, Site
+from tests.hosts.site import DATABASE_URL, Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -76,3 +76,24 @@ def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site
     wait_for_archived_file(add_host(site, host, "host-d"))
     site.wait_until_served("host-d")
     old.require_decrypted()
+
+
+def test_a_surviving_database_is_adopted_with_a_key_that_no_backup_has(site: Site) -> None:
+    site.share_directories("/mnt/backup", "/mnt/archive")
+    site.start_database()
+    lost, host = site.create_machine("host-a"), site.create_machine("host-b")
+    init, setup = pages.read_commands("production.md", "3. Set up the host")
+    site.type_command(lost, f"{init} --database {DATABASE_URL} --database-password-file password\n{setup}")
+    site.add_serving_host(lost)
+    lost.copy("recovery.key", host)
+    lost.run("systemctl stop keystead-coordinator")
+    unshipped = Ciphertext(site)
+    site.hosts.pop(lost.name).lose_power()
+
+    restore, start = pages.read_commands("production.md", "After a real disaster")
+    (adopt,) = pages.read_blocks("postgresql.md", "Adopt a surviving database")
+    assert "keys that only it has: 1" in site.type_command(host, f"{restore} --old-modules-are-gone {adopt}")
+    site.type_command(host, start)
+    site.add_serving_host(host)
+    unshipped.require_decrypted()
+    host.run("keystead backup drill --recovery-key recovery.key")
