@@ -223,7 +223,7 @@ def test_lost_changes_are_recovered_and_a_shredded_key_gets_a_receipt(cluster: C
         f"{KEYSTEAD} rotation status --follow",
         f"{KEYSTEAD} rotation waive-backup --key operator_key",
     )
-    (key,) = re.findall(r"known only as ([\w-]+)", shredded)
+    (key,) = re.findall(r"known only as \S+/([\w-]+)", shredded)
     status = f"{KEYSTEAD} rotation status"
     (drop,) = poll_until(lambda: re.findall(r"drop-domain-key \w+", cluster.attempt(status).stdout), "the retirement")
     cluster.type(f"{request} {drop}", f"{KEYSTEAD} shred receipt {key}", f"{KEYSTEAD} shred verify {key}.receipt")
