@@ -2,9 +2,10 @@
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from keystead.admin.backup.pods.recipients import pin_new_volumes
 from keystead.admin.cluster.admission import plan, pod_keys
@@ -25,6 +26,8 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines, print_me
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork, parse_socket_path
 
+T = TypeVar("T")
+
 _POLL_INTERVAL_SECONDS: Final = 3.0
 
 
@@ -36,7 +39,8 @@ def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: in
     approval.check_files()
     workloads = pod_keys.read_workloads(cluster)
     services = pod_keys.ensure_secrets(cluster, workloads, tls_names)
-    state, keys, changes = _wait_for_survey(cluster, workloads, services, timeout_seconds)
+    survey = partial(_survey_pods, cluster, workloads, services)
+    state, keys, changes = _repeat_until_reachable(cluster, workloads, timeout_seconds, survey)
     lines = [line for change in changes for line in _describe_change(state, keys, change)]
     if changes:
         print_message(f"changes of the domain {state.domain.hex()}:", *lines)
@@ -45,7 +49,8 @@ def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: in
     request = None
     try:
         _install_changes(cluster, state, changes, approval, timeout_seconds)
-        pin_new_volumes(cluster)
+        # An update that has waited for the admitted pod now restarts the others.
+        _repeat_until_reachable(cluster, workloads, timeout_seconds, partial(pin_new_volumes, cluster))
     except SignaturesMissingError as missing:
         request = str(missing.request)
         missing.print_next_steps()
@@ -56,20 +61,26 @@ def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: in
     return ExitStatus.DONE if request is None else ExitStatus.WAITING
 
 
-def _wait_for_survey(
-    cluster: Cluster, workloads: pod_keys.Workloads, services: tuple[Operator, ...], timeout_seconds: int
+def _survey_pods(
+    cluster: Cluster, workloads: pod_keys.Workloads, services: tuple[Operator, ...]
 ) -> tuple[DomainState, plan.PodKeys, list[DomainChange]]:
-    """Wait until every pod answers. One that is merely down must not be declared lost."""
+    """Raise UnreachableError unless every pod answers. One that is merely down must not be declared lost."""
+    with open_mirror(cluster) as data:
+        _require_same_modules(data, workloads)
+        state = read_domain(DomainDocumentLocation(data=data)).state
+        keys = pod_keys.fetch_pod_keys(cluster, workloads, state, services)
+        changes = plan.plan_changes(state, keys)
+        return state, keys, [*plan.plan_abandonment(state, keys, _fetch_status(data)), *changes]
+
+
+def _repeat_until_reachable(
+    cluster: Cluster, workloads: pod_keys.Workloads, timeout_seconds: int, action: Callable[[], T]
+) -> T:
     deadline, reported = time.monotonic() + timeout_seconds, ""
     while True:
         try:
             _require_running_pods(cluster, workloads)
-            with open_mirror(cluster) as data:
-                _require_same_modules(data, workloads)
-                state = read_domain(DomainDocumentLocation(data=data)).state
-                keys = pod_keys.fetch_pod_keys(cluster, workloads, state, services)
-                changes = plan.plan_changes(state, keys)
-                return state, keys, [*plan.plan_abandonment(state, keys, _fetch_status(data)), *changes]
+            return action()
         except UnreachableError as error:
             if time.monotonic() >= deadline:
                 raise
