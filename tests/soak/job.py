@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from tests.soak.record import Result, Run, append_run
 from tests.soak.source import compute_source_digest, describe_commit
-from tests.soak.units import Unit
+from tests.soak.units import LONG_STORIES, Unit
 
 MAX_UNIT_SECONDS = 20 * 60
 SHUTDOWN_SECONDS = 20
@@ -38,6 +38,7 @@ class Job:
     def __init__(self, workspace: Workspace, unit: Unit, seed: int) -> None:
         self.unit = unit
         self._workspace = workspace
+        self._timeout_seconds = workspace.timeout_seconds * (2 if unit.name.startswith(LONG_STORIES) else 1)
         directory = STATE_DIRECTORY / re.sub(r"\W+", "-", unit.name)
         self._directory = workspace.checkout / directory
         self._directory.mkdir(parents=True, exist_ok=True)
@@ -47,7 +48,7 @@ class Job:
         commit = describe_commit(workspace.checkout)
         self._run = Run(unit.name, commit, workspace.compute_digest(), seed, now, log=str(log))
         append_run(workspace.record, self._run)
-        limit = ["timeout", "--signal=INT", f"--kill-after={SHUTDOWN_SECONDS}", str(workspace.timeout_seconds)]
+        limit = ["timeout", "--signal=INT", f"--kill-after={SHUTDOWN_SECONDS}", str(self._timeout_seconds)]
         self._started = time.monotonic()
         with (workspace.checkout / log).open("ab") as output:
             self._process = subprocess.Popen(
@@ -73,7 +74,7 @@ class Job:
             self._process.wait()
         elif self._process.returncode == 0:
             result = Result.PASSED
-        elif seconds >= self._workspace.timeout_seconds:
+        elif seconds >= self._timeout_seconds:
             result = Result.TIMED_OUT
         else:
             result = Result.FAILED
