@@ -104,6 +104,7 @@ def record_failures(cluster: Cluster) -> Iterator[list[tuple[float, str]]]:
         outcomes = json.loads(process.communicate()[0])
     assert outcomes
     failed += [(moment, outcome) for moment, outcome in outcomes if outcome != PLAINTEXT]
+    print(f"{len(failed)} of {len(outcomes)} requests failed", *failed, sep="\n")  # noqa: T201 - pytest abridges lists
 
 
 def list_image_tags(cluster: Cluster) -> dict[str, str]:

@@ -235,12 +235,11 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         )
         assert not cluster.nodes.stopped
 
-        with operating.record_failures(cluster) as failed:
+        with operating.record_failures(cluster):
             # Helm passes the rehearsal, and fails when the pods have lost their controllers.
             (cluster.desk / "interrupted").write_text('[ "$1" = --dry-run=server ]')
             assert cluster.attempt("deploy/helm/upgrade-from-0.2 kms sh interrupted").returncode != 0
             cluster.type(script, read_section_commands("Upgrade")[1])
-        print(f"{len(failed)} requests failed, within {failed and failed[-1][0] - failed[0][0]} s")  # noqa: T201
         assert set(list_image_tags(cluster).values()) == {"NEW"}
         moved = {name.removesuffix("-0") if "module" in name else name: one for name, one in before.items()}
         assert operating.list_volumes(cluster) == moved
