@@ -368,11 +368,12 @@ class AuthenticationClient:
         timeout.
         """
         pending, sent_at = service.in_flight[0].pending, service.in_flight[0].sent_at
-        is_overdue = bool(pending) and pending[0].deadline_tick <= self._ticks
-        must_wait = bool(pending) and len(self._ready) == 1
-        return is_overdue or (
-            not must_wait and sent_at + _FAILOVER_TIMEOUT_SECONDS <= asyncio.get_running_loop().time()
-        )
+        if pending and pending[0].deadline_tick <= self._ticks:
+            return True
+        waited = asyncio.get_running_loop().time() - sent_at
+        if len(self._ready) > 1:
+            return waited >= _FAILOVER_TIMEOUT_SECONDS
+        return not pending and waited >= REQUEST_TIMEOUT_SECONDS
 
 
 def _fail_request(pending: _PendingRequest) -> None:

@@ -219,17 +219,18 @@ def test_verdicts_that_do_not_match_the_batch_are_rejected(number: int, size: in
     simulate(story, seed=1)
 
 
-def test_a_service_that_does_not_answer_a_probe_is_disconnected() -> None:
-    """Even if it is the only one that is connected: its host may have vanished, and be back."""
+def test_the_last_service_has_as_long_for_a_probe_as_for_a_request() -> None:
+    """While the other one restarts, a new connection would take a busy host longer than the late answer."""
 
     async def story() -> None:
         network = SingleChannelNetwork()
-        await _connect_client(network, "unix:other")
-        assert network.wire.batches == [0]
-        await asyncio.sleep(1)
+        await _connect_client(network, "unix:restarting")
+        await asyncio.sleep(REQUEST_TIMEOUT_SECONDS - 0.1)
+        assert (network.wire.batches, network.wire.is_closed) == ([0], False)
+        await asyncio.sleep(0.5)
         assert network.wire.is_closed
 
-    simulate(story, seed=1)
+    simulate(story)
 
 
 def test_unsolicited_verdicts_are_rejected() -> None:
