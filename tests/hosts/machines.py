@@ -188,6 +188,8 @@ class ControlGroup:
             for setting in ("cpuset.cpus", "cpuset.mems"):  # in cgroup v1, they start empty, which admits no process
                 if (folder.parent / setting).exists() and (folder / setting).exists():
                     (folder / setting).write_text((folder.parent / setting).read_text())
+            if (folder / "cpu.shares").exists():  # by default, a whole machine weighs as much as one thread outside
+                (folder / "cpu.shares").write_text("4096")
 
     def is_empty(self) -> bool:
         """Whether all its processes have exited."""
