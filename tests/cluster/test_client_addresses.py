@@ -1,7 +1,10 @@
 """The chart lets each service for clients learn their addresses."""
 
+import json
+
 import pytest
 
+from keystead.host.config.pods import PROBE_PORT
 from tests.cluster.rendering import render_chart
 
 pytestmark = pytest.mark.slow
@@ -15,9 +18,11 @@ def test_only_the_chosen_service_trusts_the_proxies(component: str) -> None:
     for name in COMPONENTS:
         pod = found["Deployment", f"keystead-{name}"]["spec"]["template"]["spec"]
         variables = {variable["name"]: variable.get("value") for variable in pod["initContainers"][0]["env"]}
-        assert variables.get("TRUSTED_PROXIES") == ('["192.0.2.0/28","2001:db8::1"]' if name == component else None)
+        proxies = json.loads(variables["POD_VALUES"]).get("trusted_proxies") or []
+        assert proxies == (["192.0.2.0/28", "2001:db8::1"] if name == component else [])
         if name == component:  # the kubelet's own requests have no PROXY header
-            assert "httpGet" not in pod["containers"][0]["readinessProbe"] | pod["containers"][0]["livenessProbe"]
+            for probe in ("readinessProbe", "livenessProbe"):
+                assert pod["containers"][0][probe]["httpGet"]["port"] == PROBE_PORT
 
 
 @pytest.mark.parametrize("proxy", ["0.0.0.0/0", "balancer.example"])
