@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
@@ -57,6 +58,10 @@ def test_status_asks_to_delete_the_first_files_once_all_pods_are_ready(namespace
     assert delete not in namespace.run("status", cwd=tmp_path).stdout
     namespace.put("secrets", "--selector", {})
     assert delete not in namespace.run("status", cwd=tmp_path, pending=["keystead-module-1"]).stdout
+    for never_created in ("keystead-module-1", "keystead-authentication-0"):
+        with patch.dict(namespace.pods):
+            del namespace.pods[never_created]
+            assert delete not in namespace.run("status", cwd=tmp_path).stdout
     assert delete in namespace.run("status", cwd=tmp_path).stdout
     (namespace.directory / "secrets.--selector").unlink()
 

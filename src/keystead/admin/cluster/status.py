@@ -26,6 +26,7 @@ from keystead.host.advice import format_command, select_cluster
 from keystead.host.config import production
 from keystead.host.system import HostClock
 
+_ROLES_WITH_FIRST_FILES: Final = frozenset({service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE})
 _FIRST_FILES_SELECTOR: Final = "app.kubernetes.io/component=first-files"
 
 
@@ -124,7 +125,7 @@ def _find_pod_problems(request: StatusRequest) -> Iterator[Problem]:
         problems = {name: report.problem if report else "does not answer" for name, report in found.reports.items()}
         if reasons := "; ".join(f"{name}: {problem}" for name, problem in problems.items() if problem):
             advice = request.cluster.format_command("logs", pod.name, "--all-containers")
-            if pod.role in {service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE}:
+            if pod.role in _ROLES_WITH_FIRST_FILES:
                 advice += f"; if its volume is new: {format_command('host', 'admit', '--key', 'FILE')}"
             yield Problem(f"in {pod.name}, {reasons}", advice)
         elif not pod.is_ready or not found.reports:
@@ -132,7 +133,8 @@ def _find_pod_problems(request: StatusRequest) -> Iterator[Problem]:
             yield Problem(f"{pod.name} {what}", request.cluster.format_command("describe", "pod", pod.name))
     for service in sorted(request.servers.keys() - {pod.role for pod, _ in request.pods}):
         yield Problem(f"the {service} service has no pod", request.cluster.format_command("describe", "deployments"))
-    # A pod that is not ready may not have copied its files yet.
-    if request.has_first_files and all(pod.is_ready for pod, _ in request.pods):
+    # Until a pod exists and is ready, its Secret may be the only copy of its keys.
+    has_holders = _ROLES_WITH_FIRST_FILES.issubset(pod.role for pod, _ in request.pods)
+    if request.has_first_files and has_holders and all(pod.is_ready for pod, _ in request.pods):
         delete = request.cluster.format_command("delete", "secret", "--selector", _FIRST_FILES_SELECTOR)
         yield Problem("the Secrets with the first files still exist, and a copy of them decrypts keys", delete)
