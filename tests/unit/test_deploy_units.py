@@ -395,3 +395,8 @@ def test_the_backup_writer_has_no_network_and_writes_only_its_two_directories() 
         "backup-writer",
         "full-backups",
     ]
+
+
+def test_the_backup_writer_has_the_priority_of_the_services() -> None:
+    """The coordinator waits only a minute for it to start, also on an overloaded host."""
+    assert not {"Nice", "CPUSchedulingPolicy", "CPUWeight"} & set(parse(BACKUP_WRITER)["Service"])
