@@ -172,6 +172,25 @@ def test_a_host_gets_a_key_store_service(site: Site) -> None:
     old.require_decrypted()
 
 
+def test_status_names_key_stores_that_continuous_backups_miss_until_they_are_in_the_database(site: Site) -> None:
+    site.share_directories("/mnt/backup", "/mnt/archive")
+    host = own_database.create_machine(site, "host-a")
+    init, setup = pages.read_commands("production.md", "3. Set up the host")
+    site.type_command(host, f"{init} --own-database --name host-a --address host-a.example:7601\n{setup}")
+    site.add_serving_host(host)
+    add_key_store_service(site, host)
+    old = make_hsm_ciphertext(site)
+    assert "continuous backups miss" in host.try_run("keystead status --check").stdout
+
+    setting = host.run("grep '^register =' /etc/keystead/authentication.toml")
+    host.prepend("/etc/keystead/keystores.toml", setting.replace("authentication", "keystores"))
+    host.run("systemctl restart keystead-keystores")
+    old.require_decrypted()
+    assert "continuous backups miss" not in host.try_run("keystead status --check").stdout
+    assert own_database.query(host, "SELECT count(*) FROM registers WHERE name = 'key-stores'") == "1"
+    host.run("keystead backup drill --recovery-key recovery.key")
+
+
 def test_the_key_store_service_of_another_host_takes_over(site: Site) -> None:
     """Both have a copy of one token, as two clients of one cluster of HSMs have."""
     site.start_database()

@@ -392,6 +392,7 @@ async def _read_backups(directory: Path, endpoint: Endpoint, services: ServiceFa
             *continuous_status.find_continuous_backup_problems(continuous, directory, command),
             *problems,
             *coverage.find_region_problems(directory, regions, has_automatic_backups=automatic is not None),
+            *(coverage.find_key_store_problems(directory) if continuous else ()),
         ],
         warnings=warnings,
         restore_warnings=continuous_status.find_continuous_backup_warnings(directory),

@@ -7,8 +7,10 @@ from keystead.admin.backup.advice import format_setup_command
 from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
 from keystead.admin.status.next_steps import Problem
 from keystead.backup.state.known_keys import find_keys_on_host
+from keystead.errors import OperatorError
 from keystead.host import service_names
-from keystead.host.config import production
+from keystead.host.config import production, schema
+from keystead.host.config.toml_io import load
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY
 from keystead.host.endpoint import Endpoint
 from keystead.output.formatting import format_command
@@ -51,6 +53,24 @@ def find_region_problems(
         elif report.failure or not report.restorable:
             status = format_command("status", data=data / REGIONS_DIRECTORY / name)
             yield Problem(f"the backups of the region {name} are failing or incomplete", status)
+
+
+def find_key_store_problems(data: Path) -> Iterator[Problem]:
+    """Yield a problem if the key store registry is not in PostgreSQL, although the continuous backup reads it there."""
+    directory = production.find_configuration_directory(data)
+    if directory is None:
+        return
+    file = directory / f"{service_names.KEY_STORE_SERVICE}.toml"
+    try:
+        key_stores = load(file, schema.KeyStoresConfiguration)
+        authentication = load(file.with_stem(service_names.AUTHENTICATION_SERVICE), schema.AuthenticationConfiguration)
+    except OperatorError:  # the host has no such service, or one that reports this error itself
+        return
+    if authentication.register and not key_stores.register:
+        yield Problem(
+            "the list of custom key stores is not in the database, so continuous backups miss its changes",
+            f"set register in {file}; see docs/how-to/custom-key-stores.md",
+        )
 
 
 def find_recovery_key_warnings(data: Path) -> list[str]:

@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl, urlsplit
 import msgspec
 from msgspec.structs import replace
 
+from keystead.admin.backup.status.coverage import find_key_store_problems
 from keystead.admin.domain import files, requests
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host, up
@@ -121,11 +122,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         print_message(f"this host already had the {service_name} service, which keeps its configuration")
     request_full_backup(host.state)
     _report_unapplied_options(host, options)
-    if left_to_operator:
-        print_message(
-            f"next: restart {', '.join(map(systemd_units.format_unit_name, left_to_operator))} one after another, as "
-            "docs/how-to/keep-root-secrets-in-memory.md says"
-        )
+    _report_manual_steps(host, left_to_operator)
     if (
         approval is not None
         and public_key is not None
@@ -135,6 +132,16 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
     if as_json:
         print_json(ServiceReport(service_name, sorted(desired)))
     return ExitStatus.DONE
+
+
+def _report_manual_steps(host: _ExistingHost, modules_to_restart: list[str]) -> None:
+    for problem in find_key_store_problems(host.state):
+        print_message(f"warning: {problem.what}: {problem.next_step}")
+    if modules_to_restart:
+        print_message(
+            f"next: restart {', '.join(map(systemd_units.format_unit_name, modules_to_restart))} one after another, as "
+            "docs/how-to/keep-root-secrets-in-memory.md says"
+        )
 
 
 def _report_unapplied_options(host: _ExistingHost, options: HostOptions) -> None:

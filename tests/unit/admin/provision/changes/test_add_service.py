@@ -108,6 +108,18 @@ def test_manual_configuration_edits_are_preserved() -> None:
     assert (folder / "metrics.toml.former").read_text() == inline
 
 
+def test_key_stores_that_continuous_backups_would_miss_are_reported(capsys: pytest.CaptureFixture[str]) -> None:
+    root = make_host("host")
+    (root / "etc/keystead/key-stores.toml").touch()
+    assert run_add_service(root, "keystores") == 0
+    assert "continuous backups miss" in capsys.readouterr().err
+
+    file = root / "etc/keystead/keystores.toml"
+    file.write_text(f'register = "{DATABASE}"\n{file.read_text()}')
+    assert run_add_service(root, "keystores") == 0
+    assert "continuous backups miss" not in capsys.readouterr().err
+
+
 def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> None:
     root = make_host("host", *OPTIONS["storage"])
     module = root / "etc/keystead/module-1.toml"
