@@ -29,6 +29,8 @@ BUCKET_ENVIRONMENT = {
 FORWARDER = Path(__file__).with_name("forwarding.py")
 S3_COMMAND = "env $(cat bucket.env) aws s3"
 _ENFORCE_RESTRICTED_PODS = "kubectl label namespace kms pod-security.kubernetes.io/enforce=restricted"
+DEFAULT_CPU_REQUESTS = "--set coordinator.resources.requests.cpu=100m,link.resources.requests.cpu=50m"
+"""The requests of ``install_last_release`` can leave no room on the only node that can run the backup job."""
 PLAIN_INIT = (
     "keystead init --layout kubernetes --root keystead-objects --no-strict --operator-key operator_key "
     "--credentials credentials --tls-name keystead.kms.svc --database postgresql://keystead@db.example/keystead"

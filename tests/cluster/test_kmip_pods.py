@@ -37,9 +37,7 @@ def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_
         "| keystead kmip add-to-kubernetes /dev/stdin --output kmip-objects"
     )
     *approving, enable = cluster.type(write_objects).splitlines()
-    # The requests that the last release needed would leave no room on the node to which the backup job is bound.
-    requests = "coordinator.resources.requests.cpu=100m,link.resources.requests.cpu=50m"
-    upgraded = f"image=REGISTRY/keystead:NEW,{requests} --timeout 15m"
+    upgraded = f"image=REGISTRY/keystead:NEW {operating.DEFAULT_CPU_REQUESTS} --timeout 15m"
     cluster.type(pages.substitute(enable, {"kmip.enabled=true": upgraded}))
     cluster.type(read_section_commands("Upgrade")[-1])  # finishes it, which encrypted backups need
 

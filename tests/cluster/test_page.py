@@ -188,7 +188,7 @@ def test_the_last_release_is_upgraded_while_it_serves_and_then_fetches_keys_thro
     before = operating.list_volumes(cluster)
     begin, wait, go_on, wait_again, finish = read_section_commands("Upgrade")
     with operating.record_failures(cluster) as failed:
-        cluster.type(f"{begin} {prepare_fetcher_options(cluster)}", wait)
+        cluster.type(f"{begin} {operating.DEFAULT_CPU_REQUESTS} {prepare_fetcher_options(cluster)}", wait)
         assert [name for name, version in list_image_tags(cluster).items() if version != "NEW"] == [MODULES[0]]
         cluster.type(go_on, wait_again, finish)
     assert failed == []
