@@ -84,3 +84,11 @@ def test_a_value_of_a_future_chart_gets_its_default(run, tmp_path):
     with (future / "templates" / "common.yaml").open("a") as template:
         template.write("\n---\napiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {{ .Values.modules.future.name }}\n")
     assert ("ConfigMap", "default") in upgrade(run, future, "--reuse-values")
+
+
+def test_an_upgrade_that_drops_the_values_is_refused(run):
+    run("helm", "install", "keystead", CHART, "--set=image=registry.example/keystead:1")
+    with pytest.raises(AssertionError, match="add --reset-then-reuse-values, or --set image=keystead:latest"):
+        upgrade(run, CHART, "--set=events.enabled=true")
+    upgrade(run, CHART, "--set=events.enabled=true", "--reset-then-reuse-values")
+    upgrade(run, CHART, "--set=image=keystead:latest")

@@ -26,6 +26,10 @@
 {{- end }}
 
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "keystead-coordinator" }}
+{{- $image := (first .spec.template.spec.containers).image }}
+{{- if and (eq $.Values.image "keystead") (ne $image "keystead") }}
+{{- fail (printf "this would replace the image %s by the default, and may drop your other values: add --reset-then-reuse-values, or --set image=keystead:latest if you mean that image" $image) }}
+{{- end }}
 {{- $installed := int64 .spec.template.spec.securityContext.runAsUser }}
 {{- $wanted := int64 (include "keystead.user" (list $ 7602)) }}
 {{- if ne $installed $wanted }}
