@@ -123,7 +123,11 @@ def list_volumes(cluster: Cluster) -> dict[str, str]:
 
 @contextmanager
 def running_bucket(cluster: Cluster) -> Iterator[None]:
-    """Run an object store with the bucket ``kept``; the file ``bucket.env`` is for its clients."""
+    """Run an object store with the bucket ``kept``; the files ``bucket.env`` and ``s3.toml`` are for its clients."""
+    (cluster.desk / "s3.toml").write_text(
+        f'access_key_id = "{object_store.ACCESS_KEY}"\nsecret_access_key = "{object_store.SECRET}"\n'
+        f'endpoint = "{BUCKET_ENVIRONMENT["AWS_ENDPOINT_URL_S3"]}"\n'
+    )
     (cluster.desk / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in BUCKET_ENVIRONMENT.items()))
     with object_store.running_object_store(cluster.desk.parent / "bucket", MACHINE_ADDRESS):
         poll_until(lambda: cluster.attempt(f"{S3_COMMAND} mb s3://kept").returncode == 0, "the bucket")

@@ -5,11 +5,10 @@ from pathlib import Path
 import yaml
 
 from keystead.host.config.schema import KMIP_PORT
-from tests import object_store
 from tests.acceptance.kmip_setup import KmipClientFiles
 from tests.cluster import operating
 from tests.cluster.cluster import Cluster
-from tests.cluster.operating import BUCKET_ENVIRONMENT, BUCKET_PORT, NAMESPACED_KUBECTL
+from tests.cluster.operating import BUCKET_PORT, NAMESPACED_KUBECTL
 from tests.hosts import pages
 from tests.life.story import PROFILE
 
@@ -43,10 +42,6 @@ class KubernetesLayout:
             "networkPolicy": {"archive": {"port": BUCKET_PORT}, "upload": {"port": BUCKET_PORT}},
         }
         self._set_values()
-        (cluster.desk / "s3.toml").write_text(
-            f'access_key_id = "{object_store.ACCESS_KEY}"\nsecret_access_key = "{object_store.SECRET}"\n'
-            f'endpoint = "{BUCKET_ENVIRONMENT["AWS_ENDPOINT_URL_S3"]}"\n'
-        )
 
     def install(self) -> tuple[Path, KmipClientFiles]:
         founding = f"--kmip --kmip-tls-name {_KMIP_NAME}"

@@ -58,6 +58,7 @@ KEY_STORE_BACKENDS_FILE: Final = CONFIGURATION_DIRECTORY / "key-stores.toml"
 """The operator's description of HSM clusters and proxies. The key store service's unit starts only if it exists."""
 KEY_STORE_SERVICE_PUBLIC_KEY_FILE: Final = CONFIGURATION_DIRECTORY / "keystores.pub"
 """Public key of the key store service, for the modules and the authentication service."""
+URL_PARAMETERS_WITH_FILE_PATHS: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
 LINK_PORT: Final = 7601
 STORAGE_PORT: Final = 7680
 IDENTITY_PORT: Final = 7690
@@ -255,6 +256,17 @@ def add_credentials_to_url(url: str, directory: Path | None) -> str:
         return builtin_database.build_client_url(directory)
     mark = "&" if "?" in url else "?"
     return url if directory is None else f"{url}{mark}passfile={directory / PASSWORD_FILE}"
+
+
+def strip_files_from_url(url: str) -> str:
+    """Return a database URL for pods, which have none of this computer's files."""
+    address, _, query = url.partition("?")
+    parameters = [
+        parameter
+        for parameter in query.split("&")
+        if parameter.partition("=")[0] not in {"passfile", *URL_PARAMETERS_WITH_FILE_PATHS}
+    ]
+    return f"{address}?{'&'.join(parameters)}".removesuffix("?")
 
 
 def strip_credentials_from_url(url: str) -> str:

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import shlex
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import redirect_stdout
@@ -21,6 +22,7 @@ from keystead.backup.full.scratch import create_scratch
 from keystead.bootstrap.pod.volumes import read_files, write_files
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UsageError
 from keystead.host import service_names, terminal
+from keystead.host.advice import format_command
 from keystead.host.config import pods, production, toml_io
 from keystead.host.data_directory import INSTALLATION_FILE, SQLITE_FILE
 from keystead.persistence.engines import copying, engine, sqlite
@@ -67,12 +69,14 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
         modules = _renumber_modules(data)
         for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
             write_files(data / service, password)
+        url = production.strip_files_from_url(destination.database)
         items = [
             objects.prepare_backups(data, [identity]),
-            *kubernetes.build_config_maps(data, _use_database(stored.configuration, destination.database)),
+            *kubernetes.build_config_maps(data, _use_database(stored.configuration, url)),
             *_build_secrets(stored, password),
             *_build_first_files(data, modules),
         ]
+        commands = list(_list_next_commands(destination.cluster, data, modules))
         _fill_database(data, destination.database)  # last, because it is the only change
     namespace = destination.cluster.namespace
     for item in items:
@@ -80,12 +84,32 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
     items.insert(0, {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
     terminal.print_json({"apiVersion": "v1", "kind": "List", "items": items})
     terminal.print_message(
-        f"next: create the bucket's Secret, and install the chart with modules.count={len(modules)}; see {_GUIDE}",
-        f"the pods use {engine.format_display_name(destination.database)}, unless you set database.url",
+        f"the pods use {engine.format_display_name(url)}, unless you set database.url",
         f"new backups open only with {destination.recovery_key}",
         "for a rehearsal, set another backup.target, archiver.destinations and database.url than the original has",
     )
+    for service in pods.OPTIONAL_POD_SERVICES:
+        if pods.format_host_name(service) in stored.secrets:  # also if it had been switched off
+            terminal.print_message(f"the {service} service is restored, but runs only with {service}.enabled=true")
+    terminal.print_message(
+        "next: put your values into values.yaml, at least image, backup.target and any database.authority, and run:",
+        *commands,
+    )
     return terminal.ExitStatus.DONE
+
+
+def _list_next_commands(cluster: Cluster, data: Path, modules: tuple[str, ...]) -> Iterator[str]:
+    """Yield the rest of the restore. ``status`` says when the first files can be deleted."""
+    yield cluster.format_command("create", "secret", "generic", "keystead-bucket", "--from-file", "s3.toml")
+    options = shlex.join("--kube-context" if word == "--context" else word for word in cluster.options)
+    values = f"--values values.yaml --set modules.count={len(modules)}"
+    install = f"helm install keystead deploy/helm/keystead {options} {values}"
+    if all(read_files(data / module) for module in modules):
+        yield f"{install} --wait --timeout 10m"
+    else:
+        yield install
+        yield format_command("host", "admit", "--key", "FILE")
+    yield format_command("status", "--check")
 
 
 def _check_destination(destination: Destination) -> None:
@@ -145,7 +169,7 @@ def _build_first_files(data: Path, modules: tuple[str, ...]) -> Iterator[dict[st
         if files:
             yield kubernetes.build_first_files(service, files)
         else:
-            terminal.print_message(f"the backup lacks {service}, which needs an admission: {pods.ADMISSION_ADVICE}")
+            terminal.print_message(f"the backup lacks {service}, whose pod is ready only after an admission")
 
 
 def _fill_database(data: Path, url: str) -> None:

@@ -33,7 +33,6 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.server_certificates import create_server_certificate
 
 KUBERNETES_OBJECTS_FILE: Final = "keystead.json"
-_URL_PARAMETERS_WITH_FILE_PATHS: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
 """Query parameters of a database URL whose values are file paths."""
 _NETWORK_DROP_IN_PATH: Final = "/etc/systemd/system/keystead-{name}.service.d/network.conf"
 CONFIG_FILE_HEADER_COMMENT: Final = (
@@ -341,7 +340,7 @@ DEPLOYMENT_TARGETS: Final[Mapping[production.DeploymentLayout, DeploymentTarget]
 def _check_database_files(database: str, root: Path) -> None:
     """Raise OperatorError unless the files named in a database URL exist on the host."""
     for option, values in parse_qs(urlsplit(database).query).items():
-        for path in map(Path, values if option in _URL_PARAMETERS_WITH_FILE_PATHS else ()):
+        for path in map(Path, values if option in production.URL_PARAMETERS_WITH_FILE_PATHS else ()):
             if not path.is_absolute():
                 raise UsageError(
                     f"{path} is relative, but the services run in another directory",

@@ -52,6 +52,17 @@ def test_a_restored_directory_without_one_module_becomes_objects(pods, site):
     objects = restore(site, create_database(), "restored")
     assert "keystead-module-1-first-files" not in objects
     assert "the backup lacks module-1" in site.messages
+    assert "keystead --namespace kms host admit" in site.messages
+    assert "--wait" not in site.messages
+
+
+def test_pods_get_no_path_of_the_operators_computer(pods, site):
+    pods.start()
+    url = create_database()
+    local = f"{url}{'&' if '?' in url else '?'}sslmode=disable&sslrootcert=local.crt"
+    configuration = restore(site, local)["keystead-configuration"]
+    assert "sslmode=disable" in configuration["coordinator.toml"]
+    assert "local.crt" not in str(configuration)
 
 
 def test_a_namespace_with_volumes_is_left_alone(pods, site):
