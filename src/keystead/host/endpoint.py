@@ -309,7 +309,7 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
     except (FileNotFoundError, NotADirectoryError):
         raise NotFoundError(
             f"there is no Keystead installation in {data}",
-            f"start one with {format_command('up')}, or name its directory with --data; "
+            f"start one with {format_command('up')}, or name its directory with --data, or its pods with --namespace; "
             "for production, see keystead init --help",
         ) from None
 

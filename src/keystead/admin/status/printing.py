@@ -46,7 +46,8 @@ def print_status(report: StatusReport, data: Path) -> None:
         return
     in_progress = f", installing {report.domain.installing} ({report.domain.stage})" if report.domain.installing else ""
     console.print(f"domain     version {report.domain.version}{in_progress}, id {report.domain.id[:16]}")
-    troubled = [entry for entry in report.modules if entry.state != "live" or entry.trouble]
+    # A module without a name is not a member, and so serves nothing.
+    troubled = [entry for entry in report.modules if entry.state != "live" or entry.trouble or not entry.name]
     console.print(f"modules    {len(report.modules)}, {len(report.modules) - len(troubled)} of them live")
     disconnected_prefixes = tuple(f"{entry.name}-module-" for entry in report.hosts if not entry.connected)
     # The modules of a disconnected host are not listed, because the host is the problem.

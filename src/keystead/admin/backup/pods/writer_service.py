@@ -103,7 +103,8 @@ class WriterService:
         target, file = self._values.target, self._root / _BUCKET_FILE
         if "://" in target and not file.exists():
             raise NotFoundError(
-                f"{target} needs credentials", f"put {file.name} into the Secret of backup.bucketSecret"
+                f"{target} needs credentials",
+                f"put {file.name} into the Secret keystead-bucket, or the one in backup.bucketSecret",
             )
         s3 = read_s3_settings(file if file.exists() else None)
         return BackupSettings(secret.stream_key, target, s3, HostClock().now(), origin=identify_origin(self._data))

@@ -49,6 +49,7 @@ def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: in
     request = None
     try:
         _install_changes(cluster, state, changes, approval, timeout_seconds)
+        print_message("adding any new volumes to the backups; if this is interrupted, repeat the command")
         # An update that has waited for the admitted pod now restarts the others.
         _repeat_until_reachable(cluster, workloads, timeout_seconds, partial(pin_new_volumes, cluster))
     except SignaturesMissingError as missing:

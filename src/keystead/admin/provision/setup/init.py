@@ -85,7 +85,7 @@ def initialize_host(
             root_user = endpoint.read_credentials(incoming.path)
             if root_user is not None and credentials is not None:
                 _write_credentials(credentials, root_user)
-            _print_report(_build_report(host, keys, root_user, credentials), as_json=as_json)
+            _print_report(_build_report(host, keys, root_user, credentials), has_pods=has_pods, as_json=as_json)
             production_host.remove_staging_directory(incoming)
             report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
         production_host.warn_about_unencrypted_disks(options)
@@ -279,7 +279,7 @@ def _write_credentials(path: Path, credentials: endpoint.RootCredentials) -> Non
     _ensure_secret(path, text.encode())
 
 
-def _print_report(report: InitReport, *, as_json: bool) -> None:
+def _print_report(report: InitReport, *, has_pods: bool, as_json: bool) -> None:
     if as_json:
         print_json(report)
         return
@@ -299,7 +299,9 @@ def _print_report(report: InitReport, *, as_json: bool) -> None:
         print_message("the operator's key governs the domain: move it to a safe place on another host")
     elif keys:
         print_message("these keys govern the domain: give each to its owner, and keep none of them on this host")
-    if keys:
+    if has_pods:
+        print_message("apply the objects with a new --namespace, and install the chart: see docs/how-to/kubernetes.md")
+    elif keys:
         print_message(
             f"{format_command('status')} shows how to test a copy and delete the key here, and what else the host lacks"
         )

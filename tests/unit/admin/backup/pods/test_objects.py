@@ -27,7 +27,8 @@ def read_secret_files(objects):
 @pytest.mark.slow
 def test_a_new_installation_is_ready_for_backups(tmp_path):
     command = [*get_keystead_command(), *INIT.split(), "--database", "postgresql://keystead@db.example/keystead"]
-    subprocess.run(command, cwd=tmp_path, check=True)
+    messages = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True).stderr
+    assert "status --data" not in messages
     identity = read_recovery_key(tmp_path / "recovery.key")
     files = read_secret_files((tmp_path / "objects/keystead.json").read_text())
     secret = msgspec.json.decode(files[keys.SECRET_FILE], type=keys.WriterSecret)
