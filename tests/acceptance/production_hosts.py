@@ -106,7 +106,7 @@ class ProductionHost:
             (run / path.stem).mkdir(exist_ok=True)
 
     def kill(self) -> None:
-        """Kill all its services at once."""
+        """Kill all its services at once. Forked ones end a moment later, and can write files until then."""
         for process in self.processes.values():
             process.send_signal(signal.SIGKILL)
         for process in self.processes.values():

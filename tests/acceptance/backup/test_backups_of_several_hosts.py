@@ -33,7 +33,7 @@ class Installation:
 
     def __init__(self, stack):
         self.stack = stack
-        self.folder = Path(stack.enter_context(TemporaryDirectory()))
+        self.folder = Path(stack.enter_context(TemporaryDirectory(ignore_cleanup_errors=True)))
         self.key = str(self.folder / "operator_key")
         self.database = stack.enter_context(running_server()).format_url()
         self.hosts = []

@@ -26,7 +26,7 @@ def add_domain_key(host: ProductionHost, key: str) -> None:
 
 def test_keys_users_and_domain_keys_from_after_the_backup_survive() -> None:
     url = get_postgresql_server().format_url(get_postgresql_server().create_database())
-    with TemporaryDirectory() as name, ExitStack() as stack:
+    with TemporaryDirectory(ignore_cleanup_errors=True) as name, ExitStack() as stack:
         folder = Path(name)
         lost, new = ProductionHost(folder / "a"), ProductionHost(folder / "b")
         stack.callback(lost.kill)

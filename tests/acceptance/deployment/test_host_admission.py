@@ -35,7 +35,7 @@ class Host(ProductionHost):
 
 @pytest.fixture
 def hosts() -> Iterator[list[Host]]:
-    with TemporaryDirectory() as folder, ExitStack() as stack:
+    with TemporaryDirectory(ignore_cleanup_errors=True) as folder, ExitStack() as stack:
         made = [Host(Path(folder) / name) for name in ("host-a", "host-b")]
         for host in made:
             stack.callback(host.kill)

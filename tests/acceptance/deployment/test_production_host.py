@@ -34,7 +34,7 @@ def database() -> Iterator[str]:
 @pytest.fixture
 def hosts() -> Iterator[list[ProductionHost]]:
     """Return two hosts without files."""
-    with TemporaryDirectory() as folder, ExitStack() as stack:
+    with TemporaryDirectory(ignore_cleanup_errors=True) as folder, ExitStack() as stack:
         made = [ProductionHost(Path(folder) / name) for name in "ab"]
         for host in made:
             stack.callback(host.kill)

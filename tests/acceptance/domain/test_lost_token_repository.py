@@ -1,5 +1,6 @@
 """A coordinator whose token repository was lost or restored from a backup rebuilds it from the published documents."""
 
+import json
 import shutil
 import sqlite3
 import subprocess
@@ -46,6 +47,9 @@ def delete_tokens_after(service: Service, version: int) -> None:
     with suppress(psutil.NoSuchProcess):  # it has noticed the loss, and ended by itself
         coordinator.kill()
     wait_for_service_process(service, "coordinator", other_than=coordinator.pid)
+    wait_until(
+        lambda: json.loads(run_keystead_command("status", "--data", str(service.data), "--json").stdout)["domain"]
+    )
 
 
 def change(service: Service, *words: str) -> None:

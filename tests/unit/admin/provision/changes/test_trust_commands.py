@@ -15,7 +15,7 @@ from keystead.host.certificate_store import read_certificates, read_chains
 from keystead.host.terminal import ExitStatus
 from tests.unit.admin.provision.changes.tls_hosts import ALL, TlsHost
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 # Stands in for ssh. A destination is the root directory of a host.
 OPTIONS = ["--ssh", """sh -c 'eval "$1 --root $0"'""", "--remote-command", f"{sys.executable} -m keystead"]
 
