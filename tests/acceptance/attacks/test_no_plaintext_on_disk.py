@@ -16,6 +16,7 @@ from tests.acceptance.marked_secrets import (
     running_marked_service,
 )
 from tests.acceptance.service import Service
+from tests.programs import require_root
 from tests.simulators.checks.secrecy import list_encodings
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow]
@@ -79,6 +80,7 @@ def test_no_other_process_has_key_material_in_memory(service: Service) -> None:
 
     The same search finds the access key in the front end, so it would find a key.
     """
+    require_root()
     exercise_key_material(service.create_client())
     outermost = service.process.pid
     for pid in (outermost, *(service.find_process(name).pid for name in NON_MODULE_SERVICES)):

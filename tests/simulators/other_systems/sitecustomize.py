@@ -101,6 +101,7 @@ if PLATFORM == "darwin":
 
     fcntl.F_FULLFSYNC = fcntl.F_GETFD  # a command that exists here
 else:
+    os.supports_dir_fd.clear()  # shutil then deletes directories as it does on Windows
     # On Linux, these parts of the standard library need what is removed below.
     import asyncio  # noqa: F401
     import concurrent.futures.thread  # noqa: F401

@@ -9,6 +9,7 @@ from keystead.errors import RepositoryUnavailable
 from keystead.persistence.engines import postgresql
 from keystead.persistence.engines.copying import copy_to_sqlite
 from keystead.persistence.engines.engine import open_database_context
+from tests.programs import require_root
 from tests.simulators.database_relay import DatabaseRelay
 
 pytestmark = pytest.mark.slow
@@ -32,6 +33,7 @@ def test_a_query_survives_a_partition_while_the_driver_closes_an_old_statement(s
 
 
 def test_the_copy_for_a_full_backup_fails_if_its_connection_is_dead(server, tmp_path, monkeypatch):
+    require_root()  # some kernels let only root attach the packet filter
     monkeypatch.setattr(postgresql, "KEEPALIVE_INTERVAL_SECONDS", 1)
     monkeypatch.setattr(postgresql, "DEAD_CONNECTION_SECONDS", 2)
     relay = DatabaseRelay(server, lambda message: b"FROM key_tokens" in message, answers_keepalives=False)
