@@ -40,7 +40,7 @@ class Cluster(msgspec.Struct, frozen=True):
         file.write_text(token)
         mine = {"AWS_ROLE_ARN": role, "AWS_WEB_IDENTITY_TOKEN_FILE": str(file), "AWS_EC2_METADATA_DISABLED": "true"}
         given = {name: value for name, value in self.service.environment.items() if "ACCESS_KEY" not in name}
-        return given | mine
+        return given | mine | {"HOME": str(self.folder)}  # where the AWS CLI caches sessions
 
 
 def make_pod_claims(**changed: Any) -> dict[str, Any]:
