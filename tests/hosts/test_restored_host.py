@@ -73,9 +73,10 @@ def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site
     (removing,) = re.findall(r"on your computer: (.*\S)", asked.stdout)
     laptop.run(pages.substitute(removing, {"HOST": "host-c.example", "FILE": "operator_key --yes"}))
     host.run("keystead host grow --name host-b --address host-c.example:7601")
-    wait_for_archived_file(add_host(site, host, "host-d"))
-    site.wait_until_served("host-d")
-    old.require_decrypted()
+    added = add_host(site, host, "host-d")
+    site.add_serving_host(added)
+    old.require_decrypted()  # until then, the added host has no event to archive
+    wait_for_archived_file(added)
 
 
 def test_a_surviving_database_is_adopted_with_a_key_that_no_backup_has(site: Site) -> None:
