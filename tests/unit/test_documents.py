@@ -164,6 +164,17 @@ def test_the_files_and_tests_on_the_page_for_auditors_exist(column: int, directo
     assert [name for name in named if not (ROOT / directory / name).exists()] == []
 
 
+def test_each_claim_for_auditors_names_the_unit_tests_of_its_files():
+    page = (ROOT / "docs" / "explanation" / "auditing-the-code.md").read_text()
+    claims = re.findall(r"^\| (`.+) \| .+ \| (`.+) \|$", page, re.MULTILINE)
+    assert claims
+    for files, tests in claims:
+        named = tuple(re.findall(r"`([^`]+)`", tests))
+        for file in map(Path, re.findall(r"`([^`]+)`", files)):
+            unit_test = f"unit/{file.parent}/test_{file.name}"
+            assert unit_test.startswith(named) or not (ROOT / "tests" / unit_test).exists()
+
+
 def test_the_architecture_page_names_the_code_of_each_service():
     """Since operators know some services by other names."""
     section = (ROOT / "ARCHITECTURE.md").read_text().partition("\n## Source tree")[2].partition("\n## ")[0]
