@@ -105,7 +105,7 @@ lock: $(PROGRAMS)/.installed ## resolve the newest allowed dependencies and writ
 	cd tools/biome && ../../$(PROGRAMS)/bin/node ../../tests/clients/drop_funding_links.js
 	@! grep -n '://' requirements/*.lock tests/clients/package-lock.json tools/biome/package-lock.json
 
-development: $(VENV)/.installed-dev
+development: $(VENV)/.installed-dev ## install pytest and the linters too, to run single tests with .venv/bin/pytest FILE
 
 kubernetes: $(KUBERNETES)/.installed
 
