@@ -110,10 +110,14 @@ function renderSecondLine(content) {
     return h("div", {}, h("small", {}, content));
 }
 
+function renderAccessKey(accessKey) {
+    return h("code", { class: "nowrap" }, link(["events"], { accessKey, kind: "all" }, accessKey));
+}
+
 function listColumns({ keyId: _, ...filter }) {
     const renderCaller = ({ user, caller, accessKey }) => [
         h("div", {}, user ? link(["events"], { ...filter, caller: user }, caller) : caller),
-        accessKey && renderSecondLine(link(["events"], { accessKey, kind: "all" }, accessKey)),
+        accessKey && renderSecondLine(renderAccessKey(accessKey)),
     ];
     const renderOperation = ({ name, subject }) => [
         breakableName(name),
