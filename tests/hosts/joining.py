@@ -67,6 +67,17 @@ def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None
     site.add_serving_host(host)
 
 
+def share_settings(site: Site, host: Machine, source: Machine) -> None:
+    """Carry the settings from ``source`` to a host that has joined, without SSH."""
+    requesting, sending, receiving = pages.read_commands(PAGE, "Share the settings")
+    requested = site.type_command(host, requesting)
+    host.copy("settings", source)
+    sent = site.type_command(source, pages.substitute(sending, {"SHA256:...": find_fingerprint(requested)}))
+    source.copy("settings.age", host)
+    source.run("rm settings settings.age")
+    site.type_command(host, pages.substitute(receiving, {"SHA256:...": find_fingerprint(sent)}))
+
+
 def find_fingerprint(printed: str) -> str:
     """Return the first fingerprint in the output of a command."""
     return re.findall(r"SHA256:[\w+/]+", printed)[0]

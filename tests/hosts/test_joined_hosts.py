@@ -24,7 +24,12 @@ def test_three_hosts_are_set_up_as_documented_and_survive_a_power_cut(site: Site
     print(f"{len(site.typed)} commands and {time.monotonic() - begun:.0f} s to the first Encrypt")  # noqa: T201
     assert len(site.typed) == 12
     old = Ciphertext(site)
+    for host in hosts[1:]:
+        wait_for_status(hosts[0], f"the settings of {host.name} differ")
+        joining.share_settings(site, host, hosts[0])
+    site.wait_until_served()
     for host in hosts:
+        wait_until(lambda host=host: "differ" not in host.try_run("keystead status").stdout)
         told = wait_for_status(host, "4, 4 of them live")
         assert "3, all connected" in told
         summary, _, _checklist = told.partition("missing:")
