@@ -14,6 +14,7 @@ from keystead.backup.full.archive import unpack_archive
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import find_seaweedfs_executable
 from tests.acceptance.object_cleanup import Backend
+from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.s3_model.targets import reclaim_space
 from tests.acceptance.service import Service, run_keystead_command, running_keystead
 from tests.cluster.control_plane import poll_until
@@ -21,8 +22,6 @@ from tests.forking.programs import allow_forked_services
 
 pytestmark = pytest.mark.slow
 OPTIONS = ("--storage", "--storage-port", "0")
-RESTART_RETRIES = {"total_max_attempts": 10, "mode": "standard"}
-"""Retries of clients that go on while the object store starts again."""
 
 
 @pytest.mark.real_processes
@@ -32,13 +31,13 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
     A program that the operator supplies then reads the same objects.
     """
     with running_keystead(tmp_path / "data", *OPTIONS) as service:
-        client = service.create_s3_client(retries=RESTART_RETRIES)
+        client = service.create_s3_client()
         client.create_bucket(Bucket="documents")
         client.put_object(Bucket="documents", Key="first", Body=b"before")
         former = service.find_object_store()
         former.kill()
         service.wait_for_line("object-store ended (signal 9) and is started again")
-        client.put_object(Bucket="documents", Key="second", Body=b"after")
+        retry_until_success(lambda: client.put_object(Bucket="documents", Key="second", Body=b"after"))
         family = psutil.Process(service.process.pid).children(recursive=True)
         assert service.find_object_store() in family
         service.process.kill()
@@ -47,9 +46,11 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
     supplied.symlink_to(find_seaweedfs_executable())
     with allow_forked_services(), running_keystead(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
         assert service.find_object_store().cmdline()[0] == str(supplied)
-        client = service.create_s3_client(retries=RESTART_RETRIES)
+        client = service.create_s3_client()
         reclaim_space(service)
-        found = [client.get_object(Bucket="documents", Key=name)["Body"].read() for name in ("first", "second")]
+        found = retry_until_success(
+            lambda: [client.get_object(Bucket="documents", Key=name)["Body"].read() for name in ("first", "second")]
+        )
     assert found == [b"before", b"after"]
 
 
@@ -70,7 +71,7 @@ def test_the_ports_of_the_object_store_stay_reserved_while_it_restarts(tmp_path)
         finally:
             supervisor.resume()
         service.wait_for_line("object-store ended (signal 9) and is started again")
-        assert service.create_s3_client(retries=RESTART_RETRIES).list_buckets()["Buckets"] == []
+        assert retry_until_success(service.create_s3_client().list_buckets)["Buckets"] == []
 
 
 @pytest.mark.real_processes("storage")
