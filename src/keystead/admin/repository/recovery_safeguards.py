@@ -111,6 +111,8 @@ def suggest_deleting(saved: Path) -> None:
 
 def save_database(data: Path, directory: Path) -> Path:
     """Copy the database durably to a new SQLite file in a directory, and return the file; raises OperatorError."""
+    # A pod has only one volume, so --namespace refuses the option.
+    alternative = " on the coordinator's volume" if is_cluster_selected() else ", or choose another one with --save-in"
     try:
         directory.mkdir(mode=0o700, exist_ok=True)
         directory = resolve_private_directory(directory)
@@ -124,10 +126,10 @@ def save_database(data: Path, directory: Path) -> Path:
         fsync_directory(directory)
         fsync_directory(directory.parent)
     except ForbiddenError as error:
-        raise ForbiddenError(error.problem, "choose a private directory with --save-in") from None
+        raise ForbiddenError(error.problem, f"make the directory private{alternative}") from None
     except OSError as error:
         raise OperatorError(
             f"cannot save the database in {directory}, so nothing was recovered: {error.strerror}",
-            "free some space, or choose another directory with --save-in",
+            f"make room for the directory{alternative}",
         ) from None
     return saved
