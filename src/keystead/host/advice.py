@@ -15,6 +15,8 @@ import msgspec
 
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
+SHARING_WITHOUT_SSH: Final = "without SSH, see docs/how-to/join-hosts.md#share-the-settings"
+
 # Which options a command takes, by its first words. A test compares these lists with the parser.
 _COMMANDS_WITHOUT_INSTALLATION: Final = (
     *("access import", "backup keygen", "backup verify", "client-model", "health", "help", "host emergency"),

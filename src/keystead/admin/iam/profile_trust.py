@@ -9,7 +9,7 @@ from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
 from keystead.errors import ForbiddenError
 from keystead.host import certificate_store
-from keystead.host.advice import format_command, format_remote_command
+from keystead.host.advice import SHARING_WITHOUT_SSH, format_command, format_remote_command
 from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.listener import is_name_covered
@@ -53,6 +53,7 @@ def _warn_of_other_hosts(data: Path) -> None:
         print_message(
             f"warning: the profile may fail on {', '.join(hosts)}, where the trust file differs",
             f"name all hosts in: {format_remote_command('host', 'trust', 'share', 'HOST...')}",
+            SHARING_WITHOUT_SSH,
             f"then give the client {production.TRUST_FILE} as its ca_bundle",
         )
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from keystead.core.protocols.links import SETTINGS_SERVICE_NAME
 from keystead.errors import OperatorError
-from keystead.host.advice import format_command, format_remote_command
+from keystead.host.advice import SHARING_WITHOUT_SSH, format_command, format_remote_command
 from keystead.host.config import other_hosts, production, shared_fields
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.transport.monitoring import read_reports_from_processes
@@ -48,7 +48,8 @@ def describe_differences(differing: Mapping[str, list[str]]) -> list[str]:
     for host, differences in differing.items():
         command = sharing if all(map(is_about_trust, differences)) else copying
         listed = ", ".join(differences)
-        warnings.append(f"the settings of {host} differ from this host's: {listed}; next, on your computer: {command}")
+        advice = f"next, on your computer ({SHARING_WITHOUT_SSH}): {command}"
+        warnings.append(f"the settings of {host} differ from this host's: {listed}; {advice}")
     return warnings
 
 

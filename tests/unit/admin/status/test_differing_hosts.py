@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from keystead.admin.status.differing_hosts import compare_with_hosts
+from keystead.admin.status.differing_hosts import compare_with_hosts, describe_differences
 from keystead.host.config import other_hosts, production, shared_fields, toml_io
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork
@@ -38,3 +38,9 @@ def test_shared_settings_are_compared_and_those_of_one_host_are_not(tmp_path, mo
 
     expected = ["the events service runs only here", "most_keys in cryptography.toml", "certificates in trust.pem"]
     assert asyncio.run(compare()) == {"b": expected}
+
+
+def test_every_warning_names_the_way_without_ssh():
+    trust, other = describe_differences({"b": ["certificates in trust.pem"], "c": ["most_keys in cryptography.toml"]})
+    for warning in (trust, other):
+        assert "without SSH, see docs/how-to/join-hosts.md#share-the-settings" in warning

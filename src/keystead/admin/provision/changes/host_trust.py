@@ -14,7 +14,7 @@ from keystead.admin.provision.setup.certificate_choice import issue_pairs, plan_
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError
 from keystead.host import certificate_store
-from keystead.host.advice import format_command, format_remote_command
+from keystead.host.advice import SHARING_WITHOUT_SSH, format_command, format_remote_command
 from keystead.host.certificate_store import HTTPS_SERVICES, Certificates, Trust
 from keystead.host.config import production
 from keystead.host.service_names import FRONT_END_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
@@ -100,6 +100,7 @@ def inherit_certificates(root: Path, inherited: Certificates) -> None:
         print_message(
             "warning: this host keeps certificates that the trust file of the other hosts lacks",
             f"name all hosts in: {format_remote_command('host', 'trust', 'share', 'HOST...')}",
+            SHARING_WITHOUT_SSH,
         )
 
 

@@ -66,7 +66,13 @@ def test_a_member_keeps_its_released_certificates(host, tmp_path, capsys):
     inherit_certificates(member.root, read_certificates(host.root))
     assert read_chains(member.root) == before
     assert host.list_accepted(member.read()) == member.list_accepted(member.read()) == ALL
-    assert "host trust share" in capsys.readouterr().err
+    warning = capsys.readouterr().err
+    assert "host trust share" in warning
+    assert "without SSH" in warning
+    for sender, receiver in ((member, host), (host, member)):
+        receiver.run(f"host trust add {sender.root}/etc/keystead/trust.pem")
+        receiver.run(f"host trust add --kmip {sender.root}/etc/keystead/kmip-trust.pem")
+    assert read_trust(member.root) == read_trust(host.root)
 
 
 @pytest.mark.parametrize("command", ["trust renew", "endpoint --tls-name other.example"])
