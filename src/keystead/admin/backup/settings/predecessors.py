@@ -88,4 +88,5 @@ def require_stopped_predecessors(data: Path, settings: state_files.BackupSetting
         print_message(
             f"this host takes the place of the original in {settings.target}",
             "if the original still runs, set this host up with another target",
+            "the original's backups stay until you delete them, and can bring back keys that you shred later",
         )

@@ -23,6 +23,10 @@ def list_backups(data: Path, *, as_json: bool) -> int:
     for region in list_regions_with_backups(data):
         reports += [replace(report, further_region=region.name) for report in _read_reports(region)]
     warn_about_regions_without_backups(data)
+    print_message(
+        "backups of other hosts, including any that this one replaced, are not listed",
+        "this host never deletes them, and they can bring back keys that were shredded later",
+    )
     if as_json:
         print_json(reports)
         return ExitStatus.DONE
