@@ -18,7 +18,7 @@ from keystead.host import listener
 from keystead.host.advice import format_command
 from keystead.host.birth_time import read_birth_time_ns
 from keystead.host.config import production, schema, toml_io
-from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
+from keystead.host.data_directory import CREDENTIALS_FILE, INSTALLATION_FILE, RUN_DIRECTORY
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, STORAGE_SERVICE, locate_operator_key
 from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostDisk
@@ -307,10 +307,15 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
             else "restore the file from a backup",
         ) from None
     except (FileNotFoundError, NotADirectoryError):
+        if (data / INSTALLATION_FILE).exists():
+            raise NotFoundError(
+                f"the installation in {data} has not been started here yet",
+                f"start it with {format_command('up')}; for production, see keystead init --help",
+            ) from None
         raise NotFoundError(
             f"there is no Keystead installation in {data}",
             f"start one with {format_command('up')}, or name its directory with --data, or its pods with --namespace; "
-            "for production, see keystead init --help",
+            "for production, see keystead init --help; if it was lost, see keystead restore --help",
         ) from None
 
 

@@ -92,7 +92,8 @@ def _describe_backup_gap(facts: HostFacts) -> str | None:
     if facts.backups.problems:
         return None
     if facts.backups.automatic is not None:
-        return None if facts.backups.automatic.restorable else "the backups cannot be restored up to now"
+        state = automatic_status.describe_restorability(facts.backups.automatic, facts.backups.continuous)
+        return None if facts.backups.automatic.restorable else f"the backups {state}"
     # The database also knows the backups that jobs and other hosts take.
     last = facts.database.last_backup
     if last is None:

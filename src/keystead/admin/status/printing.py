@@ -91,7 +91,9 @@ def _print_keys_and_backups(report: StatusReport) -> None:
         console.print(f"journal    {journal_reach.describe_journal_reach(report.journal)}")
     backup = full_status.describe_backup(report.backup, HostClock().now())
     if report.automatic_backup is not None:
-        backup = automatic_status.describe_automatic_backups(report.automatic_backup, HostClock().now())
+        backup = automatic_status.describe_automatic_backups(
+            report.automatic_backup, report.continuous_backup, HostClock().now()
+        )
     elif report.lacks_own_backups:
         backup = "none on this host"
     continuous = continuous_status.describe_continuous_backup(report.continuous_backup)

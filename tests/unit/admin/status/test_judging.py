@@ -14,7 +14,7 @@ from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.readiness import MissingItem
 from keystead.admin.status.report import HostReport
 from keystead.core import metrics
-from keystead.core.backup.catalog import DAY_MS
+from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.common_metrics import Sample
 from keystead.core.protocols.coordination import DomainStatus
@@ -51,6 +51,9 @@ DECAYED = {
     "no backup of the last two days": replace(SOUND, now=SOUND.now + 1),
     "cannot be restored": replace(
         SOUND, backups=BackupFacts(automatic=AutomaticBackupReport(target="", recipients=[]))
+    ),
+    "without the coordinator's report": replace(
+        SOUND, backups=BackupFacts(automatic=AutomaticBackupReport(target="", recipients=[], proof=Proof.PROVED))
     ),
     "backups fail": replace(SOUND, backups=BackupFacts(problems=[Problem("backups fail", "")])),
     "backups are off": replace(SOUND, backups=BackupFacts(restore_warnings=["backups are off"])),

@@ -141,7 +141,9 @@ def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Proble
         yield Problem("the backup target has no full backup of the last two days", retry)
 
 
-def describe_automatic_backups(report: AutomaticBackupReport, now: int) -> str:
+def describe_automatic_backups(
+    report: AutomaticBackupReport, continuous: ContinuousBackupReport | None, now: int
+) -> str:
     """Return the text about the last full backup."""
     if report.taken is None:
         return "no full backup yet"
@@ -152,7 +154,16 @@ def describe_automatic_backups(report: AutomaticBackupReport, now: int) -> str:
         text += f", last proved {format_elapsed(report.proved_at, now)} ago"
     if report.also_needs is not None:
         return f"{text}, cannot be restored without {report.also_needs}"
-    return f"{text}, can be restored" if report.restorable else f"{text}, cannot be restored up to now"
+    return f"{text}, {describe_restorability(report, continuous)}"
+
+
+def describe_restorability(report: AutomaticBackupReport, continuous: ContinuousBackupReport | None) -> str:
+    """Say whether the backups restore the present state. Only the coordinator knows what it has yet to ship."""
+    if report.restorable:
+        return "can be restored"
+    if continuous is None and report.proof is Proof.PROVED and report.failure is None:
+        return "cannot be checked up to now without the coordinator's report"
+    return "cannot be restored up to now"
 
 
 def describe_recipients(report: AutomaticBackupReport) -> str:
