@@ -144,6 +144,8 @@ def print_rotation(report: RotationReport) -> None:
                 f"   {usage.refusals} requests, because the domain key is retired; "
                 f"to undo that: {format_command('domain', 'request', 'reinstate-domain-key', usage.domain_key)}",
             )
+    if report.stage == RotationStage.RESEALED.name.lower() and not report.paused and not report.trouble:
+        console.print("the coordinator retires the old domain keys next, by default after a minute")
     _print_domain_key_destruction_advice(report)
 
 

@@ -203,3 +203,9 @@ def test_the_first_step_is_shown_if_there_was_no_rotation(capsys: pytest.Capture
     """The output only names the first command."""
     print_rotation(build_rotation_report(STATUS_WITHOUT_ROTATION))
     assert capsys.readouterr().out == "no domain key has been rotated yet; next: keystead rotation begin\n"
+
+
+@pytest.mark.parametrize("paused", [False, True])
+def test_the_wait_before_retirement_is_explained(capsys, paused):
+    print_rotation(build_rotation_report(msgspec.structs.replace(STATUS, stage="resealed", paused=paused)))
+    assert ("retires the old domain keys next" in capsys.readouterr().out) != paused

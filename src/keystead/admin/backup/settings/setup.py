@@ -141,7 +141,10 @@ def _set_up_region(
     has_ended = newer is not None and newer.end is not None
     keys, policy = _read_choices(data)
     if key is None and (newer is not None or not keys.recipients):
-        raise UsageError("this host has no current recovery key", "name its file with --recovery-key")
+        raise UsageError(
+            "this host has no current recovery key",
+            "name its file with --recovery-key. If the domain has never had one, that file is created",
+        )
     if key is not None and newer is not None:
         keys, policy = reverted_setup.drop_outdated_choices(newer, keys, policy, key.identity)
         if has_ended:

@@ -50,6 +50,7 @@ def test_a_new_host_refuses_a_key_that_opens_no_backup(site, host):
 
 def test_a_restored_host_takes_no_recipient_from_its_backup(host):
     assert "no current recovery key" in fail_to_set_up(restore(host), status=ExitStatus.USAGE)
+    assert "never had one, that file is created" in host.site.messages
 
 
 def test_keygen_on_a_production_host_creates_another_key_only_on_request(site, host, monkeypatch):
