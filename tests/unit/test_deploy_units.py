@@ -400,3 +400,14 @@ def test_the_backup_writer_has_no_network_and_writes_only_its_two_directories() 
 def test_the_backup_writer_has_the_priority_of_the_services() -> None:
     """The coordinator waits only a minute for it to start, also on an overloaded host."""
     assert not {"Nice", "CPUSchedulingPolicy", "CPUWeight"} & set(parse(BACKUP_WRITER)["Service"])
+
+
+@pytest.mark.parametrize(("program", "is_kept"), [("postgres", True), ("keystead", False)])
+def test_the_database_lock_file_is_removed_unless_postgresql_has_its_process_id(tmp_path, program, is_kept):
+    (preparation,) = re.findall(r"ExecStart=/bin/sh -c '(.*) exec ", SERVER.read_text(), re.DOTALL)
+    lock = tmp_path / "postgresql/postmaster.pid"
+    lock.parent.mkdir()
+    (tmp_path / "patroni.yml").touch()
+    taking_the_id = f"printf {program} > /proc/$$/comm; printf '%s\\n' $$ directory > {lock}; "
+    subprocess.run(["/bin/sh", "-c", taking_the_id + preparation.replace("$$", "$")], cwd=tmp_path, check=True)
+    assert lock.exists() == is_kept
