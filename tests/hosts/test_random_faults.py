@@ -113,6 +113,13 @@ def test_service_returns_with_the_host_that_completes_the_majority() -> None:
     require_survival(max(debian.CODENAMES), 0, plan_rounds_with_a_returning_voter())
 
 
+def test_a_standby_without_space_for_its_promotion_gives_way() -> None:
+    power_cut, full = Fault(Kind.POWER_CUT, ("primary",)), Fault(Kind.FULL_DISK, ("synchronous",), "nearly")
+    steps = [InjectStep(full), InjectStep(power_cut), WaitStep(34), HealStep(power_cut)]
+    steps += [RequireServiceStep(find_required_endpoints([full])), HealStep(full)]
+    require_survival(max(debian.CODENAMES), 0, [steps])
+
+
 def test_a_power_cut_loses_unflushed_data_and_a_full_disk_refuses_writes() -> None:
     """Without this, the faults above could be harmless without anybody noticing."""
     with open_site(min(debian.CODENAMES)) as site:

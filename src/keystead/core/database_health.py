@@ -16,6 +16,8 @@ MIN_SAFE_PATRONI_VERSION: Final = "4.0.6"
 MAX_STANDBY_LAG_BYTES: Final = 16 << 20
 MIN_FREE_DISK_BYTES: Final = 128 << 20
 """With less, a disk counts as full: PostgreSQL extends its log by 16 MiB at a time, and etcd by 64 MB."""
+MIN_PROMOTION_DISK_BYTES: Final = 16 << 20
+"""A promotion writes a new segment of the log."""
 
 
 class PatroniInfo(msgspec.Struct, frozen=True):
@@ -126,3 +128,10 @@ def should_switch_primary(host: str, standings: Mapping[str, Standing], disks: M
     # Requiring twice the minimum keeps two hosts with similarly full disks from switching the primary back and forth.
     has_space = successor not in disks or disks[successor].free_bytes >= 2 * MIN_FREE_DISK_BYTES
     return disks[host].free_bytes < MIN_FREE_DISK_BYTES and has_space
+
+
+def should_give_way(host: str, standings: Mapping[str, Standing], disks: Mapping[str, DiskStatus]) -> bool:
+    """Return whether this host has no space to become the missing primary, and the others can do without it."""
+    full = {name for name, disk in disks.items() if disk.free_bytes < MIN_PROMOTION_DISK_BYTES}
+    usable = [name for name, standing in standings.items() if standing != "away" and name not in full]
+    return host in full and "primary" not in standings.values() and 2 * len(usable) > len(standings)

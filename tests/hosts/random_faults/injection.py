@@ -23,7 +23,7 @@ def inject_fault(site: Site, fault: Fault, hosts: Mapping[str, Machine]) -> Abst
         case Kind.FREEZE:
             return _freeze(targets[0], fault.detail)
         case Kind.FULL_DISK:
-            return targets[0].fill_disk()
+            return _fill_disk_nearly(targets[0]) if fault.detail == "nearly" else targets[0].fill_disk()
     directions = [(hosts[sender], hosts[receiver]) for sender, receiver in fault.list_blocked_directions()]
     # TCP needs both directions. Dropping by the server's port spares the connections that the other side opens.
     by_port = ("-p", "tcp", "--dport", f"{PORT}:{ETCD_PORT}") if fault.kind == Kind.ONE_WAY_CONNECTIONS else ()
@@ -86,3 +86,12 @@ def _is_named(process: psutil.Process, name: str) -> bool:
         case "patroni":
             return any(PurePath(argument).name == "patroni.yml" for argument in arguments)
     return ("serve", name) in pairwise(arguments)
+
+
+@contextmanager
+def _fill_disk_nearly(host: Machine) -> Iterator[None]:
+    """Leave enough space for etcd to go on, but not for a new segment of PostgreSQL's log."""
+    host.run("fallocate --length 12MiB spare")
+    with host.fill_disk():
+        host.run("rm spare")
+        yield

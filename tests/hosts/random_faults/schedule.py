@@ -61,7 +61,7 @@ class Fault:
     roles: tuple[str, ...]
     """The host that it hits; both ends of a partial partition; all hosts for a total power cut."""
     detail: str = ""
-    """One of ``PROCESSES`` for a freeze; ``inbound`` or ``outbound`` for a one-way partition."""
+    """One of ``PROCESSES`` for a freeze; ``inbound`` or ``outbound`` for a one-way partition; ``nearly`` for a disk."""
 
     def __str__(self) -> str:
         return f"{self.kind}: {', '.join(self.roles)}" + (f" ({self.detail})" if self.detail else "")

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.core import database_hosts, metrics
+from keystead.core import database_health, database_hosts, metrics
 from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Disk, Network
@@ -31,6 +31,8 @@ from keystead.transport.exchange import send_one_request
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 CLEANUP_INTERVAL_SECONDS: Final = 30.0
+MAX_POLLS_WITHOUT_ETCD: Final = 120
+"""Enough for the leader key to expire and another host to take over. After that, this host's vote may be needed."""
 _END_SESSIONS_OF_REVOKED_CLIENTS_SQL: Final = """
 SELECT pg_terminate_backend(pid) FROM (
     SELECT pid, usename, substring(client_dn FROM 'O=([0-9a-f]+)') AS signer
@@ -66,9 +68,11 @@ class Agent:
         self._clients = ClientCertificates(own, folders, disk, public, log)
         self.monitor = HealthMonitor(own, folders, network, log)
         self.etcd_repairer = EtcdRepairer(own.name, self._etcd, self.monitor, log)
+        self._records = ClusterStateStore(own.name, self._etcd)
+        self._polls_left_without_etcd = 0
         self._takeover = TakeoverParticipant(
             own.name,
-            ClusterStateStore(own.name, self._etcd),
+            self._records,
             self._patroni,
             PostgresqlTimelinePlaceholders(folders.own),
             log,
@@ -183,6 +187,11 @@ class Agent:
         return [self._own, *self._other_hosts]
 
     async def _reconcile(self, state: DomainState | None, others: Mapping[str, str]) -> None:
+        if await self._should_stop_etcd():
+            self._problem = "its disk is full, so it has stopped etcd until another server is the primary"
+            self._log.log_throttled("error", "disk_full_giving_way")
+            await self._etcd.stop()
+            return
         responding = set() if state is None else await self._query_hosts_not_in_etcd(state, others)
         if self._write_certificates():
             await self._etcd.stop()  # etcd reads the certificates only when it starts
@@ -196,6 +205,20 @@ class Agent:
             await self._update_etcd_membership(members, state, responding)
         self._write_server_configuration()
         await self._update_patroni(is_alone=len(members) == 1)
+
+    async def _should_stop_etcd(self) -> bool:
+        """Return whether Patroni blocks a takeover: it keeps the leader key through failed promotions if etcd runs."""
+        if not database_health.should_give_way(self._own.name, self.monitor.standings, self.monitor.disks):
+            self._polls_left_without_etcd = 0
+        elif self._polls_left_without_etcd:
+            self._polls_left_without_etcd -= 1
+        else:
+            with suppress(PeerUnavailable):
+                state = (await self._records.read()).state
+                # Only then does every successor need all other hosts, and nothing from this one.
+                if state.last_primary == self._own.name and state.synchronous_standby is None:
+                    self._polls_left_without_etcd = MAX_POLLS_WITHOUT_ETCD
+        return self._polls_left_without_etcd > 0
 
     async def _query_hosts_not_in_etcd(self, state: DomainState, others: Mapping[str, str]) -> set[str]:
         """Request the address and certificates of each host that is not in etcd; return the hosts that responded."""

@@ -1,6 +1,6 @@
 """Watches the database servers and disks of all hosts, and fails over from this host's primary if its disk is full.
 
-It needs neither this host's etcd nor any free space, because etcd exits when the disk is full.
+It needs neither this host's etcd nor any free space, because etcd may exit when the disk is full.
 """
 
 import asyncio
@@ -97,8 +97,8 @@ class HealthMonitor:
     async def _stop_postgresql(self) -> None:
         """Stop this host's PostgreSQL, so that the synchronous standby takes over just as it would after a crash.
 
-        A regular switchover is impossible, because this host's etcd cannot run on a full disk. Patroni would not demote
-        the primary either: its failsafe mode keeps the primary running while etcd is down.
+        A regular switchover is impossible, because this host's etcd may not run on a full disk. Patroni would not
+        demote the primary either: its failsafe mode keeps the primary running while etcd is down.
         """
         self._log.log_throttled("error", "disk_full_handing_over", free_bytes=self.disks[self._own.name].free_bytes)
         command = ("stop", "--mode=fast", "--no-wait", f"--pgdata={self._folders.own / files.DATA_DIRECTORY}")

@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
+from keystead.core.database_health import MIN_PROMOTION_DISK_BYTES, DiskStatus
 from keystead.core.database_hosts import EtcdMember, MembershipChange, format_member_name, format_member_url
 from keystead.core.domain.state import DomainState
 from keystead.services.database import agent, etcd, files, patroni
@@ -105,3 +106,55 @@ def test_the_request_to_go_on_alone_stays_until_etcd_has_started_with_it(
     asyncio.run(member.ensure_running([]))
     asyncio.run(member.list_members())
     assert not marker.exists()
+
+
+@pytest.mark.parametrize(
+    ("standings", "full", "stops"),
+    [
+        ("behind standby standby", "a", True),
+        ("synchronous behind standby", "a", True),
+        ("behind standby standby standby away", "a", True),
+        ("behind standby standby", "b", False),
+        ("behind standby standby", "ab", False),
+        ("behind primary standby", "a", False),
+        ("primary standby standby", "a", False),
+        ("behind away synchronous", "a", False),
+        ("behind synchronous", "a", False),
+        ("behind", "a", False),
+    ],
+)
+def test_a_full_host_stops_etcd_only_if_the_others_can_choose_a_primary(poll_etcd, standings, full, stops):
+    assert poll_etcd(standings, full, {"leader": "host-a"}) == ["stop" if stops else "ensure_running"]
+
+
+@pytest.mark.parametrize("sync", [{}, {"leader": "host-b"}, {"leader": "host-a", "sync_standby": "host-b"}])
+def test_a_full_host_keeps_etcd_for_a_failover_that_may_need_it(poll_etcd, sync):
+    assert poll_etcd("standby behind standby", "a", sync) == ["ensure_running"]
+
+
+def test_a_full_host_starts_etcd_again_if_nobody_takes_over(poll_etcd):
+    calls = poll_etcd("behind standby standby", "a", {"leader": "host-a"}, agent.MAX_POLLS_WITHOUT_ETCD + 1)
+    assert calls == ["stop"] * agent.MAX_POLLS_WITHOUT_ETCD + ["ensure_running"]
+
+
+@pytest.fixture
+def poll_etcd(tmp_path, monkeypatch):
+    """A function that returns whether host A's agent started or stopped etcd at each poll."""
+    local_etcd, disk = AsyncMock(), MemoryDisk(SeededRandomness(0, "disk"))
+    monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
+    monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
+    monkeypatch.setattr(agent, "POLL_INTERVAL_SECONDS", 0)
+    disk.write(files.SERVER_CERTIFICATES_FILE, A.introduction.server_certificate)
+    one = agent.Agent(A.introduction, files.DatabaseDirectories(*[tmp_path] * 4), disk, disk, Mock(), Mock())
+
+    def poll(standings, full, sync, count=1):
+        local_etcd.read_all.return_value = {"/service/keystead/sync": etcd.EtcdKeyValue(b"", json.dumps(sync).encode())}
+        for letter, standing in zip("abcde", standings.split(), strict=False):
+            one.monitor.standings[f"host-{letter}"] = standing
+            one.monitor.disks[f"host-{letter}"] = DiskStatus(MIN_PROMOTION_DISK_BYTES - (letter in full), 0)
+        with pytest.raises(EOFError):
+            asyncio.run(one.run(Mock(side_effect=[None] * count + [EOFError]), dict, bool))
+        calls = local_etcd.method_calls[:-1]  # the last one is the agent's exit
+        return [name for name, *_ in calls if name in {"stop", "ensure_running"}]
+
+    return poll
