@@ -25,6 +25,12 @@ from tests.acceptance.released_requests import read_element, replay
 from tests.acceptance.service import Service, run_keystead_command, send_raw_request
 
 FOLDER_PLACEHOLDER = "/RELEASE-FOLDER"
+FILES_WITH_PLACEHOLDER = (
+    "coordinator/continuous-backup.*",
+    "coordinator/full-backups/catalog",
+    "backup-writer/keys",
+    "run/setup.json",
+)
 DAY_SECONDS = 86400
 OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
 OPERATIONS_NAMING_MODULES = {"DescribeShredding", "DescribeSuspension", "ListKeyMaterials", "DescribePlacement"}
@@ -56,8 +62,8 @@ class ReleasedInstallation:
         self.release = archive.parent
         self.folder = folder
         self.data = folder / "data"
-        for pattern in ("continuous-backup.*", "full-backups/catalog"):
-            for file in (self.data / "coordinator").glob(pattern):
+        for pattern in FILES_WITH_PLACEHOLDER:
+            for file in folder.rglob(pattern):
                 file.write_bytes(file.read_bytes().replace(FOLDER_PLACEHOLDER.encode(), bytes(folder)))
         then = json.loads((folder / "expected.json").read_text().replace(FOLDER_PLACEHOLDER, str(folder)))
         self.then: dict[str, Any] = convert_first_release_record(then) if "regions" in then else then

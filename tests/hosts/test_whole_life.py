@@ -14,4 +14,4 @@ def test_a_new_installation_keeps_its_keys_and_clients(site, tmp_path):
 
 
 def test_an_upgraded_installation_keeps_its_keys_and_clients(site, image, tmp_path):
-    run_story(SystemdLayout(site, tmp_path, images.build_release_image(tmp_path / "release", image, "5")))
+    run_story(SystemdLayout(site, tmp_path, images.build_release_image(tmp_path / "release", image)))

@@ -5,10 +5,12 @@ import json
 import shlex
 import shutil
 import sqlite3
+import ssl
 import time
 import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +21,7 @@ from keystead.host.terminal import ExitStatus
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.kmip_setup import KMIP_OPTIONS
-from tests.acceptance.production_hosts import retry_until_success
+from tests.acceptance.production_hosts import ProductionHost, retry_until_success
 from tests.acceptance.released import (
     ReleasedInstallation,
     assert_audit_trails_are_intact,
@@ -47,6 +49,7 @@ RELEASES = REPOSITORY / "tests" / "releases"
 SINGLE_HOST_ARCHIVES = ("installation", "dropped", "unfinished", "finished", "development")
 JOURNAL_ARCHIVE = RELEASES / "4" / "installation.tar.xz"
 TARGET_ARCHIVE = RELEASES / "5" / "installation.tar.xz"
+TOMBSTONE_ARCHIVE = RELEASES / "6" / "installation.tar.xz"
 RECOVERY_ARCHIVES = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
 
@@ -129,7 +132,7 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
     assert_audit_trails_are_intact(released)
     with run_service(released) as service:
         assert_complete(released, service)
-        for receipt in released.folder.glob("*.receipt"):
+        for receipt in set(released.folder.glob("*.receipt")) - {released.folder / "forged.receipt"}:
             run_successfully("shred", "verify", receipt, "--data", released.data)
         if is_main_archive:
             assert_commands_have_the_same_output(released.release, released.data)
@@ -139,7 +142,7 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
     assert_audit_trails_are_intact(released)
 
 
-@parametrize_archives(*sorted(set(RELEASES.glob("*/installation.tar.xz")) - {TARGET_ARCHIVE}), soak=("4-installation",))
+@parametrize_archives(*sorted(RELEASES.glob("[1-4]/installation.tar.xz")), soak=("4-installation",))
 def test_released_backups_are_restored(released: ReleasedInstallation) -> None:
     """The backups of all regions together restore the whole installation."""
     released.omit_objects()
@@ -196,6 +199,61 @@ def test_released_automatic_backups_go_on_without_a_new_setup(released: Released
     with run_service(released):
         run_successfully("backup", "now", "--data", released.data)
         run_successfully("backup", "drill", "--recovery-key", released.folder / "third.key", "--data", released.data)
+
+
+@parametrize_archives(TOMBSTONE_ARCHIVE)
+@pytest.mark.parametrize("source", ["target", pytest.param("data directory", marks=pytest.mark.soak)])
+def test_only_released_deletions_are_undone(released, source, monkeypatch):
+    """That is possible for 30 days, so the clock goes back to the day of the release."""
+    offset_seconds = int(released.then["released_at"] - time.time())
+    environment = shift_clock(released.folder / "clock", offset_seconds, monkeypatch)
+    monkeypatch.setenv("PYTHONPATH", environment["PYTHONPATH"])
+    request, operator_key = released.folder / "undelete.request", released.folder / "operator_key"
+    if source == "target":
+        shutil.rmtree(released.data)
+        run_successfully("restore", *released.then["restores"]["newest"]["arguments"], "--data", released.data)
+    undeletion = released.then["undeletion"]
+    undelete = ("domain", "request", f"--data={released.data}", f"--sign-with={operator_key}", "undelete-keys")
+    with run_service(released, environment=environment) as service:
+        retry_until_success(lambda: assert_responses_are_unchanged(released, service, released.then["calls"]))
+        run_successfully("domain", "install", request, f"{request}.sig", "--data", released.data)
+        for key in undeletion["final"]:
+            assert run_keystead_command(*undelete, key).returncode == ExitStatus.REFUSED
+        run_successfully(*undelete, undeletion["deleted"])
+        retry_until_success(lambda: assert_responses_are_unchanged(released, service, undeletion["calls"]))
+
+
+@parametrize_archives(TOMBSTONE_ARCHIVE)
+def test_released_receipts_verify_without_an_installation(released):
+    for receipt in released.then["receipts"]:
+        report = json.loads(run_successfully("shred", "verify", *receipt["arguments"], "--json"))
+        assert list(find_differences(receipt["told"], report)) == []
+
+
+@parametrize_archives(TOMBSTONE_ARCHIVE, soak=("6-installation",))
+def test_a_released_restore_point_explains_the_missing_audit_trails(released):
+    data = released.folder / "just-restored"
+    with run_service(released, data) as service:
+        assert_responses_are_unchanged(released, service, released.then["after_restore"])
+    run_successfully("audit", "verify", "--data", data)
+
+
+@parametrize_archives(TOMBSTONE_ARCHIVE)
+def test_a_new_host_takes_released_settings_and_finishes_their_certificate_renewal(released):
+    def assert_certificate_is_installed(stage):
+        pem = (host.configuration / "tls.pem").read_text()
+        leaf = pem[: pem.index(ssl.PEM_FOOTER)] + ssl.PEM_FOOTER
+        digest = sha256(ssl.PEM_cert_to_DER_cert(leaf)).hexdigest()
+        assert ["cryptography", "trust/renewed.pem", digest] in released.then["host"][stage]
+
+    source = ("--from", released.folder / "host-backups", "--recovery-key", released.folder / "host.key")
+    host = ProductionHost(released.folder / "new")
+    run_successfully("restore", *source, "--data", host.state / "incoming")
+    report = json.loads(run_successfully("init", "--root", host.root, "--no-strict", "--json"))
+    assert list(find_differences(released.then["host"]["report"], report)) == []
+    assert_certificate_is_installed("before_switch")
+    run_successfully("host", "trust", "switch", "--root", host.root)
+    assert_certificate_is_installed("after_switch")
 
 
 def assert_rotation_is_installed(released: ReleasedInstallation, service: Service) -> None:

@@ -161,8 +161,11 @@ def test_earlier_versions_use_the_database_until_the_upgrade_is_finished(
     assert undo_upgrade(path)  # for version 0.5.0
     upgrade(path)
     assert asyncio.run(level(6)) == 6
+    assert undo_upgrade(path)  # for version 0.6.0
+    upgrade(path)
+    assert asyncio.run(level(7)) == 7
     assert not undo_upgrade(path)
-    assert asyncio.run(level(2)) == 6
+    assert asyncio.run(level(2)) == 7
 
 
 def test_an_upgrade_that_fails_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
