@@ -1,4 +1,4 @@
-"""Lets a lost change replace a record that has only recorded uses since (``spec/journal.md``, section 5)."""
+"""Tells last uses from other changes, and lets a lost change replace them (``spec/journal.md``, section 5)."""
 
 from collections.abc import Container
 from contextlib import suppress
@@ -71,6 +71,23 @@ def list_state_changes(content: bytes) -> list[KeyChange]:
             case _:
                 pass
     return []
+
+
+def list_merely_used_keys(entry: journal.JournalEntry) -> list[KeyId]:
+    """Return the keys whose last use an entry updates; none if the entry also does anything else."""
+    key_ids = []
+    for content in entry.changes:
+        try:
+            recorded = journal.CHANGE_CODEC.decode(content)
+        except FormatError:
+            return []
+        if not isinstance(recorded, journal.KeysUsedEvent) or recorded.change.aliases:
+            return []
+        for key in recorded.change.keys:
+            if not replaces_only_metadata(key):
+                return []
+            key_ids.append(key.key_id)
+    return key_ids
 
 
 def replaces_only_metadata(key: KeyChange) -> bool:

@@ -1,5 +1,6 @@
 """``keystead backup`` and ``keystead restore``."""
 
+import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
@@ -254,6 +255,7 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
             "specify a directory with --to, or omit --keep",
         )
     target = choose_backup_file(to, _SUFFIX) if to.is_dir() else to
+    make_room_for_backup(to, _SUFFIX, keep)
     manifest, state = create_backup(data.resolve(), target.absolute(), root_slots=root_slots)
     _show_manifest(manifest, as_json=as_json)
     print_message(f"written, not encrypted, checksums verified: {target}")
@@ -291,6 +293,13 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
 def list_backup_files(directory: Path, suffix: str) -> list[Path]:
     """Return the backups whose suffix matches this glob pattern, oldest first."""
     return sorted(directory.glob(_BACKUP_NAME_GLOB + suffix))
+
+
+def make_room_for_backup(directory: Path, suffix: str, keep: int | None) -> None:
+    """Apply ``keep`` ahead of the next backup if that may not fit, so that a lower value frees a full directory."""
+    files = list_backup_files(directory, suffix)
+    if files and shutil.disk_usage(directory).free < 2 * files[-1].stat().st_size:
+        delete_old_backups(directory, suffix, keep)
 
 
 def delete_old_backups(directory: Path, suffix: str, keep: int | None) -> None:

@@ -66,6 +66,8 @@ def take_encrypted_backup(
         has_failed = entry.proof is Proof.FAILED
         if has_failed:  # its other keys are of use, but it must not count as a backup
             target = target.with_name(f"failed-{target.name}")
+        else:
+            commands.make_room_for_backup(directory, suffix, keep)
         move_file_into_directory(directory_fd, file, target.name)
         os.fsync(directory_fd)
     if has_failed:

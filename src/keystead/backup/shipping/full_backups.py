@@ -56,6 +56,9 @@ class FullBackups:
         self._context = context
         self._catalog: Catalog | None = None
         self._checked_chain: SegmentChain | None = None
+        self._is_newest_present = False
+        self._tried_ids: set[str] = set()
+        """The backups that had expired at the last attempt to delete any. The hourly check tries them again."""
         self._reset_schedule()
 
     def _reset_schedule(self) -> None:
@@ -77,8 +80,8 @@ class FullBackups:
             return ()
         return catalog.entries[-1].recipients
 
-    async def run(self, get_shipper: Callable[[], JournalShipper | None]) -> None:
-        """Run until cancelled. ``get_shipper`` returns the continuous backup while that works."""
+    async def run(self, get_shipper: Callable[[], JournalShipper | None], is_up_to_date: Callable[[], bool]) -> None:
+        """Run until cancelled. ``get_shipper`` returns the continuous backup while the target shows no lost changes."""
         self._catalog = previous_policy = None
         while True:
             policy = self._read(full_files.POLICY_FILE, BackupPolicy)
@@ -88,23 +91,29 @@ class FullBackups:
             shipper = get_shipper()
             if policy is not None and shipper is not None and self._context.clock.monotonic() >= self._next_attempt:
                 try:
-                    await self.run_round(shipper, policy)
+                    await self.run_round(shipper, policy, is_up_to_date=is_up_to_date())
                 except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
                     await self._report_failure(shipper, policy, describe_failure(error))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def run_round(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
-        """Do whatever is due; raises KeysteadError or OSError."""
+    async def run_round(self, shipper: JournalShipper, policy: BackupPolicy, *, is_up_to_date: bool = True) -> None:
+        """Do whatever is due; raises KeysteadError or OSError.
+
+        Backups expire even while the target is not up to date, because it may be too full to accept a segment.
+        """
         if shipper.is_behind:
             return  # the recipients, the choice of root secrets or the retention may be outdated
         # A new chain can mean that the target has lost segments, and then it may have lost full backups too.
         chain = shipper.chain
         is_check_due = chain != self._checked_chain or self._context.clock.monotonic() >= self._next_check
-        if (is_check_due or await self._is_newest_backup_gone(shipper)) and not shipper.was_rolled_back:
+        is_check_due |= any(entry.id not in self._tried_ids for entry in self._select_expired(shipper, policy))
+        if (await self._has_newest_backup_come_or_gone(shipper) or is_check_due) and not shipper.was_rolled_back:
             await self._read_back(shipper)
             self._checked_chain = chain
             await self._delete_expired(shipper, policy)
             self._next_check = self._context.clock.monotonic() + PASS_INTERVAL_SECONDS
+        if not is_up_to_date:
+            return
         reason = await self._explain_why_due(shipper, policy)
         if not reason:
             await self._save(replace(self._get_catalog(shipper), failure="", failed_order=""))
@@ -123,15 +132,19 @@ class FullBackups:
         else:  # without a pause, a lasting fault would fill the target
             self._pause()
 
-    async def _is_newest_backup_gone(self, shipper: JournalShipper) -> bool:
+    async def _has_newest_backup_come_or_gone(self, shipper: JournalShipper) -> bool:
         """Look for the file much more often than it is read back. Without it, no segment can be restored."""
         entries = self._get_catalog(shipper).entries
         now = self._context.clock.monotonic()
-        if not entries or entries[-1].is_damaged or now < self._next_existence_check:
+        if not entries or now < self._next_existence_check:
             return False
         self._next_existence_check = now + EXISTENCE_CHECK_INTERVAL_SECONDS
         with suppress(KeysteadError, OSError):  # an unreachable target does not mean that a backup is lost
-            return not await run_in_thread(self._open_store(shipper.settings).exists, entries[-1])
+            was_present = self._is_newest_present
+            self._is_newest_present = await run_in_thread(self._open_store(shipper.settings).exists, entries[-1])
+            if entries[-1].is_damaged:
+                return self._is_newest_present and not was_present
+            return not self._is_newest_present
         return False
 
     async def _explain_why_due(self, shipper: JournalShipper, policy: BackupPolicy) -> str:
@@ -188,17 +201,26 @@ class FullBackups:
         await asyncio.to_thread(self._context.disk.write, state_files.LAST_FULL_BACKUP_FILE, content)
 
     async def _read_back(self, shipper: JournalShipper) -> None:
-        """Compare the newest backup with its digest, and check that the others still exist."""
+        """Compare the newest usable backup with its digest, and check that the others still exist."""
         catalog = self._get_catalog(shipper)
         store = self._open_store(shipper.settings)
-        entries = []
-        for entry in catalog.entries:
-            is_newest = entry is catalog.entries[-1]
-            is_found = await run_in_thread(store.is_intact if is_newest else store.exists, entry)
+        entries: list[BackupEntry] = []
+        for entry in reversed(catalog.entries):
+            # A backup that was missing can come back, as when its file system is mounted again.
+            needs_digest = entry.is_damaged or not entries
+            needs_digest |= entry.is_usable and not any(later.is_usable for later in entries)
+            is_found = await run_in_thread(store.is_intact if needs_digest else store.exists, entry)
             if not is_found and not entry.is_damaged:
                 self._context.report("full_backup_lost", file=f"{entry.stream_id}/{entry.name}")
-            entries.append(replace(entry, is_damaged=not is_found or (entry.is_damaged and not is_newest)))
+            entries.insert(0, replace(entry, is_damaged=not is_found))
         await self._save(replace(catalog, entries=tuple(entries)))
+
+    def _select_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> list[BackupEntry]:
+        entries = self._get_catalog(shipper).entries
+        # The target may only be unmounted, and nobody would ever delete a backup that the catalog has forgotten.
+        if all(entry.is_damaged for entry in entries):
+            return []
+        return backup_catalog.select_expired(entries, policy, self._context.clock.now())
 
     async def _delete_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
         catalog = replace(self._get_catalog(shipper), retention_failure="")
@@ -207,16 +229,18 @@ class FullBackups:
             for newest in catalog.entries[-1:]:
                 if await run_in_thread(store.keeps_deleted_versions, newest):
                     catalog = replace(catalog, retention_failure=VERSIONING_REASON)
-        for expired in backup_catalog.select_expired(catalog.entries, policy, self._context.clock.now()):
+        expired_entries = self._select_expired(shipper, policy)
+        for expired in expired_entries:
             retained = tuple(entry for entry in catalog.entries if entry != expired)
             try:
                 with suppress(FileNotFoundError):  # the directory of an earlier stream is gone
                     await run_in_thread(store.delete, expired, retained)
             except (KeysteadError, OSError) as error:
                 catalog = replace(catalog, retention_failure=describe_failure(error))
-                if await run_in_thread(store.exists, expired):
+                if await run_in_thread(store.has_leftovers, expired, retained):
                     continue
             catalog = replace(catalog, entries=retained)
+        self._tried_ids = {entry.id for entry in expired_entries}
         await self._save(catalog)
 
     async def _report_failure(self, shipper: JournalShipper, policy: BackupPolicy, reason: str) -> None:

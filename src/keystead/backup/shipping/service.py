@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from keystead.backup.shipping.full_backups import FullBackups
-from keystead.backup.shipping.shipper import JournalShipper, describe_failure
+from keystead.backup.shipping.shipper import JournalShipper, describe_failure, read_upload_requests
 from keystead.backup.state import state_files
 from keystead.backup.state.state_files import BackupFailure, BackupProgress, BackupSettings
 from keystead.core import metrics
@@ -46,6 +46,8 @@ class ContinuousBackup:
         self._full_backups = full_backups
         self._is_database_shared = is_database_shared
         self._is_up_to_date = False
+        self._compared_shipper: JournalShipper | None = None
+        """The shipper, if its last round has compared this host with the target and found no lost changes."""
         self._settings: bytes | None = None
         self._complete_at_start = 0
         self._is_failing = False
@@ -73,10 +75,12 @@ class ContinuousBackup:
             self._complete_at_start = self._read_last_up_to_date_time()
             self._shipper, self._is_failing = None, False
             self._is_up_to_date = False
+            self._compared_shipper = None
             # Upload in separate tasks, so that new settings can cancel an upload even if the target hangs.
             tasks = [] if settings is None else [asyncio.create_task(self._ship_forever(settings))]
             if tasks and self._full_backups is not None:
-                tasks.append(asyncio.create_task(self._full_backups.run(self._get_working_shipper)))
+                rounds = self._full_backups.run(lambda: self._compared_shipper, lambda: self._is_up_to_date)
+                tasks.append(asyncio.create_task(rounds))
             try:
                 # A cancellation that leaks out of a library ends a task without an error. Both then start again.
                 while self._read(state_files.SETTINGS_FILE) == settings and not any(task.done() for task in tasks):  # noqa: ASYNC110 - another process writes it
@@ -85,10 +89,6 @@ class ContinuousBackup:
                 for task in tasks:
                     task.cancel()
 
-    def _get_working_shipper(self) -> JournalShipper | None:
-        """Return the shipper once it has compared this host with the target, and found no lost changes."""
-        return self._shipper if self._is_up_to_date else None
-
     async def ship_remaining_changes(self) -> None:
         """Bring the target up to date before the coordinator exits, or log why that failed."""
         if self._settings is None:
@@ -96,7 +96,7 @@ class ContinuousBackup:
         settings = self._settings
         try:
             async with asyncio.timeout(FINAL_UPLOAD_TIMEOUT_SECONDS):
-                while not await self._upload_next_segment(settings):
+                while not await self._upload_next_segment(settings, is_final=True):
                     pass
                 await self._publish_report()
         except Exception as error:  # noqa: BLE001 - whatever a target provokes, the coordinator must still stop
@@ -104,7 +104,7 @@ class ContinuousBackup:
 
     async def _ship_forever(self, settings: bytes) -> None:
         while True:
-            last_full_backup = self._read(state_files.LAST_FULL_BACKUP_FILE)
+            requests = read_upload_requests(self._disk)
             has_backlog = False
             failure = None
             try:
@@ -118,18 +118,22 @@ class ContinuousBackup:
             await self._publish_report()
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_INTERVAL_SECONDS if has_backlog else SHIP_INTERVAL_SECONDS):
-                    await self._wait_for_change(state_files.LAST_FULL_BACKUP_FILE, last_full_backup)
+                    await self._wait_for_request(requests)
 
-    async def _upload_next_segment(self, settings: bytes) -> bool:
+    async def _upload_next_segment(self, settings: bytes, *, is_final: bool = False) -> bool:
         async with self._upload_lock:
             if self._shipper is None:
                 decoded = state_files.decode_state_file(state_files.SETTINGS_FILE, settings, BackupSettings)
                 self._shipper = await self._build_shipper(decoded)
             shipper = self._shipper
             try:
-                return await shipper.upload_next_segment()
+                return await shipper.upload_next_segment(is_final=is_final)
             finally:
+                self._compared_shipper = None
                 await shipper.check_if_full_backup_is_needed()
+                # New settings cancel a round, which then ends after its shipper was replaced.
+                if shipper.continues_target and shipper is self._shipper:
+                    self._compared_shipper = shipper
 
     async def _check_for_gap(self) -> bool:
         return self._shipper is not None and await self._shipper.check_for_gap()
@@ -151,8 +155,8 @@ class ContinuousBackup:
             else:
                 await asyncio.to_thread(self._disk.write, state_files.FAILURE_FILE, content)
 
-    async def _wait_for_change(self, name: str, content: bytes | None) -> None:
-        while self._read(name) == content:  # noqa: ASYNC110 - another process writes it
+    async def _wait_for_request(self, earlier: dict[str, bytes | None]) -> None:
+        while read_upload_requests(self._disk) == earlier:  # noqa: ASYNC110 - another process writes it
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     def _read_last_up_to_date_time(self) -> int:

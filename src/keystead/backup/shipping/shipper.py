@@ -33,6 +33,7 @@ from keystead.core.backup.segments import (
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
+from keystead.core.recorded_uses import list_merely_used_keys
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, KeysteadError
 from keystead.persistence.database import Database
 from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE
@@ -50,7 +51,7 @@ _MAX_FILE_READINGS: Final = 4
 _MAX_SEQUENCING_ATTEMPTS: Final = 8
 """A slow host can lose every race with the other coordinators, and must still ship the entries that they append."""
 HEARTBEAT_INTERVAL_MS: Final = 60_000
-"""An idle host writes an empty backup segment this often, so that a restore can tell inactivity from lost segments."""
+"""Even an idle host writes a segment this often, so that a restore can tell inactivity from lost segments."""
 TARGET_SEGMENT_BYTES: Final = 8 * 1024 * 1024
 """Once a backup segment has this many bytes of journal entries or of domain documents, the rest goes into the next."""
 
@@ -112,6 +113,8 @@ class JournalShipper:
         """Whether the last full backup plus the target can no longer restore the current state."""
         self.was_rolled_back = False
         """Whether the target has shown a rollback of this host's users, domain or backup settings that still stands."""
+        self.continues_target = False
+        """Whether the last round has read the target and found no lost changes, even if it then failed to write."""
         self._has_older_files = False
         self._is_synchronized = False
         self._has_reported_loss = False
@@ -119,6 +122,7 @@ class JournalShipper:
         self._last: StoredSegment | None = None
         """The segment that the next one continues; None if the next one starts a chain."""
         self._next_number = 1
+        self._served_requests: dict[str, bytes | None] | None = None
         self._published: StreamReport | None = None
         self._shipped_files: dict[str, bytes] = {}
         """The last uploaded content of each file that is overwritten when it changes, by file name."""
@@ -138,23 +142,27 @@ class JournalShipper:
         """Where a restore continues after a full backup that begins now."""
         return state_files.RestoreStartingPoint(self.settings.stream_key, self._progress.segment)
 
-    async def upload_next_segment(self) -> bool:
+    async def upload_next_segment(self, *, is_final: bool = False) -> bool:
         """Upload the next batch of changes (a segment) if one is due; return whether the backup is now up to date.
 
+        Last uses wait for the next segment unless ``is_final`` is set, and the backup is up to date without them.
         Raises KeysteadError or OSError. After an error, the next call first rereads the backup to find where it ends.
         """
         if self._copied_from is not None:
             # The original would mistake this copy's changes for changes that it has lost.
             raise ForbiddenError(self._copied_from.describe_copy(), "see keystead status")
         was_synchronized, self._is_synchronized = self._is_synchronized, False
+        self.continues_target = False
         if not was_synchronized or not await self._is_chain_intact():
             await self._require_open_stream()
             await self._synchronize()
+        self.continues_target = True
         try:
             files = await self._read_files()
         except (KeysteadError, OSError):
             await self._upload_keys_without_files()
             raise
+        requests = read_upload_requests(self._context.disk)
         # The journal is read after the segment's time, so that it has every change up to then.
         segment = await self._build_segment(files.time)
         if segment is None:
@@ -163,10 +171,11 @@ class JournalShipper:
         # older keys.
         if segment.is_complete:
             segment = self._add_changed_files_to_segment(segment, files)
-        if self._is_segment_due(segment):
+        if self._is_segment_due(segment, is_urgent=is_final or requests != self._served_requests):
             await self._write(segment)
         if segment.is_complete:
             self.complete_at = segment.time
+            self._served_requests = requests
         self._is_synchronized = True
         return segment.is_complete
 
@@ -461,10 +470,13 @@ class JournalShipper:
     def _select_changed_files(self, files: Mapping[str, bytes]) -> dict[str, bytes]:
         return {name: content for name, content in files.items() if self._shipped_files.get(name) != content}
 
-    def _is_segment_due(self, segment: Segment) -> bool:
+    def _is_segment_due(self, segment: Segment, *, is_urgent: bool) -> bool:
         if self._last is None or not self._last.segment.is_complete:
             return True
-        has_changes = bool(segment.entries or segment.documents or segment.registers)
+        if segment.entries and (is_urgent or not segment.is_complete):
+            return True
+        has_only_uses = all(map(list_merely_used_keys, segment.entries))
+        has_changes = not has_only_uses or bool(segment.documents or segment.registers)
         return has_changes or abs(segment.time - self._last.segment.time) >= HEARTBEAT_INTERVAL_MS
 
     async def _write(self, segment: Segment) -> None:
@@ -509,6 +521,15 @@ class _BackedUpJournal:
             if stored is None or stored.link != link:
                 return
             segment = stored.segment
+
+
+def read_upload_requests(disk: Disk) -> dict[str, bytes | None]:
+    """Return the files that a full backup and a drill replace. After either, last uses are shipped at once."""
+    requests = {}
+    for name in (state_files.LAST_FULL_BACKUP_FILE, state_files.UPLOAD_REQUEST_FILE):
+        with suppress(OSError):  # uploads work without it
+            requests[name] = disk.read(name)
+    return requests
 
 
 def _read_versions_of_encrypted_files(stores: Mapping[str, bytes]) -> dict[str, int]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Annotated, Final, TypeAlias, TypeVar
 
 import msgspec
@@ -24,12 +25,13 @@ SETTINGS_FILE: Final = "continuous-backup.settings"
 PROGRESS_FILE: Final = "continuous-backup.progress"
 LAST_FULL_BACKUP_FILE: Final = "continuous-backup.last-full"
 FAILURE_FILE: Final = "continuous-backup.failure"
+UPLOAD_REQUEST_FILE: Final = "continuous-backup.flush"
 REPLAY_START_POSITION_FILE: Final = "continuous-backup.start"
 OWN_NOTICES_FILE: Final = "continuous-backup.notices"
 NEWER_NOTICE_FILE: Final = "continuous-backup.newer"
 CA_BUNDLE_FILE: Final = "continuous-backup.ca-bundle"
 NOTICE_FILES: Final = frozenset({OWN_NOTICES_FILE, NEWER_NOTICE_FILE})
-HOST_ONLY_FILES: Final = NOTICE_FILES | {SETTINGS_FILE, PROGRESS_FILE, LAST_FULL_BACKUP_FILE, FAILURE_FILE}
+HOST_ONLY_FILES: Final = NOTICE_FILES | {SETTINGS_FILE, PROGRESS_FILE, LAST_FULL_BACKUP_FILE, FAILURE_FILE, UPLOAD_REQUEST_FILE}
 """Left out of full backups, so that a restored copy never writes to the target of the original."""
 
 
@@ -68,6 +70,10 @@ class BackupSettings:
     def place(self) -> Place:
         """The host's directory in the target."""
         return Place(self.target, derive_stream_id(self.stream_key), derive_notice_key(self.stream_key))
+
+    def has_target(self, name: str) -> bool:
+        """Whether an operator's path or URL names this target."""
+        return self.target.rstrip("/") in {name.rstrip("/"), str(Path(name).resolve())}
 
 
 class BackupProgress(msgspec.Struct, frozen=True):

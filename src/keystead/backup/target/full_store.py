@@ -1,7 +1,7 @@
 """Stores encrypted full backups in the target, reads them back, and deletes expired files."""
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -63,9 +63,20 @@ class FullBackupStore:
     def delete(self, expired: BackupEntry, retained: Sequence[BackupEntry]) -> None:
         """Delete a backup, and the segments of its stream that no retained backup needs."""
         target = self._open_stream(expired.stream_id)
-        needed = [entry.segment_number for entry in retained if entry.stream_id == expired.stream_id]
         target.remove(expired.name)
-        for name in target.list_names(""):
+        for name in self._list_unneeded_segments(expired.stream_id, retained):
+            target.remove(name)
+
+    def has_leftovers(self, expired: BackupEntry, retained: Sequence[BackupEntry]) -> bool:
+        """Whether a failed deletion has left files that the expiry of no other backup will delete."""
+        if self.exists(expired):
+            return True
+        is_last_of_stream = all(entry.stream_id != expired.stream_id for entry in retained)
+        return is_last_of_stream and any(self._list_unneeded_segments(expired.stream_id, retained))
+
+    def _list_unneeded_segments(self, stream_id: str, retained: Sequence[BackupEntry]) -> Iterator[str]:
+        needed = [entry.segment_number for entry in retained if entry.stream_id == stream_id]
+        for name in self._open_stream(stream_id).list_names(""):
             number = parse_segment_number(name)
             if number is not None and (not needed or number < min(needed)):
-                target.remove(name)
+                yield name

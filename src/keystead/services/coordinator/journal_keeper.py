@@ -97,8 +97,11 @@ class JournalManager:
             # for the other hosts.
             has_pending = await self._append_pending_changes()
             await self._report_lost_changes()
-            is_behind = await self._copy_new_entries()
-            return await self._prune() or has_pending or is_behind
+            try:
+                is_behind = await self._copy_new_entries()
+            finally:  # a copy that has run out of space can only go on after pruning
+                has_expired = await self._prune()
+            return has_expired or has_pending or is_behind
 
     async def reject_change_if_data_was_lost(self, change: change_request.DomainChange) -> None:
         """Reject a domain change that is not allowed while the database has lost changes.

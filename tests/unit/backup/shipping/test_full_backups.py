@@ -1,10 +1,16 @@
 """What the coordinator counts as a backup, and what it deletes."""
 
+import asyncio
+import errno
 import shutil
 
 import pytest
 from msgspec.structs import replace
 
+from keystead.backup.shipping import service
+from keystead.backup.state import continuous_files
+from keystead.backup.target.targets import DirectoryTarget, format_segment_name
+from keystead.host.system import HostDisk
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.errors import PeerUnavailable
 from tests.simulators import backup_host
@@ -66,3 +72,73 @@ def test_a_copy_deletes_no_backup_of_its_original(host):
     shutil.copytree(host.data / "coordinator/full-backups", copy.data / "coordinator/full-backups")
     copy.set_up().back_up(keep=1, keep_days=0)
     assert list(host.stream.glob("*.age"))
+
+
+def fill_target(host, monkeypatch):
+    """Let the target accept no segment until it has fewer full backups than now."""
+    capacity = len(list(host.stream.glob("*.age")))
+    create = DirectoryTarget.create
+
+    def create_if_room(self, name, content):
+        if len(list(host.stream.glob("*.age"))) >= capacity:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        create(self, name, content)
+
+    monkeypatch.setattr(DirectoryTarget, "create", create_if_room)
+
+
+def test_a_full_target_recovers_when_backups_expire(site, host, monkeypatch):
+    kept = {host.back_up(), host.back_up()}
+    fill_target(host, monkeypatch)
+    host.create_key()
+    continuous_files.write_policy(host.data, replace(host.policy, keep=2, keep_days=0))
+    segments = set(host.stream.glob("*.segment"))
+    monkeypatch.setattr(service, "SHIP_INTERVAL_SECONDS", 0.1)
+
+    async def build_shipper(_):
+        return host.shipper
+
+    async def wait_for_segment():
+        disk = HostDisk(host.data / "coordinator")
+        backup = service.ContinuousBackup(disk, build_shipper, host.clock, lambda *_, **__: None, host.backups)
+        task = asyncio.create_task(backup.run())
+        async with asyncio.timeout(60):
+            while set(host.stream.glob("*.segment")) <= segments:  # noqa: ASYNC110 - a thread writes it
+                await asyncio.sleep(0.05)
+        task.cancel()
+
+    host.run(wait_for_segment())
+    assert set(host.stream.glob("*.age")) == kept
+    assert site.restore()["opened_keys"] == 2
+
+
+def test_expiry_without_uploads_keeps_a_backup_that_is_intact(site, host):
+    for file in (host.back_up(), host.back_up()):
+        file.write_bytes(file.read_bytes()[::-1])
+    host.run(host.backups.run_round(host.shipper, replace(host.policy, keep=1, keep_days=0), is_up_to_date=False))
+    assert site.restore()["opened_keys"] == 1
+
+
+def test_backups_count_again_when_their_file_system_is_mounted_again(site, host):
+    host.back_up()
+    before = host.run_round(keep=2, keep_days=0)
+    unmounted = site.target.rename(site.folder / "unmounted")
+    host.clock.offset += 60_000
+    with pytest.raises(FileNotFoundError):
+        host.run_round()
+    unmounted.rename(site.target)
+    host.clock.offset += 60_000
+    assert host.run_round() == before
+
+
+def test_the_interrupted_expiry_of_an_earlier_stream_is_repeated(host):
+    earlier = host.stream
+    obstacle = earlier / format_segment_name(0)
+    obstacle.mkdir()
+    host.set_up().run_round(keep=1, keep_days=0)
+    assert continuous_files.read_catalog(host.data).retention_failure
+    obstacle.rmdir()
+    obstacle.touch()
+    host.clock.offset += 3_600_000
+    assert len(host.run_round()) == 1
+    assert not list(earlier.iterdir())

@@ -106,3 +106,31 @@ def test_nothing_is_reported_until_the_upgrade_is_finished(host):
     host.execute("INSERT INTO alembic_version VALUES ('0014')")
     host.run(host.shipper.publish_report(()))
     assert not host.execute("SELECT name FROM registers")
+
+
+def ship_at_shutdown(host):
+    host.run(host.shipper.upload_next_segment(is_final=True))
+
+
+RELEASES = {
+    "a minute": lambda host: host.idle(),
+    "a change of a key": lambda host: host.create_key(),
+    "a change of users": lambda host: host.revoke_access_key(),
+    "a backup": lambda host: host.back_up(),
+    "a drill": lambda host: host.site.drill("--data", host.data),
+    "a shutdown": ship_at_shutdown,
+    "a restart": lambda host: host.start_coordinator(),
+}
+
+
+@pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES)
+def test_a_last_use_waits_without_lag_until(site, host, release):
+    last = host.idle()
+    host.call("Encrypt", host.first_key, Plaintext="dXNl")
+    used_at = host.clock.now()
+    assert host.ship() == last
+    assert host.shipper.complete_at >= used_at
+    release(host)
+    assert host.ship() > last
+    records = "SELECT head FROM keys ORDER BY key_id"
+    assert site.restore_host("restored").execute(records) == host.execute(records)

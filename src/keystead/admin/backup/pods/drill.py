@@ -67,6 +67,7 @@ def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str) ->
     own = drill.require_own_target(data)
     is_own = target.rstrip("/") in {"", own.target.rstrip("/")}
     knowledge = drill.read_host(data, own if is_own else ReplayOptions(target, None), is_expected=is_own)
+    drill.request_upload(data)
     drill.wait_for_upload(command_data, time.monotonic())
     domain = require_installation(data).domain
     pipe.send(_Expectation(domain, knowledge, own.target, own.s3, read_bucket_certificates(own.s3)))

@@ -43,10 +43,12 @@ def run_drill(
         directories = list_domains(data)
     is_own_target = _is_own_target(data, source)
     known = {domain: read_host(path, source, is_expected=is_own_target) for domain, path in directories.items()}
-    read_at = time.monotonic()
-    for directory in directories.values():
-        if _is_own_target(directory, source):
-            wait_for_upload(directory, read_at)
+    shipping = [directory for directory in directories.values() if _is_own_target(directory, source)]
+    for directory in shipping:
+        request_upload(directory)
+    requested_at = time.monotonic()
+    for directory in shipping:
+        wait_for_upload(directory, requested_at)
     options = RestoreOptions(source=source, recovery_key=recovery_key, backups=backups)
     preferred = next(iter(directories), None) if is_own_target else None
     for domain in drill_target(options, identity, known, preferred, as_json=as_json):
@@ -95,8 +97,7 @@ def _read_settings(data: Path) -> state_files.BackupSettings | None:
 
 def _is_own_target(data: Path, source: ReplayOptions) -> bool:
     settings = _read_settings(data)
-    names = {source.target.rstrip("/"), str(Path(source.target).resolve())}
-    return settings is not None and settings.target.rstrip("/") in names
+    return settings is not None and settings.has_target(source.target)
 
 
 def read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKnowledge:
@@ -111,6 +112,12 @@ def read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKn
     except (OSError, OperatorError) as error:
         print_message(f"warning: the backups are not compared with the keys of this host: {error}")
         return HostKnowledge(uploaded=uploaded, is_expected=is_expected)
+
+
+def request_upload(data: Path) -> None:
+    """Have the coordinator ship the last uses that are waiting."""
+    with suppress(OSError):  # a drill also works on a full disk, because last uses are never a gap
+        continuous_files.write_state_file(data, state_files.UPLOAD_REQUEST_FILE, time.time_ns())
 
 
 def wait_for_upload(data: Path, since: float) -> None:

@@ -85,6 +85,8 @@ def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
     _require_running_coordinator(data)
     target = ReplayOptions(options.target, continuous.read_s3_settings(options.s3_settings))
     key = _load_setup_key(data, options, target)
+    for region in [data, *regions.list_further_regions(data)]:
+        _apply_retention_to_failing_target(region, options)
     action = partial(_set_up_region, options=options, target=target, key=key, has_units=has_units)
     status = _back_up_regions(data, regions.list_further_regions(data), action, key, as_json=as_json)
     if status == ExitStatus.DONE:
@@ -92,6 +94,17 @@ def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
             print_message("backups do not contain stored objects; see docs/how-to/store-objects.md")
         print_message("changes now reach the target within seconds, and a full backup is taken and tested every day")
     return status
+
+
+def _apply_retention_to_failing_target(data: Path, options: SetupOptions) -> None:
+    """Change the retention ahead of the other settings, which wait for an upload that a full target cannot accept."""
+    former = continuous_files.read_policy(data)
+    if former is None or not continuous_files.read_failure_reason(data):
+        return
+    _, policy = _apply_options(options, WriterKeys(), former)
+    if policy != former and _require_settings(data).has_target(options.target):
+        continuous_files.write_policy(data, policy)
+        print_message(f"uploads are failing, so --keep {policy.keep} and --keep-days {policy.keep_days} apply at once")
 
 
 def _load_setup_key(data: Path, options: SetupOptions, target: ReplayOptions) -> _GivenKey | None:
