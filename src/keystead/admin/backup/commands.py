@@ -29,7 +29,7 @@ from keystead.backup.full.scratch import create_temporary_directory
 from keystead.backup.state import state_files
 from keystead.backup.target.locations import open_target
 from keystead.backup.target.targets import BackupTarget, SegmentStore
-from keystead.core.backup.inventory import Inventory, RestoredKeys, summarize_entry
+from keystead.core.backup.inventory import Inventory, RestoredKeys, summarize_entries
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
@@ -170,7 +170,7 @@ def _require_readable_replay(summary: BackupSummary, source: ReplayOptions, dire
 def _read_stream(copy: Path, source: ReplayOptions, directory: DirectorySnapshot) -> list[Inventory]:
     store = SegmentStore(directory, read_starting_point(copy).stream_key)
     with convert_target_errors(source):
-        return [summarize_entry(entry) for _, entry in contents.read_segments(store)]
+        return [entry for _, entry in summarize_entries(contents.read_segments(store))]
 
 
 def restore_to_directory(

@@ -31,7 +31,13 @@ OWN_NOTICES_FILE: Final = "continuous-backup.notices"
 NEWER_NOTICE_FILE: Final = "continuous-backup.newer"
 CA_BUNDLE_FILE: Final = "continuous-backup.ca-bundle"
 NOTICE_FILES: Final = frozenset({OWN_NOTICES_FILE, NEWER_NOTICE_FILE})
-HOST_ONLY_FILES: Final = NOTICE_FILES | {SETTINGS_FILE, PROGRESS_FILE, LAST_FULL_BACKUP_FILE, FAILURE_FILE, UPLOAD_REQUEST_FILE}
+HOST_ONLY_FILES: Final = NOTICE_FILES | {
+    SETTINGS_FILE,
+    PROGRESS_FILE,
+    LAST_FULL_BACKUP_FILE,
+    FAILURE_FILE,
+    UPLOAD_REQUEST_FILE,
+}
 """Left out of full backups, so that a restored copy never writes to the target of the original."""
 
 

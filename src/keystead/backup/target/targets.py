@@ -6,7 +6,9 @@ import os
 import re
 import shutil
 import stat
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -17,6 +19,11 @@ from keystead.errors import FormatError, PeerUnavailable, SealError
 from keystead.primitives.digest import sha256
 
 DOWNLOAD_PIECE_BYTES: Final = 1024 * 1024
+_MAX_PARALLEL_READS: Final = 10
+"""As many connections as boto3 keeps open."""
+_MAX_READ_AHEAD_SEGMENTS: Final = 2 * _MAX_PARALLEL_READS
+_MAX_READ_AHEAD_BYTES: Final = 1024 * 1024
+"""For each segment. Larger ones, as after an outage, are read one at a time to save memory."""
 _READABLE_MODE: Final = 0o644
 _UPLOAD_FILE: Final = "upload.new"
 _UNSUPPORTED_ERRORS: Final = frozenset(
@@ -67,7 +74,7 @@ class DirectoryTarget:
 
     def list_names(self, after: str) -> list[str]:
         """Return all file names that are alphabetically greater than ``after``. The result is not sorted."""
-        return [path.name for path in self._directory.iterdir() if path.name > after]
+        return [name for name in os.listdir(self._directory) if name > after]  # noqa: PTH208 - paths cost much more
 
     def exists(self, name: str) -> bool:
         """Return whether a file with this name exists."""
@@ -189,7 +196,27 @@ class SegmentStore:
 
     def read(self, number: int) -> StoredSegment | None:
         """Return a segment; None if it is missing, damaged or forged."""
-        stored = self._target.read(format_segment_name(number), MAX_SEGMENT_BYTES)
+        return self._open(number, self._target.read(format_segment_name(number), MAX_SEGMENT_BYTES))
+
+    def read_each(self, numbers: Iterable[int]) -> Iterator[StoredSegment | None]:
+        """Yield what ``read`` returns for each number. This reads ahead, to hide the latency of a bucket."""
+        downloads: deque[tuple[int, Future[bytes | None]]] = deque()
+        with ThreadPoolExecutor(_MAX_PARALLEL_READS) as pool:
+            for number in numbers:
+                download = pool.submit(self._target.read, format_segment_name(number), _MAX_READ_AHEAD_BYTES)
+                downloads.append((number, download))
+                if len(downloads) == _MAX_READ_AHEAD_SEGMENTS:
+                    yield self._finish_reading(*downloads.popleft())
+            while downloads:
+                yield self._finish_reading(*downloads.popleft())
+
+    def _finish_reading(self, number: int, download: Future[bytes | None]) -> StoredSegment | None:
+        stored = download.result()
+        if stored is not None and len(stored) == _MAX_READ_AHEAD_BYTES:
+            return self.read(number)
+        return self._open(number, stored)
+
+    def _open(self, number: int, stored: bytes | None) -> StoredSegment | None:
         if stored is None:
             return None
         try:

@@ -3,15 +3,18 @@
 It compares IDs and digests of sealed records, so it needs no domain key (``spec/encrypted-backups.md``, section 5).
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.core import current_records, journal
-from keystead.core.current_records import NO_RECORD, Fingerprint, to_fingerprint
+from keystead.core.current_records import FINGERPRINT_BYTES, NO_RECORD, Fingerprint, to_fingerprint
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER
+from keystead.core.recorded_uses import list_merely_used_keys
 from keystead.primitives.digest import sha256
 
 WHOLE_KEY: Final = -1
@@ -45,6 +48,8 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     destroyed: Sequence[Material] = ()
     blocked: Sequence[str] = ()
     """Keys that a coordinator had found missing from this database, or rolled back."""
+    later_hashes: bytes = b""
+    """In the first of a run of consecutive entries: the fingerprints of the others' hashes, concatenated."""
 
 
 class Omissions(msgspec.Struct, frozen=True):
@@ -102,15 +107,100 @@ def summarize_entry(entry: JournalEntry) -> Inventory:
     )
 
 
-def trace_entries(end: Checkpoint, entries: Mapping[bytes, Inventory]) -> Iterator[Inventory]:
-    """Yield the journal entries that lead to a checkpoint, newest first, as far as they are known."""
-    entry = entries.get(end.hash)
-    # The limit ends a loop of entries that somebody has written into a database.
-    for _ in range(len(entries)):
-        if entry is None:
-            return
-        yield entry
-        entry = entries.get(entry.previous or b"")
+def summarize_entries(entries: Iterable[tuple[int, JournalEntry]]) -> Iterator[tuple[int, Inventory]]:
+    """Yield the inventories of entries, in no order, each with the number of the file that its entry came from.
+
+    Most entries only record uses. Of those, only the last use of each key is kept, which shows that the key exists.
+    """
+    run = None
+    for number, entry in entries:
+        if run is not None and run.is_continued_by(entry):
+            run.append(number, entry)
+            continue
+        if run is not None:
+            yield from run.list_inventories()
+        run = _EntryRun(number, entry)
+    if run is not None:
+        yield from run.list_inventories()
+
+
+class _EntryRun:
+    """Consecutive journal entries of one epoch."""
+
+    def __init__(self, number: int, first: JournalEntry) -> None:
+        self._end = first.checkpoint
+        self._changes = [(number, summarize_entry(first))]
+        self._last_uses: dict[str, tuple[int, Inventory]] = {}
+        self._later_hashes = bytearray()
+
+    def is_continued_by(self, entry: JournalEntry) -> bool:
+        return Checkpoint(entry.epoch, entry.position - 1, entry.previous) == self._end
+
+    def append(self, number: int, entry: JournalEntry) -> None:
+        self._end = entry.checkpoint
+        self._later_hashes += to_fingerprint(entry.hash)
+        used_keys = list_merely_used_keys(entry)
+        if not used_keys:
+            self._changes.append((number, summarize_entry(entry)))
+        for key_id in used_keys:
+            use = Inventory(checkpoint=self._end, time=entry.time, previous=entry.previous, key_ids=(key_id,))
+            self._last_uses[key_id] = (number, use)
+
+    def list_inventories(self) -> list[tuple[int, Inventory]]:
+        (number, first), *changes = self._changes
+        first = replace(first, later_hashes=bytes(self._later_hashes))
+        return [(number, first), *changes, *self._last_uses.values()]
+
+
+def has_successor(point: Checkpoint, entries: Iterable[Inventory]) -> bool:
+    """Whether a known journal entry directly follows a checkpoint."""
+    return any(
+        entry.previous == point.hash
+        or (_is_in_run(entry, point.position, point.hash) and _get_fingerprint(entry, point.position + 1))
+        for entry in entries
+    )
+
+
+def _is_in_run(first: Inventory, position: int, entry_hash: bytes) -> bool:
+    return _get_fingerprint(first, position) == to_fingerprint(entry_hash)
+
+
+def _get_fingerprint(first: Inventory, position: int) -> Fingerprint:
+    """Return the fingerprint of the entry at a position, in the run that begins with ``first``; empty outside of it."""
+    end = (position - first.checkpoint.position) * FINGERPRINT_BYTES
+    if end == 0:
+        return to_fingerprint(first.checkpoint.hash)
+    return first.later_hashes[end - FINGERPRINT_BYTES : end] if end > 0 else b""
+
+
+class Lineage:
+    """The journal entries that lead to a checkpoint, as far as they are known."""
+
+    def __init__(self, end: Checkpoint, known: Iterable[Inventory]) -> None:
+        entries = sorted((entry for entry in known if entry.previous is not None), key=_get_position, reverse=True)
+        self._end = end.position
+        self._base = (end.position, end.hash)
+        """The position and hash that precede the oldest entry."""
+        self._runs: list[Inventory] = []
+        """Oldest first. Each counts only up to the start of the next, because the journal may have forked there."""
+        for entry in entries:
+            if _is_in_run(entry, *self._base):
+                self._runs.append(entry)
+                self._base = (entry.checkpoint.position - 1, entry.previous or b"")
+        self._runs.reverse()
+        self.entries = [entry for entry in entries if self.contains(entry.checkpoint.position, entry.checkpoint.hash)]
+        """Those that have an inventory, newest first."""
+
+    def contains(self, position: int, entry_hash: bytes) -> bool:
+        """Whether the journal went through this point."""
+        count = bisect_right(self._runs, position, key=_get_position)
+        if not count:
+            return (position, entry_hash) == self._base
+        return position <= self._end and _is_in_run(self._runs[count - 1], position, entry_hash)
+
+
+def _get_position(inventory: Inventory) -> int:
+    return inventory.checkpoint.position
 
 
 class RestoredKeys:
@@ -122,9 +212,9 @@ class RestoredKeys:
         """``destroyed`` is what the result's own metadata records as destroyed; None if that was not opened."""
         self.database = database
         self.key_ids = set(database.key_ids)
-        self._entries = {entry.checkpoint.hash: entry for entry in known if entry.previous is not None}
-        self.entries = list(trace_entries(database.checkpoint, self._entries))
-        self._hashes = {database.checkpoint.hash, *(entry.previous for entry in self.entries)}
+        self._known = known
+        self._lineage = Lineage(database.checkpoint, known)
+        self.entries = self._lineage.entries
         self._domain_keys = {(token.key_id, token.version): token.domain_key for token in database.tokens}
         past = [database, *filter(self.follows, known)]
         self._past_tokens = {token for inventory in past for token in inventory.tokens}
@@ -135,7 +225,7 @@ class RestoredKeys:
     def follows(self, inventory: Inventory) -> bool:
         """Whether the result's journal has passed this point."""
         point = inventory.checkpoint
-        if point.hash in self._hashes or not point.position:
+        if self._lineage.contains(point.position, point.hash) or not point.position:
             return True
         # Entries expire, so what came before all that are left can only be placed by its position and time.
         oldest = (self.entries or [self.database])[-1].checkpoint
@@ -169,9 +259,9 @@ class RestoredKeys:
             return set()
         # A database does not tell a use of a key from a change, so the entries that led to it count instead.
         if inventory.previous is None:
-            entries = trace_entries(inventory.checkpoint, self._entries)
-            if any(self.follows(entry) or entry.previous in self._hashes for entry in entries):
-                return set()
+            for entry in Lineage(inventory.checkpoint, self._known).entries:
+                if self.follows(entry) or self._lineage.contains(entry.checkpoint.position - 1, entry.previous or b""):
+                    return set()
         return set(inventory.records) - self._past_records
 
     def _add_if_missing(self, token: Token, found: Omissions, *, is_new: bool) -> None:

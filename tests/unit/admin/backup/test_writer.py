@@ -1,8 +1,11 @@
 """Encrypted backups stop at a forged domain, and a job deletes only its own backups after a good one."""
 
+import errno
+import shutil
+
 import pytest
 
-from keystead.admin.backup import writer
+from keystead.admin.backup import single, writer
 from keystead.backup.full import create
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import PeerUnavailable
@@ -68,6 +71,21 @@ def test_a_job_deletes_only_its_own_backups_and_only_after_a_good_one(site):
     host.execute("DELETE FROM key_tokens")
     host.run_job("--keep", 1, status=ExitStatus.FAILED)
     assert kept in map(str, site.target.iterdir())
+
+
+def test_a_lower_keep_frees_the_full_directory_of_a_job(site, monkeypatch):
+    host = site.create_host()
+    host.run_job()
+    newest = host.run_job()["file"]
+    full = shutil.disk_usage(site.target)._replace(free=0)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: full)
+
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(single, "move_file_into_directory", refuse)
+    host.run_job("--keep", 1, status=ExitStatus.FAILED)
+    assert list(map(str, site.target.iterdir())) == [newest]
 
 
 def test_a_failed_job_leaves_no_file_that_retention_counts(site):

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from keystead.backup.shipping import service
 from keystead.backup.state import continuous_files
 from keystead.backup.target.targets import DirectoryTarget, format_segment_name
-from keystead.host.system import HostDisk
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.errors import PeerUnavailable
+from keystead.host.system import HostDisk
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow
@@ -115,6 +115,7 @@ def test_a_full_target_recovers_when_backups_expire(site, host, monkeypatch):
 def test_expiry_without_uploads_keeps_a_backup_that_is_intact(site, host):
     for file in (host.back_up(), host.back_up()):
         file.write_bytes(file.read_bytes()[::-1])
+    host.idle()
     host.run(host.backups.run_round(host.shipper, replace(host.policy, keep=1, keep_days=0), is_up_to_date=False))
     assert site.restore()["opened_keys"] == 1
 

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 import pytest
 
 from keystead.backup.shipping.service import ContinuousBackup
+from keystead.backup.target import targets
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.host.system import HostDisk
 from keystead.persistence.history.journal import SqlJournal
@@ -134,3 +135,11 @@ def test_a_last_use_waits_without_lag_until(site, host, release):
     assert host.ship() > last
     records = "SELECT head FROM keys ORDER BY key_id"
     assert site.restore_host("restored").execute(records) == host.execute(records)
+
+
+def test_segments_that_are_too_large_to_read_ahead_are_restored(site, host, monkeypatch):
+    monkeypatch.setattr(targets, "_MAX_READ_AHEAD_BYTES", host.idle().stat().st_size + 10)
+    host.create_key()
+    for _ in range(25):
+        host.idle()
+    assert site.restore()["opened_keys"] == 2

@@ -345,6 +345,25 @@ def test_the_journal_is_pruned_to_its_size(cluster_runner):
     cluster_runner(script)
 
 
+def test_a_copy_without_space_is_still_pruned(cluster_runner, monkeypatch):
+    async def refuse(*_):
+        raise RepositoryUnavailable("database or disk is full")
+
+    async def script(cluster):
+        for key_id in (KEY, OTHER):
+            await cluster.create(key_id)
+            await cluster.catch_up()
+        await cluster.change(b"later")
+        copy = await cluster.a.copy.open()
+        monkeypatch.setattr(type(copy), "append", refuse)
+        cluster.clock.time += 2 * journal.RETENTION_MS
+        with pytest.raises(RepositoryUnavailable):
+            await cluster.a.catch_up()
+        assert await copy.read_oldest_position() == 2
+
+    cluster_runner(script)
+
+
 def test_status_shows_how_far_back_the_pruned_journal_reaches(cluster_runner):
     async def script(cluster):
         assert await journal_reach.read_journal_reach(cluster.database, 0) is None

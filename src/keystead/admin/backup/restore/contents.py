@@ -1,7 +1,6 @@
 """Reads what a database, a data directory or a run of segments knows about keys and access."""
 
-from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,7 +16,7 @@ from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.backup.target.targets import SegmentStore
 from keystead.core import journal
 from keystead.core.backup.histories import HostSettings
-from keystead.core.backup.inventory import Inventory, build_token, summarize_entry
+from keystead.core.backup.inventory import Inventory, build_token, summarize_entries, summarize_entry
 from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT
 from keystead.core.current_records import to_fingerprint
 from keystead.core.identities.entry_fields import index_entries
@@ -31,8 +30,9 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.store_codec import StoreCodec
 from keystead.services.authentication.store_file import open_store
 
-_PARALLEL_READS: Final = 8
-_SELECT_ENTRIES: Final = "SELECT epoch, position, created, previous, content, hash FROM journal ORDER BY position"
+_SELECT_ENTRIES: Final = """
+SELECT epoch, position, created, CAST(previous AS BLOB), content, CAST(hash AS BLOB) FROM journal ORDER BY position
+"""
 _SELECT_RECORDS: Final = "SELECT CAST(key_id AS TEXT), CAST(head_hash AS BLOB) FROM keys"
 _SELECT_TOKENS: Final = "SELECT key_id, CAST(version AS INTEGER), domain_key, CAST(token AS BLOB) FROM key_tokens"
 """The casts let the other keys of a database with damaged rows be restored."""
@@ -54,8 +54,9 @@ def read_database(file: Path, time: int, *, with_pending: bool = False) -> list[
 def _read_tables(connection: sqlite.Connection, time: int, *, with_pending: bool) -> Iterator[Inventory]:
     tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
     rows = connection.execute(_SELECT_ENTRIES) if "journal" in tables else ()
-    entries = [summarize_entry(journal.JournalEntry(*row)) for row in rows]
-    checkpoint = entries[-1].checkpoint if entries else EMPTY_JOURNAL_CHECKPOINT
+    entries = [entry for _, entry in summarize_entries((0, journal.JournalEntry(*row)) for row in rows)]
+    checkpoints = (entry.checkpoint for entry in entries)
+    checkpoint = max(checkpoints, key=lambda point: point.position, default=EMPTY_JOURNAL_CHECKPOINT)
     records = [(key_id, to_fingerprint(digest)) for key_id, digest in connection.execute(_SELECT_RECORDS)]
     tokens = [build_token(*row) for row in connection.execute(_SELECT_TOKENS)]
     key_ids = [key_id for key_id, _ in records]
@@ -85,13 +86,9 @@ def read_installation_keys(data: Path) -> list[Inventory]:
 def read_segments(store: SegmentStore) -> Iterator[tuple[int, journal.JournalEntry]]:
     """Yield each journal entry of a stream with its segment's number; raises OSError, PeerUnavailable."""
     numbers = store.list_numbers(0)
-    batches: list[Sequence[int]] = [
-        numbers[at : at + _PARALLEL_READS] for at in range(0, len(numbers), _PARALLEL_READS)
-    ]
-    with ThreadPoolExecutor(_PARALLEL_READS) as pool:
-        for batch in show_progress(batches, lambda done: f"compared {done} of {len(numbers)} segments", len):
-            for stored in filter(None, pool.map(store.read, batch)):
-                yield from ((stored.link.number, entry) for entry in stored.segment.entries)
+    for stored in show_progress(store.read_each(numbers), lambda done: f"compared {done} of {len(numbers)} segments"):
+        if stored is not None:
+            yield from ((stored.link.number, entry) for entry in stored.segment.entries)
 
 
 def read_settings(data: Path) -> HostSettings:

@@ -21,6 +21,7 @@ from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state import continuous_files, state_files
 from keystead.core.backup.catalog import Proof
 from keystead.errors import OperatorError, UsageError
+from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_message
 from keystead.output.formatting import format_command
 from keystead.primitives import age
@@ -117,7 +118,7 @@ def read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKn
 def request_upload(data: Path) -> None:
     """Have the coordinator ship the last uses that are waiting."""
     with suppress(OSError):  # a drill also works on a full disk, because last uses are never a gap
-        continuous_files.write_state_file(data, state_files.UPLOAD_REQUEST_FILE, time.time_ns())
+        continuous_files.write_state_file(data, state_files.UPLOAD_REQUEST_FILE, HostClock().now())
 
 
 def wait_for_upload(data: Path, since: float) -> None:

@@ -250,8 +250,7 @@ def _list_segment_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterato
 def _read_segment_chain(store: SegmentStore, numbers: Iterable[int], previous: SegmentReference) -> Iterator[Segment]:
     """Yield consecutive segments of a continuous backup; raises ReplayStoppedError if one is missing."""
     stored: StoredSegment | None = None
-    for number in numbers:
-        stored = store.read(number)
+    for stored in store.read_each(numbers):
         if stored is None:  # harmless if the next one continues the chain: the coordinator has skipped this number
             continue
         if stored.segment.previous != previous:

@@ -15,7 +15,7 @@ from keystead.backup.full import encrypted_file
 from keystead.backup.full.parts import open_parts
 from keystead.backup.full.scratch import Scratch
 from keystead.backup.target.targets import SegmentStore
-from keystead.core.backup.inventory import Inventory, summarize_entry
+from keystead.core.backup.inventory import Inventory, Lineage, has_successor, summarize_entries
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal
 from keystead.host.terminal import print_message
@@ -97,23 +97,23 @@ class Unpacker:
 
     def collect_evidence(self, stream: Stream) -> Iterator[Evidence]:
         """Yield all that the readable files of a stream say about keys."""
-        successors: dict[bytes | None, list[Checkpoint]] = {}
-        for number, entry in self.read_entries(stream):
-            successors.setdefault(entry.previous, []).append(entry.checkpoint)
-            yield Evidence(stream, number, summarize_entry(entry))
+        entries = []
+        for number, entry in summarize_entries(self.read_entries(stream)):
+            entries.append(entry)
+            yield Evidence(stream, number, entry)
         # A backup need not be downloaded if an earlier one of its epoch and the entries around it say the same.
-        covered: set[Checkpoint] = set()
+        compared: list[Checkpoint] = []
         for backup in reversed(stream.backups):
             checkpoint = backup.description.checkpoint
-            is_redundant = checkpoint in covered and checkpoint.hash in successors
-            is_redundant |= checkpoint in covered and _has_later_segment(stream, backup)
+            is_continued = has_successor(checkpoint, entries) or _has_later_segment(stream, backup)
+            is_redundant = is_continued and _follows_any(checkpoint, compared, entries)
             if not is_redundant and backup.path not in self._inventories and backup.path not in self.damaged:
                 print_message(f"comparing with {backup.path}")
                 with self._create_scratch() as scratch:
                     self.unpack(backup, scratch)
             if inventories := self._inventories.get(backup.path):
                 yield from (Evidence(stream, backup.number, inventory) for inventory in inventories)
-                _add_successors(checkpoint, successors, covered)
+                compared.append(checkpoint)
 
     def read_entries(self, stream: Stream) -> Iterator[tuple[int, JournalEntry]]:
         """Yield each journal entry in the readable segments of a stream, with its segment's number."""
@@ -149,15 +149,10 @@ def _has_later_segment(stream: Stream, backup: FoundBackup) -> bool:
     return last.segment.checkpoint == backup.description.checkpoint
 
 
-def _add_successors(
-    start: Checkpoint, successors: dict[bytes | None, list[Checkpoint]], covered: set[Checkpoint]
-) -> None:
-    remaining = [start]
-    while remaining:
-        checkpoint = remaining.pop()
-        if checkpoint not in covered and checkpoint.epoch == start.epoch:
-            covered.add(checkpoint)
-            remaining += successors.get(checkpoint.hash, ())
+def _follows_any(end: Checkpoint, starts: Sequence[Checkpoint], entries: Sequence[Inventory]) -> bool:
+    """Whether the entries lead from any of these checkpoints to ``end``, within its epoch."""
+    lineage = Lineage(end, entries)
+    return any(start.epoch == end.epoch and lineage.contains(start.position, start.hash) for start in starts)
 
 
 def _download(backup: FoundBackup) -> Iterator[bytes]:
