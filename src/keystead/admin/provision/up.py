@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs
 
 from msgspec.structs import replace
 
@@ -32,7 +32,7 @@ from keystead.host.listener import bind_listener, choose_public_host_name, is_na
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
-from keystead.persistence.engines.engine import format_display_name, is_postgresql_url
+from keystead.persistence.engines.engine import is_well_formed_url
 
 SUPERVISE_COMMAND: Final = "supervise"
 _PORT_RELEASE_TIMEOUT_SECONDS: Final = 10.0
@@ -298,12 +298,14 @@ def _read_hsm_configurations(
 
 def check_database_url(url: str) -> None:
     """Raise UsageError unless this is a PostgreSQL URL without a password."""
-    if not is_postgresql_url(url):
+    if not is_well_formed_url(url):
         raise UsageError(
-            f"{format_display_name(url)} is not the URL of a database", "use the form postgresql://USER@HOST/DATABASE"
+            "the URL of the database is malformed; it is not shown, because it may contain a password",
+            "write postgresql://USER@HOST:PORT/DATABASE, and put the password into ~/.pgpass or PGPASSWORD",
         )
-    parts = urlsplit(url)
-    if parts.password is not None or "password" in parse_qs(parts.query):
+    address, _, query = url.partition("://")[2].partition("?")
+    credentials = address.partition("/")[0].rpartition("@")[0]
+    if ":" in credentials or "password" in parse_qs(query):
         raise UsageError(
             "the URL has a password, which other users of this host could see",
             "put it into ~/.pgpass or the environment variable PGPASSWORD",

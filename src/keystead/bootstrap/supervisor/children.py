@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -30,6 +31,9 @@ MAX_STARTUP_BACKOFF_SECONDS: Final = 60.0
 """Maximum delay between restarts of a service that cannot start until an operator acts."""
 STABLE_UPTIME_SECONDS: Final = 5.0
 """After this uptime a process counts as stable, and its restart delay is reset."""
+MAX_CRASHES_AT_STARTUP: Final = 3
+"""A single crash may come from a race with another service that is starting."""
+_LOG_TAIL_BYTES: Final = 500
 KEYSTEAD_COMMAND: Final = (sys.executable, "-P", "-m", "keystead")
 """With ``-P``, Python imports nothing from the current directory, which is the data directory."""
 _PR_SET_PDEATHSIG: Final = 1
@@ -47,6 +51,7 @@ class _Child(msgspec.Struct, eq=False):
     process: asyncio.subprocess.Process | None = None
     startup_error: OperatorError | None = None
     """Why the last start failed, if an operator has to act."""
+    startup_crashes: int = 0
 
 
 def set_parent_death_signal(number: signal.Signals, parent: int) -> None:
@@ -139,12 +144,22 @@ class Supervisor:
                     if not refusal.is_transient:
                         max_delay = MAX_STARTUP_BACKOFF_SECONDS
                         self._handle_startup_error(child, refusal)
+                elif not self.startup_error.done():
+                    self._count_startup_crash(child)
             uptime = loop.time() - started
             if is_new and (not self.startup_error.done() or self.startup_error.cancelled()):
                 self._report(f"{spec.name} {event}; its log is {spec.log}")
             await asyncio.sleep(
                 restarts.next_delay(uptime, max_delay) * (1 + self._randomness.generate_bytes(1)[0] / 256)
             )
+
+    def _count_startup_crash(self, child: _Child) -> None:
+        """Treat a process that keeps failing without a report like one that has reported the end of its log."""
+        if child.process is not None and child.process.returncode not in {0, -signal.SIGKILL}:
+            child.startup_crashes += 1
+        if child.startup_crashes >= MAX_CRASHES_AT_STARTUP:
+            cause = _read_last_line(child.spec.log) or _describe_exit(child)
+            self._handle_startup_error(child, OperatorError(cause, f"read {child.spec.log.absolute()}"))
 
     def _handle_startup_error(self, child: _Child, refusal: OperatorError) -> None:
         """Record that a process cannot start, and abort Keystead's startup unless a redundant process remains."""
@@ -160,6 +175,13 @@ class Supervisor:
 def _describe_exit(child: _Child) -> str:
     status = 0 if child.process is None else child.process.returncode or 0
     return f"signal {-status}" if status < 0 else f"status {status}"
+
+
+def _read_last_line(log: Path) -> str:
+    with suppress(OSError), log.open("rb") as file:
+        file.seek(max(0, log.stat().st_size - _LOG_TAIL_BYTES))
+        return file.read().decode(errors="replace").strip().rpartition("\n")[2]
+    return ""
 
 
 def _is_listening(spec: ProcessSpec) -> bool:

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.supervisor.backup_writer import watch_backup_requests
 from keystead.bootstrap.supervisor.children import Supervisor
-from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE, STARTUP_FAILED_STATUS_BYTE
+from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE
 from keystead.core.ports import Network, Randomness
-from keystead.errors import OperatorError, PeerUnavailable, Refusal
+from keystead.errors import KeysteadError, OperatorError, PeerUnavailable, Refusal
 from keystead.host import endpoint, service_names
 from keystead.host.config import supervised
 from keystead.host.config.service_table import SERVICES, select_tls_servers
@@ -55,8 +55,7 @@ def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
     """Run the services of the encoded StartupPlan until a signal arrives, and return the exit status.
 
     Errors are printed. ``watchdog`` is a pipe to the parent process. It receives READY_STATUS_BYTE once Keystead can
-    serve requests, or STARTUP_FAILED_STATUS_BYTE after an error. ``is_restart`` is true if Keystead has been ready
-    before.
+    serve requests. ``is_restart`` is true if Keystead has been ready before.
     """
     try:
         _run_startup_plan(
@@ -64,6 +63,8 @@ def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
         )
     except OperatorError as error:
         problem = error
+    except KeysteadError as error:
+        problem = OperatorError(f"Keystead did not start: {error}", "correct that, and start again")
     except TimeoutError:  # a subclass of OSError, but without a message
         problem = OperatorError("a service did not respond in time", "start again when this host is less busy")
     except OSError as error:
@@ -71,8 +72,7 @@ def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
     else:
         return ExitStatus.DONE
     try_print_message(problem.problem, problem.next_step)
-    os.write(watchdog, STARTUP_FAILED_STATUS_BYTE)
-    return EXIT_STATUSES[type(problem)]
+    return EXIT_STATUSES.get(type(problem), ExitStatus.FAILED)
 
 
 def _run_startup_plan(argument: str, ready: Callable[[], object], timeout_seconds: float | None) -> None:

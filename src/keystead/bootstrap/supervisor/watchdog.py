@@ -3,8 +3,8 @@
 It does so little that almost nothing in it can fail. When it exits, the supervisor and all services exit too. A new
 supervisor starts only after all processes of the previous one have exited.
 
-An exit status cannot distinguish a startup error from a crash, because Python exits with 1 after any traceback. The
-supervisor therefore writes READY_STATUS_BYTE or STARTUP_FAILED_STATUS_BYTE to a pipe. Only the first byte counts.
+Until the supervisor has written READY_STATUS_BYTE to a pipe, it is restarted only if it was killed. Any failure of its
+own would most likely repeat, and the user is still there to read the cause.
 """
 
 import os
@@ -28,8 +28,6 @@ from keystead.bootstrap.supervisor.children import (
 
 READY_STATUS_BYTE: Final = b"+"
 """Keys are usable. From now on the supervisor is always restarted."""
-STARTUP_FAILED_STATUS_BYTE: Final = b"-"
-"""Keystead cannot start, and the reason has been printed. A restart would not help."""
 SUPERVISOR_RESTARTED_ARGUMENT: Final = "again"
 """The last argument of a supervisor that is restarted after Keystead was ready."""
 ORPHAN_EXIT_TIMEOUT_SECONDS: Final = 5.0
@@ -44,7 +42,7 @@ class Watchdog:
     def __init__(self, arguments: Sequence[str], inherited: tuple[int, ...], report: Callable[[str], None]) -> None:
         """Create a watchdog. ``arguments`` follow ``python -m keystead``; the child inherits the descriptors.
 
-        The child gets one more argument, the file descriptor for READY_STATUS_BYTE or STARTUP_FAILED_STATUS_BYTE.
+        The child gets one more argument, the file descriptor for READY_STATUS_BYTE.
         ``report`` must not raise.
         """
         self._arguments = arguments
@@ -56,7 +54,7 @@ class Watchdog:
         self._handled = [number for number in _STOP_SIGNALS if signal.getsignal(number) is not signal.SIG_IGN]
         self._read_end, self._write_end = os.pipe()
         os.set_blocking(self._read_end, False)
-        self._first_byte = b""
+        self._was_ready = False
         self._preexisting_children = _list_child_pids()
         """If a shell started this process with ``exec``, these are the shell's children, which are not waited for."""
 
@@ -76,8 +74,12 @@ class Watchdog:
             except (OSError, subprocess.SubprocessError) as error:  # out of processes or memory
                 event = f"cannot be started ({error})"
             else:
-                if self._signals or status == 0 or self._has_startup_failed():
+                if self._signals or status == 0:
                     return max(status, 0)
+                if not self._was_ready and status != -signal.SIGKILL:
+                    if status < 0:
+                        self._report(f"Keystead did not start: {signal.strsignal(-status)}")
+                    return max(status, 1)
                 event = f"ended (status {status})"
             uptime = time.monotonic() - started
             self._report(f"the supervisor {event} and is started again")
@@ -90,6 +92,8 @@ class Watchdog:
             self._child.terminate()
         status = self._child.wait()
         self._wait_for_orphans()
+        with suppress(BlockingIOError):  # nothing was written
+            self._was_ready |= READY_STATUS_BYTE in os.read(self._read_end, 4096)
         return status
 
     def _wait_for_orphans(self) -> None:
@@ -106,12 +110,6 @@ class Watchdog:
                     select.select([ended], [], [], max(0.0, deadline - time.monotonic()))
                     os.close(ended)
                     os.waitpid(process, os.WNOHANG)
-
-    def _has_startup_failed(self) -> bool:
-        with suppress(BlockingIOError):  # nothing was written
-            written = os.read(self._read_end, 4096)
-            self._first_byte = self._first_byte or written[:1]
-        return self._first_byte == STARTUP_FAILED_STATUS_BYTE
 
     def _sleep(self, seconds: float) -> None:
         """Sleep, but return at once when a signal arrives."""
@@ -130,7 +128,7 @@ class Watchdog:
                 *KEYSTEAD_COMMAND,
                 *self._arguments,
                 str(self._write_end),
-                *([SUPERVISOR_RESTARTED_ARGUMENT] if self._first_byte == READY_STATUS_BYTE else []),
+                *([SUPERVISOR_RESTARTED_ARGUMENT] if self._was_ready else []),
             ],
             stdin=subprocess.DEVNULL,
             pass_fds=(*self._inherited, self._write_end),

@@ -3,6 +3,7 @@
 Services and commands identify a repository by a path or a URL, and need not know its engine.
 """
 
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -15,6 +16,17 @@ if TYPE_CHECKING:
     from keystead.persistence.engines.standbys import PostgresqlStandbys
 
 _POSTGRESQL_SCHEMES: Final = ("postgresql://", "postgres://")
+_SERVER_PATTERN: Final = r"(?:\[[^\]/?#@]+\]|[^\[\]:/?#@,]*)(?::[0-9]{0,5})?"
+_URL_PATTERN: Final = re.compile(
+    rf"""
+    postgres(?:ql)?://
+    (?![^/?@]*:[^/?@]*/[^?]*@)  # USER:123/REST@HOST is a password, and not a port with a database
+    (?:[^\[\]/?#]*@)?{_SERVER_PATTERN}(?:,{_SERVER_PATTERN})*
+    (?:/[^?#]*)?
+    (?:\?(?:[\w.]+=[^&#]*+&?)*)?
+    """,
+    re.VERBOSE,
+)
 _SELECT_SERVER_TIME_MS: Final = "SELECT CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)"
 
 
@@ -23,10 +35,20 @@ def is_postgresql_url(repository: str) -> bool:
     return repository.startswith(_POSTGRESQL_SCHEMES)
 
 
+def is_well_formed_url(url: str) -> bool:
+    """Return whether this is a PostgreSQL URL whose parts are unambiguous.
+
+    A password with ``#``, ``/`` or ``?`` spills into the other parts, which parsers quote in their errors.
+    """
+    return _URL_PATTERN.fullmatch(url) is not None
+
+
 def format_display_name(repository: str) -> str:
     """Return a repository's name for messages, without the credentials that a URL may have."""
     if not is_postgresql_url(repository):
         return repository
+    if not is_well_formed_url(repository):
+        return "a malformed database URL"
     scheme, _, rest = repository.partition("://")
     return f"{scheme}://{rest.partition('?')[0].rpartition('@')[2]}"
 

@@ -567,7 +567,12 @@ class PrimaryConnector:
 
 
 async def _open_session(**arguments: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
-    connection = await asyncpg.connect(**arguments)
+    try:
+        connection = await asyncpg.connect(**arguments)
+    except (ValueError, OverflowError) as error:
+        if isinstance(error, OSError | asyncpg.ClientConfigurationError):  # such as a rejected certificate
+            raise
+        raise _build_invalid_url_error() from None  # the message would quote a part of the URL
     try:
         _enable_keepalives(connection)
         await connection.execute(_SESSION_SETTINGS, timeout=STATEMENT_TIMEOUT_SECONDS)

@@ -364,27 +364,33 @@ def make_program_varying_by_start(runs: Path, *programs: str) -> str:
 def test_a_supervisor_that_reports_a_startup_failure_is_not_restarted(tmp_path: Path) -> None:
     """The supervisor has reported the reason, and the watchdog returns its status."""
     told: list[str] = []
-    program = make_program_varying_by_start(
-        tmp_path / "runs", f"say({watchdog.STARTUP_FAILED_STATUS_BYTE!r}); raise SystemExit(3)"
-    )
+    program = make_program_varying_by_start(tmp_path / "runs", "raise SystemExit(3)")
     assert Watchdog((program,), (), told.append).run() == 3
     assert told == []
 
 
-def test_a_crash_is_not_treated_as_a_reported_startup_failure(tmp_path: Path) -> None:
-    """A traceback leads to a restart, although the exit status is the same as after a refusal."""
-    told: list[str] = []
-    assert (
-        Watchdog((make_program_varying_by_start(tmp_path / "runs", "raise KeyError", "pass"),), (), told.append).run()
-        == 0
-    )
-    assert told == ["the supervisor ended (status 1) and is started again"]
+@pytest.mark.parametrize(("crash", "cause"), [("raise KeyError", "KeyError"), ("os.kill(os.getpid(), 14)", "Alarm")])
+def test_a_crash_before_the_first_readiness_fails_once_with_its_cause(tmp_path, capfd, crash, cause):
+    told = []
+    assert Watchdog((make_program_varying_by_start(tmp_path / "runs", crash, "pass"),), (), told.append).run() == 1
+    assert cause in capfd.readouterr().err + "".join(told)
+
+
+def test_a_service_that_keeps_crashing_ends_the_start_with_its_cause(tmp_path):
+    async def start():
+        supervisor = Supervisor(lambda _: None, RANDOMNESS)
+        supervisor.add(ProcessSpec(name="broken", arguments=("raise KeyError('port')",), log=tmp_path / "log"))
+        error = await supervisor.startup_error
+        await supervisor.stop()
+        return error.problem
+
+    assert asyncio.run(start()) == "broken cannot start: KeyError: 'port'"
 
 
 def test_a_supervisor_that_was_ready_is_restarted_even_after_a_startup_failure(tmp_path: Path) -> None:
     """After the service was ready, the supervisor is restarted even after a refusal, and knows that clients wait."""
     told: list[str] = []
-    refused = f"say({watchdog.STARTUP_FAILED_STATUS_BYTE!r}); raise SystemExit(3)"
+    refused = "raise SystemExit(3)"
     ready = f"assert sys.argv[2:] == []; say({watchdog.READY_STATUS_BYTE!r}); raise SystemExit(4)"
     back = f"assert sys.argv[2:] == [{watchdog.SUPERVISOR_RESTARTED_ARGUMENT!r}]"
     program = make_program_varying_by_start(tmp_path / "runs", ready, refused, refused, back)
@@ -446,13 +452,13 @@ def test_a_watchdog_signalled_during_the_restart_delay_exits_immediately(
     before = signal.signal(signal.SIGALRM, still_waiting)
     signal.alarm(30)
     try:
-        assert Watchdog(("raise SystemExit(3)",), (), report).run() == 0
+        assert Watchdog(("import os; os.kill(os.getpid(), 9)",), (), report).run() == 0
     finally:
         signal.alarm(0)
         signal.signal(signal.SIGALRM, before)
         for killer in killers:
             killer.wait()
-    assert told == ["the supervisor ended (status 3) and is started again"]
+    assert told == ["the supervisor ended (status -9) and is started again"]
 
 
 def test_a_watchdog_outlives_a_hang_up_under_nohup(tmp_path: Path) -> None:
@@ -464,7 +470,7 @@ def test_a_watchdog_outlives_a_hang_up_under_nohup(tmp_path: Path) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])  # pending when the wait begins
         signal.raise_signal(signal.SIGHUP)
 
-    hang_up = "import signal; os.kill(os.getppid(), signal.SIGHUP); raise SystemExit(4)"
+    hang_up = "import signal; os.kill(os.getppid(), signal.SIGHUP); os.kill(os.getpid(), 9)"
     try:
         assert Watchdog((make_program_varying_by_start(runs, hang_up, "pass"),), (), report).run() == 0
     finally:
