@@ -5,6 +5,7 @@ a thousand.
 """
 
 import gc
+import os
 import signal
 from collections.abc import Generator
 
@@ -30,6 +31,8 @@ def pytest_configure() -> None:
     """Let Ctrl-C end the processes that tests start, even in a background job that ignores it."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    # Otherwise commands under test would act on the installation that the developer's shell has selected.
+    os.environ.pop("KEYSTEAD_SHELL_DATA", None)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,4 +1,4 @@
-"""``keystead env``: prints the environment variables that point AWS clients at this host."""
+"""``keystead env``: prints the environment variables that point AWS clients and Keystead's commands at this host."""
 
 import os
 import re
@@ -10,6 +10,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from keystead.host import endpoint, terminal
+from keystead.host.defaults import SHELL_DATA_VARIABLE
 from keystead.host.safe_paths import read_shared_file
 
 _CA_BUNDLE_VARIABLE: Final = "AWS_CA_BUNDLE"
@@ -20,6 +21,7 @@ _HANDSHAKE_TIMEOUT_SECONDS: Final = 2.0
 def show_environment(data: Path, *, as_json: bool) -> int:
     """Print the variables as shell commands or JSON."""
     variables = endpoint.build_client_environment(data.resolve())
+    variables[SHELL_DATA_VARIABLE] = str(data.resolve())
     # The user's bundle applies to every AWS service, so replacing it would break the connections to the others.
     if bundle := os.environ.get(_CA_BUNDLE_VARIABLE):
         if _CA_BUNDLE_VARIABLE in variables:

@@ -6,6 +6,7 @@ from typing import Annotated, Final
 
 import typer
 
+from keystead.cli import shell_selection
 from keystead.errors import UsageError
 from keystead.host.advice import is_cluster_selected
 from keystead.host.config.production import STATE_DIRECTORY
@@ -31,9 +32,14 @@ def _require_named_or_own(context: typer.Context, data: Path) -> Path:
 
 
 def resolve_data_directory(context: typer.Context, data: Path) -> Path:
-    """Fall back to the production data directory if none was specified and the default one does not exist."""
+    """Return the named data directory, or else that of the shell, the working directory or the production host."""
     if is_cluster_selected():
         return data
+    if not is_data_directory_named(context) and shell_selection.read_shell_selection():
+        command = context.command_path.removeprefix(context.find_root().command_path).strip()
+        if selected := shell_selection.find_redirection(command):
+            shell_selection.check_redirection(command, selected)
+            return selected
     _require_named_or_own(context, data)
     is_explicit = is_data_directory_named(context)
     # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from keystead.cli import shell_selection
 from keystead.cli.ignored_options import parse_levels
 from keystead.host.advice import Selection
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
@@ -26,7 +27,10 @@ def split_cluster_options(arguments: Sequence[str]) -> tuple[dict[str, str], lis
 
 
 def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: ANN401 - typer keeps the type private
-    """Return the selection of a command line. The parser reports invalid ones later."""
+    """Return the selection of a command line. The parser reports invalid ones later.
+
+    Raises ForbiddenError if the command would change the production host against the shell's selection.
+    """
     options: dict[str, str] = {}
     path: tuple[str, ...] = ()
     for level in parse_levels(root, arguments):
@@ -36,8 +40,14 @@ def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: A
             options[option.opts[0]] = value if isinstance(value, str) else ""
     named = options.get("--data") or os.environ.get("KEYSTEAD_DATA")
     data = Path(named) if named else None
+    if "host" in path[:2] and path[1:] and not options.get("--root") and not {"-h", "--help"} & {*arguments}:
+        shell_selection.check_host_command(" ".join(path))
     if "--root" in options or "host" in path:
-        data = _select_production_host(options.get("--root"), data)
+        data = _select_production_host(options.get("--root"), data or shell_selection.read_shell_selection())
+    elif data is None and path == ("restore",) and shell_selection.read_shell_selection():
+        data = DEFAULT_DATA_DIRECTORY  # advice without it would follow the shell
+    elif data is None and "--data" in options and "--profile" not in options:
+        data = shell_selection.find_redirection(" ".join(path))
     elif path == ("restore",) and data is not None and data.absolute() == STATE_DIRECTORY / INSTALL_STAGING_DIRECTORY:
         data = STATE_DIRECTORY  # where "keystead init" will move it
     return _build_selection(options, data)

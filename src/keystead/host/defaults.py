@@ -4,3 +4,5 @@ from pathlib import Path
 from typing import Final
 
 DEFAULT_DATA_DIRECTORY: Final = Path("keystead-data")
+SHELL_DATA_VARIABLE: Final = "KEYSTEAD_SHELL_DATA"
+"""The data directory that ``keystead env`` has selected for a shell."""

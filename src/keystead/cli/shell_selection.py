@@ -1,0 +1,82 @@
+"""Makes commands follow the installation that ``eval "$(keystead env)"`` has selected.
+
+A selection is easily forgotten, so no command changes anything while the user may as well mean another installation.
+"""
+
+import os
+import shlex
+from pathlib import Path
+from typing import Final
+
+from keystead.errors import ForbiddenError
+from keystead.host.advice import is_among, is_cluster_selected
+from keystead.host.config.production import STATE_DIRECTORY
+from keystead.host.data_directory import INSTALLATION_FILE, find_main_data_directory
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY, SHELL_DATA_VARIABLE
+from keystead.host.terminal import print_message
+
+READ_ONLY_COMMANDS: Final = (
+    *("access list", "access who", "audit show", "audit verify", "backup list", "domain history", "domain show"),
+    *("domain status", "host fingerprints", "kmip list-clients", "operator gather", "operator show", "policy explain"),
+    *("principal check", "principal issuer list", "principal list", "principal show", "repository losses"),
+    *("rotation status", "shred verify", "status", "upgrade status", "usage"),
+)
+"""Every other command counts as a change."""
+
+
+def read_shell_selection() -> Path | None:
+    """Return the selected data directory, unless ``KEYSTEAD_DATA`` or a namespace overrides it."""
+    selected = os.environ.get(SHELL_DATA_VARIABLE)
+    if not selected or os.environ.get("KEYSTEAD_DATA") or is_cluster_selected():
+        return None
+    return Path(selected)
+
+
+def find_redirection(command: str) -> Path | None:
+    """Return the selected data directory, if a command without ``--data`` uses it instead of its default."""
+    selected, default = read_shell_selection(), _choose_default_directory()
+    if selected is None or command in {"up", "init", "join", "restore"} or _is_same(selected, default):
+        return None
+    if command == "env" and _has_installation(default):  # this is how a shell selects another one
+        return None
+    return selected
+
+
+def check_redirection(command: str, selected: Path) -> None:
+    """Raise ForbiddenError for a change while the default is another installation, and announce other surprises."""
+    default = _choose_default_directory()
+    if _is_ambiguous_change(command, selected, default):
+        raise ForbiddenError(
+            f"this shell has selected {selected}, but {default} is another installation, so nothing was changed",
+            f"add --data {shlex.quote(str(selected))} or --data {default}, or run: unset {SHELL_DATA_VARIABLE}",
+        )
+    if _has_installation(default) or not _has_installation(selected):
+        print_message(f"using {selected}, which this shell has selected; to end that, run: unset {SHELL_DATA_VARIABLE}")
+
+
+def check_host_command(command: str) -> None:
+    """Raise ForbiddenError if a command would change the production host while another installation is selected."""
+    selected = read_shell_selection()
+    if selected is not None and _is_ambiguous_change(command, selected, STATE_DIRECTORY):
+        raise ForbiddenError(
+            f"this shell has selected {selected}, but '{command}' acts on the production host, so nothing was changed",
+            f"if you mean the production host, first run: unset {SHELL_DATA_VARIABLE}",
+        )
+
+
+def _is_ambiguous_change(command: str, selected: Path, other: Path) -> bool:
+    if is_among(command, READ_ONLY_COMMANDS):
+        return False
+    return _has_installation(other) and not _is_same(find_main_data_directory(selected), other)
+
+
+def _choose_default_directory() -> Path:
+    return DEFAULT_DATA_DIRECTORY if os.path.lexists(DEFAULT_DATA_DIRECTORY) else STATE_DIRECTORY
+
+
+def _has_installation(data: Path) -> bool:
+    return os.path.lexists(data / INSTALLATION_FILE)
+
+
+def _is_same(first: Path, second: Path) -> bool:
+    return os.path.realpath(first) == os.path.realpath(second)
