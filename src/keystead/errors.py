@@ -387,6 +387,12 @@ class MaterialLost(RecordError):
     number = 83
 
 
+class OutdatedRecord(RecordError):
+    """The record is not rewrapped, because the key has changed since."""
+
+    number = 85
+
+
 class RotationError(Refusal):
     """The request concerning the rotation of domain keys is invalid."""
 

@@ -20,7 +20,7 @@ from keystead.bootstrap.runtime.service_config import load_operator_identity, wa
 from keystead.core import metrics
 from keystead.core.common_metrics import SampleSource
 from keystead.core.domain_key_rotation.rotation import RotationLimits
-from keystead.core.ports import Clock, Network, Randomness
+from keystead.core.ports import Network
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, Refusal, RepositoryBusy, RepositoryUnavailable
 from keystead.host.config.other_hosts import load_config_with_peer_addresses
@@ -42,7 +42,7 @@ from keystead.persistence.engines.measured import MeasuredDatabase
 from keystead.persistence.history.journal_copy import JournalCopy, build_copy_path
 from keystead.persistence.history.key_index import INDEX_SUFFIX, KeyIndex
 from keystead.persistence.keys import key_reader, key_writer
-from keystead.persistence.keys.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
+from keystead.persistence.keys.rewrapping import SqlRewrapWriter
 from keystead.persistence.locking.lease import LeaseGuardedDatabase
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
@@ -61,7 +61,11 @@ from keystead.services.coordinator.domain_key_rotation.rotator import RotationPo
 from keystead.services.coordinator.installation import installer, ledger, rebuilding
 from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
 from keystead.services.coordinator.journal_keeper import JournalManager
-from keystead.services.coordinator.key_rollback import KeyRollbackMonitor
+from keystead.services.coordinator.key_rollback import (
+    KeyRollbackMonitor,
+    RollbackCheckingReader,
+    RollbackCheckingWriter,
+)
 from keystead.services.coordinator.monitoring import (
     DomainMonitor,
     create_webhooks,
@@ -82,6 +86,7 @@ class DomainKeyRotationComponents(msgspec.Struct, frozen=True, kw_only=True):
     handler: RotationCommandHandler
     frame_client: ModuleBatchClient
     rotator: Rotator
+    rollbacks: KeyRollbackMonitor
 
     def start(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
         """Start the components' background tasks in a task group, and return the tasks."""
@@ -103,20 +108,20 @@ def build_rotation_components(
     coordinator: Coordinator,
     database: Database,
     network: Network,
-    clock: Clock,
-    randomness: Randomness,
+    rollbacks: KeyRollbackMonitor,
     report: EventLogger,
 ) -> DomainKeyRotationComponents:
     """Construct the components that rotate domain keys.
 
     Also makes the coordinator reject domain changes that conflict with a rotation.
     """
+    clock, randomness = HostClock(), SystemRandomness()
     identity = load_operator_identity(configuration.operator_key)
     frame_client = ModuleBatchClient(
         network, configuration.modules, identity, ledger.CurrentDomainState(coordinator.ledger), clock, randomness
     )
     rotations = SqlRotationRepository(database)
-    reader = SqlKeysToRewrapReader(database)
+    reader = RollbackCheckingReader(database, rollbacks)
     rewrapper = Rewrapper(reader, SqlRewrapWriter(database), frame_client, clock, RewrapRateLimiter(clock))
     rotator = Rotator(
         coordinator,
@@ -134,7 +139,7 @@ def build_rotation_components(
     )
     coordinator.check_installable = rotator.check_domain_change_is_safe
     handler = RotationCommandHandler(coordinator.ledger, rotator, rewrapper, rotations, frame_client)
-    return DomainKeyRotationComponents(handler=handler, frame_client=frame_client, rotator=rotator)
+    return DomainKeyRotationComponents(handler=handler, frame_client=frame_client, rotator=rotator, rollbacks=rollbacks)
 
 
 def serve(config: Path) -> int:
@@ -247,9 +252,7 @@ async def _run_as_leader(  # noqa: PLR0913, PLR0917 - it connects the components
     Registers the leader's components in ``monitored``, so that health checks and metrics include them.
     """
     coordinator = await _resume_coordinator(configuration, database, log)
-    rotation = build_rotation_components(
-        configuration, coordinator, database, network, HostClock(), SystemRandomness(), log.info
-    )
+    rotation = build_rotation_components(configuration, coordinator, database, network, rollbacks, log.info)
 
     async def check_installation(entry: ledger.DomainTokenInstallation) -> None:
         await journal.reject_change_if_data_was_lost(entry.successor.request.change)
@@ -325,7 +328,7 @@ class _LeaderComponents:
             lambda address: module_client.ModuleClient(network, address, randomness), configuration.modules
         )
         self._clients = clients
-        reader, writer = key_reader.SqlKeyReader(database), key_writer.SqlKeyWriter(database)
+        reader, writer = key_reader.SqlKeyReader(database), RollbackCheckingWriter(database, rotation.rollbacks)
         discarder = key_maintenance.DamagedKeyRemover(coordinator.ledger, reader, writer, clients, clock, log.info)
         self._levels = format_levels.DataFormatUpgrader(
             schema.SqlDataFormatLevelRepository(database), clients, coordinator.ledger, warn

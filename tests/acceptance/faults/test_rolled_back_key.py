@@ -8,17 +8,21 @@ from urllib.request import urlopen
 import psutil
 import pytest
 
+from keystead.core.domain.change_request import RetireDomainKey
 from keystead.core.protocols.coordination import RotationAction
+from keystead.errors import DropDenied
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.faults.rollback_evidence import run_command
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.service import (
+    SHREDDABLE_POLICY,
     count_records_under,
     modify_repository,
     query_repository,
     run_keystead_command,
     running_keystead,
+    send_raw_request,
 )
 from tests.acceptance.service_processes import find_free_port
 from tests.alerts import list_triggering_metrics
@@ -34,7 +38,7 @@ def is_alert_firing(port):
     return any(float(value) > 0 for name, value in samples if name in triggers)
 
 
-def test_the_key_raises_the_alert_and_stays_blocked_while_it_is_rewrapped(tmp_path):
+def test_the_key_raises_the_alert_and_blocks_a_rotation_until_the_loss_is_accepted(tmp_path):
     data, port = tmp_path / "data", find_free_port()
     with running_keystead(data, "--metrics-port", str(port)) as service:
         kms = service.create_client()
@@ -51,16 +55,45 @@ def test_the_key_raises_the_alert_and_stays_blocked_while_it_is_rewrapped(tmp_pa
         (old_domain_key,) = operator.state.domain_keys
         assert count_records_under(data, old_domain_key.id)
         operator.send_command(RotationAction.BEGIN)
-        wait_until(lambda: not count_records_under(data, old_domain_key.id))
+        wait_until(lambda: key in operator.read_rotation_status().trouble)
+        assert query_repository(data, "SELECT head, head_hash FROM keys") == [old_row]
+        with pytest.raises(DropDenied, match="repository accept-loss"):
+            operator.change(RetireDomainKey(old_domain_key.id))
 
-    # The sweep at the start compares the rewrapped record, and must not take it for a repair.
-    with running_keystead(data, "--metrics-port", str(port)) as service:
         kms = service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
-        wait_until(lambda: is_alert_firing(port))
         assert get_outcome(kms.decrypt, CiphertextBlob=ciphertext) == "KMSInternalException"
         assert run_command(data, "accept-loss", "--yes")["accepted"]["rolled_back_keys"] == [key]
         assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"payroll"
         wait_until(lambda: not is_alert_firing(port))
+        wait_until(lambda: not count_records_under(data, old_domain_key.id))
+
+
+def test_restarted_modules_rewrap_no_shredded_key_and_its_backup_ends_the_block(tmp_path):
+    def run(*words):
+        ended = run_keystead_command(*map(str, words), "--data", str(data))
+        assert ended.returncode == ExitStatus.DONE, ended.stderr
+        return ended.stdout + ended.stderr
+
+    data, recovery_key = tmp_path / "data", tmp_path / "recovery.key"
+    (tmp_path / "target").mkdir()
+    with running_keystead(data) as service:
+        key = service.create_client().create_key(Policy=SHREDDABLE_POLICY)["KeyMetadata"]["KeyId"]
+        (live_row,) = query_repository(data, "SELECT head, head_hash FROM keys")
+        send_raw_request(service.endpoint, service.environment, "Keystead.ShredKey", {"KeyId": key})
+        run("backup", "setup", "--to", tmp_path / "target", "--recovery-key", recovery_key)
+    tokens = query_repository(data, "SELECT token FROM key_tokens")
+    # The column that sweeps compare still belongs to the tombstone, so the key is not blocked.
+    modify_repository(data, ("UPDATE keys SET head = ?", live_row[:1]))
+
+    with running_keystead(data) as service:
+        operator = DomainOperator(service)
+        operator.send_command(RotationAction.BEGIN)
+        wait_until(lambda: key in operator.read_rotation_status().trouble)
+        modify_repository(data, ("UPDATE keys SET head_hash = ?", live_row[1:]))
+        wait_until(lambda: "backup fetch" in run("repository", "losses"))
+        run("backup", "fetch", "--recovery-key", recovery_key)
+        operator.wait_for_stage("resealed")
+    assert query_repository(data, "SELECT token FROM key_tokens") == tokens
 
 
 @pytest.mark.real_processes("module")

@@ -30,6 +30,14 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import verify
 
 RECEIPT_SUFFIX = ".receipt"
+_LIMITS = (
+    "the receipt does not cover a recovery or recovery member that was approved but never installed",
+    "backups from before the drop still hold the key for anyone with the root secrets of their time",
+    (
+        "the receipt does not cover a copy that a database writer made before the drop by rolling the key back; "
+        "modules refuse that, but forget a shredding at a restart, or after many other keys (threat model, L3)"
+    ),
+)
 
 
 class ReceiptReport(msgspec.Struct, frozen=True):
@@ -44,6 +52,7 @@ class ReceiptReport(msgspec.Struct, frozen=True):
     holders: list[str]
     outstanding: list[str]
     given_up: str
+    limits: tuple[str, ...] = _LIMITS
 
 
 def suggest_finishing_erasures() -> str:
@@ -227,7 +236,7 @@ def _print_report(report: ReceiptReport) -> None:
         console.print(
             f"the primary key in {report.given_up} never confirmed the shredding, and was given up", style="yellow"
         )
-    console.print("the receipt does not cover a recovery or recovery member that was approved but never installed")
-    console.print("backups from before the drop still hold the key for anyone with the root secrets of their time")
+    for limit in report.limits:
+        console.print(limit)
     if any("slot file" in line for line in report.holders):
         console.print("a root slot in a file does not protect against a copy of the disk from before the drop")

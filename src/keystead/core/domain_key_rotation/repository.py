@@ -20,6 +20,8 @@ class KeyToRewrap(msgspec.Struct, frozen=True, gc=False):
 
     key_id: KeyId
     resting: WrappedKeyRecord
+    is_outdated: bool = False
+    """Whether the coordinator knows that this is not the key's current record."""
 
 
 class RewrapOutcome(msgspec.Struct, frozen=True, gc=False):

@@ -286,7 +286,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     used_by: Bytes16 | None = None
     """Request ID of the last recorded use."""
     left_under: Bytes16 | None = None
-    """The newest domain key when pending material was last discarded."""
+    """The newest domain key when pending material was last discarded, or when the key was marked for shredding."""
     old_uses: tuple[LastUseOfKeyVersion, ...] = ()
     """Last uses of older versions, sorted by version.
 

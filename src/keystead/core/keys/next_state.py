@@ -24,6 +24,7 @@ from keystead.core.keys.record import (
 )
 from keystead.core.keys.vault import Vault
 from keystead.core.replication.shared import record_regions_to_notify
+from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
 
 NO_ATTACHMENTS: Final[Mapping[str, bytes]] = {}
@@ -68,6 +69,9 @@ def build_next_state(
     metadata = record_regions_to_notify(
         key.metadata, replace(key.metadata, generation=key.metadata.generation + 1, **fields)
     )
+    if metadata.tombstone and not key.metadata.shredded and _may_have_been_rewrapped(metadata, vault.newest_domain_key):
+        # The repository (T6) can keep a rewrapped record and present its predecessor, which has the same generation.
+        metadata = replace(metadata, left_under=vault.newest_domain_key)
     return write_metadata(
         vault,
         metadata,
@@ -76,6 +80,10 @@ def build_next_state(
         attachments=attachments,
         removed=removed,
     )
+
+
+def _may_have_been_rewrapped(metadata: KeyMetadata, newest: DomainKeyId) -> bool:
+    return any(version.has_material and version.domain_key != newest for version in metadata.all_versions)
 
 
 def build_material_digest_fields(metadata: KeyMetadata, tokens: tuple[KeyTokenChange, ...]) -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """A coordinator's index of each key's current records, in a SQLite file (``spec/journal.md``, section 6)."""
 
 import asyncio
+import json
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
@@ -27,6 +28,7 @@ _SELECT_PROGRESS: Final = "SELECT epoch, position, hash FROM progress"
 _SAVE_PROGRESS: Final = "REPLACE INTO progress VALUES (1, ?, ?, ?)"
 _SELECT_FINGERPRINTS: Final = "SELECT fingerprints FROM records WHERE key_id = ?"
 _SELECT_RANGE: Final = "SELECT * FROM records WHERE key_id BETWEEN ? AND ? ORDER BY key_id LIMIT ?"
+_SELECT_KEYS: Final = "SELECT * FROM records WHERE key_id IN (SELECT value FROM json_each(?))"
 _ADD_KEY: Final = "INSERT INTO records (key_id, fingerprints) VALUES (?, ?) ON CONFLICT DO NOTHING"
 _SAVE_KEY: Final = """
 INSERT INTO records (key_id, fingerprints) VALUES (?, ?)
@@ -57,7 +59,14 @@ class KeyIndex:
 
     async def read_range(self, first: str, last: str, limit: int) -> dict[KeyId, IndexedKey]:
         """Return the first ``limit`` keys with IDs in a range, in order."""
-        rows = await (await self._open()).fetch(_SELECT_RANGE, (first, last, limit))
+        return await self._read(_SELECT_RANGE, first, last, limit)
+
+    async def read_keys(self, key_ids: Sequence[KeyId]) -> dict[KeyId, IndexedKey]:
+        """Return those of these keys that the index has."""
+        return await self._read(_SELECT_KEYS, json.dumps(key_ids))
+
+    async def _read(self, query: str, *parameters: str | int) -> dict[KeyId, IndexedKey]:
+        rows = await (await self._open()).fetch(query, parameters)
         return {key_id: IndexedKey(_split(joined), bool(is_reported)) for key_id, joined, is_reported in rows}
 
     async def add_entries(self, entries: Sequence[JournalEntry]) -> None:

@@ -13,6 +13,7 @@ from keystead.core.domain import change_request
 from keystead.core.ports import Clock
 from keystead.errors import InstallationDenied, KeysteadError
 from keystead.persistence.database import Database
+from keystead.persistence.history import rolled_back_keys
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.journal_copy import JournalCopy
 from keystead.persistence.history.lost_changes import (
@@ -117,6 +118,9 @@ class JournalManager:
                 "committed changes are missing from the database. Until that is resolved, the domain accepts only "
                 f"requests that revoke access or help with recovery: {LOST_CHANGES_ADVICE}"
             )
+        # A rotation never sees a key whose rows were deleted, so its copies in backups still need the old domain key.
+        if isinstance(change, change_request.DropDomainKey) and await rolled_back_keys.count_keys(self._database):
+            raise InstallationDenied(f"the rows of some keys were rolled back or deleted: {LOST_CHANGES_ADVICE}")
 
     async def _append_pending_changes(self) -> bool:
         is_in_use = await self._journal.read_newest() is not None

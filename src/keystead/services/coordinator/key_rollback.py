@@ -10,15 +10,20 @@ from typing import Final
 
 from keystead.core import journal, metrics
 from keystead.core.common_metrics import Sample
-from keystead.core.current_records import NO_RECORD, Fingerprint
-from keystead.errors import KeysteadError
-from keystead.identifiers import KeyId
+from keystead.core.current_records import NO_RECORD, Fingerprint, to_fingerprint
+from keystead.core.domain_key_rotation.repository import KeyToRewrap
+from keystead.core.keys.record import KeyTransaction
+from keystead.errors import KeyRolledBack, KeysteadError, RepositoryUnavailable
+from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import Database
 from keystead.persistence.history import rolled_back_keys
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.key_index import IndexedKey, KeyIndex
 from keystead.persistence.history.lost_changes import summarize_losses
+from keystead.persistence.keys.key_writer import SqlKeyWriter
+from keystead.persistence.keys.rewrapping import SqlKeysToRewrapReader
 from keystead.persistence.schema import SqlDataFormatLevelRepository
+from keystead.primitives.digest import sha256
 from keystead.services.coordinator.journal_keeper import LOST_CHANGES_ADVICE, ThrottledLog
 
 POLL_INTERVAL_SECONDS: Final = 1.0
@@ -102,6 +107,24 @@ class KeyRollbackMonitor:
         with suppress(KeysteadError):
             await self._check_page(key_id, key_id)
 
+    async def find_outdated_keys(self, head_hashes: Mapping[KeyId, bytes]) -> set[KeyId]:
+        """Return the keys for which these records are not current, or that any host has blocked.
+
+        This judges the records that the caller has, because the database can show others to a sweep. Keys that the
+        index lacks count as current. Raises RepositoryError.
+        """
+        async with self._lock:
+            while await self._maintain_journal():
+                pass
+            is_index_current = await self._follow_journal()
+            indexed = await self._index.read_keys(list(head_hashes))
+        outdated = _find_outdated({key_id: to_fingerprint(head_hashes[key_id]) for key_id in indexed}, indexed)
+        if outdated and not is_index_current:
+            raise RepositoryUnavailable(f"keys cannot be compared with the change journal: {LOST_CHANGES_ADVICE}")
+        blocked = head_hashes.keys() & await rolled_back_keys.list_keys(self._database)
+        self._is_sweep_due |= bool(outdated.keys() - blocked)
+        return outdated.keys() | blocked
+
     async def _check_page(self, first: str, last: str) -> str:
         """Check the first keys with IDs in a range, and return the ID up to which the range is done."""
         async with self._lock:
@@ -181,6 +204,44 @@ class KeyRollbackMonitor:
             await self._index.clear()
         self._is_sweep_due = True
         return True
+
+
+class RollbackCheckingReader(SqlKeysToRewrapReader):
+    """Marks the outdated records among the keys of a rotation."""
+
+    def __init__(self, database: Database, monitor: KeyRollbackMonitor) -> None:
+        super().__init__(database)
+        self._monitor = monitor
+
+    async def list_keys_under_domain_key(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
+        """Return a page of the keys that need rewrapping."""
+        return await self._mark_outdated(await super().list_keys_under_domain_key(domain_key, after, limit))
+
+    async def list_keys_left_behind(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
+        """Return a page of the keys that the database lists as shredded."""
+        return await self._mark_outdated(await super().list_keys_left_behind(domain_key, after, limit))
+
+    async def _mark_outdated(self, page: list[KeyToRewrap]) -> list[KeyToRewrap]:
+        # A damaged column can have any type. Modules refuse such a record.
+        heads: dict[KeyId, object] = {key.key_id: key.resting.head for key in page}
+        hashes = {key_id: sha256(head) for key_id, head in heads.items() if isinstance(head, bytes)}
+        outdated = await self._monitor.find_outdated_keys(hashes) if hashes else set()
+        return [KeyToRewrap(key.key_id, key.resting, key.key_id in outdated) for key in page]
+
+
+class RollbackCheckingWriter(SqlKeyWriter):
+    """Stores newly sealed key material only if it replaces a current record."""
+
+    def __init__(self, database: Database, monitor: KeyRollbackMonitor) -> None:
+        super().__init__(database)
+        self._monitor = monitor
+
+    async def apply(self, change: KeyTransaction, *, revokes_access: bool = False, records_use: bool = False) -> None:
+        """Apply a change atomically; raises KeyRolledBack before the database has seen any of it."""
+        replaced = {key.key_id: key.replaces for key in change.keys if key.tokens and key.replaces}
+        if replaced and (outdated := await self._monitor.find_outdated_keys(replaced)):
+            raise KeyRolledBack(f"the record of key {min(outdated)} is not current: {LOST_CHANGES_ADVICE}")
+        await super().apply(change, revokes_access=revokes_access, records_use=records_use)
 
 
 def _find_outdated(

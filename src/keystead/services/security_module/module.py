@@ -124,7 +124,7 @@ class SecurityModule:
             self.trail,
             host.clock,
         )
-        self.rewrapping = RecordRewrapper(self.vault)
+        self.rewrapping = RecordRewrapper(self.vault, self.executor.rollback_guard)
         self.operators: dict[OperatorId, bytes] = {}
         """Ed25519 public keys of the installed operators."""
         self.serve_operators: frozenset[OperatorId] = frozenset()

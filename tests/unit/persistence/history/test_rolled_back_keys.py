@@ -1,13 +1,16 @@
 """The detection of single keys that were rolled back, on each engine."""
 
 import asyncio
+from contextlib import asynccontextmanager
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.core import journal
+from keystead.core.domain.change_request import DropDomainKey
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.tokens.envelope import SealedContentType, encode_header
-from keystead.errors import KeyRolledBack
+from keystead.errors import InstallationDenied, KeyRolledBack
 from keystead.persistence.history import lost_changes, rolled_back_keys
 from keystead.persistence.history.key_index import KeyIndex
 from keystead.services.coordinator import key_rollback
@@ -18,16 +21,21 @@ TABLES = ("keys", "key_tokens", "key_attachments")
 HEADER = encode_header(SealedContentType.KEY_HEAD, OLD)
 
 
-async def sweep(cluster):
-    """Sweep with a coordinator that has just started, and return the blocked keys."""
-
+@asynccontextmanager
+async def start_monitor(cluster):
     async def is_member():
         return True
 
     index = KeyIndex(cluster.folder / "index")
     maintain = cluster.a.keeper.run_maintenance
-    await key_rollback.KeyRollbackMonitor(cluster.database, index, maintain, is_member, lambda *_, **__: None).sweep()
+    yield key_rollback.KeyRollbackMonitor(cluster.database, index, maintain, is_member, lambda *_, **__: None)
     await index.close()
+
+
+async def sweep(cluster):
+    """Sweep with a coordinator that has just started, and return the blocked keys."""
+    async with start_monitor(cluster) as monitor:
+        await monitor.sweep()
     return await rolled_back_keys.list_keys(cluster.database)
 
 
@@ -80,6 +88,34 @@ def test_a_later_write_does_not_hide_a_rollback_but_a_new_epoch_accepts_it(run, 
         assert await sweep(cluster) == []
         await cluster.roll_back({table: [] for table in TABLES})
         assert await sweep(cluster) == sorted([KEY, OTHER])
+
+    run(script)
+
+
+def test_only_a_key_that_lacks_more_than_a_use_is_not_sealed_anew(run):
+    async def script(cluster, old):
+        await cluster.change(HEADER + b"shredded")
+        await cluster.change(HEADER + b"used", OTHER, records_use=True)
+        await cluster.roll_back(old)
+        async with start_monitor(cluster) as monitor:
+            reader = key_rollback.RollbackCheckingReader(cluster.database, monitor)
+            listed = await reader.list_keys_under_domain_key(OLD, "", 10)
+            assert {key.key_id: key.is_outdated for key in listed} == {KEY: True, OTHER: False}
+            assert not await monitor.find_outdated_keys({"unknown": bytes(32)})
+            resealed = replace(make_metadata_change(HEADER + b"new", HEADER), tokens=make_new_key_change(KEY).tokens)
+            with pytest.raises(KeyRolledBack):
+                await key_rollback.RollbackCheckingWriter(cluster.database, monitor).apply(KeyTransaction((resealed,)))
+
+    run(script)
+
+
+def test_deleted_rows_block_the_drop_of_a_domain_key(run):
+    async def script(cluster, _):
+        await cluster.a.keeper.reject_change_if_data_was_lost(DropDomainKey(OLD, ()))
+        await cluster.roll_back({table: [] for table in TABLES})
+        await sweep(cluster)
+        with pytest.raises(InstallationDenied, match="repository losses"):
+            await cluster.a.keeper.reject_change_if_data_was_lost(DropDomainKey(OLD, ()))
 
     run(script)
 

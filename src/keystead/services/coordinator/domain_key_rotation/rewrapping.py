@@ -17,7 +17,7 @@ from keystead.core.protocols.module_session.rewrapping import (
     decode_rewrap_response,
     encode_rewrap_request,
 )
-from keystead.errors import ConflictError, FormatError
+from keystead.errors import ConflictError, FormatError, OutdatedRecord
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.transport.modules.frame_client import ModuleBatchClient
 
@@ -216,12 +216,20 @@ class Rewrapper:
         self.pace = pace
         """Progress and rate limit."""
         self.rejected_count = 0
-        """Number of records that modules rejected in the current pass."""
+        """Number of records that modules rejected in the current pass, not counting outdated ones."""
         self.rejected_keys: tuple[KeyId, ...] = ()
         """The IDs of the first rejected keys."""
+        self._outdated: list[tuple[KeyId, bytes]] = []
+        """The first outdated records of the current pass."""
+        self._previously_outdated: list[tuple[KeyId, bytes]] = []
         self._pass_started_at = -inf
         self._last_busy_at = -inf
         """When a module last reported customers' requests."""
+
+    @property
+    def rolled_back_keys(self) -> list[KeyId]:
+        """The first keys with the same outdated record in two passes, which rules out a race with a change."""
+        return [key_id for key_id, head in self._outdated if (key_id, head) in self._previously_outdated]
 
     async def is_complete(self, old: Sequence[DomainKeyId]) -> bool:
         """Whether no record under these domain keys needs rewrapping."""
@@ -264,6 +272,7 @@ class Rewrapper:
 
     async def _run_pass(self, rotation: int, old: Sequence[DomainKeyId], may_continue: Callable[[], bool]) -> None:
         self.rejected_count, self.rejected_keys = 0, ()
+        self._previously_outdated, self._outdated = self._outdated, []
         self._pass_started_at = self._clock.monotonic()
         for domain_key in old:
             storage = RewrappedRecordWriter(self._writer, self._clock, self.pace, rotation)
@@ -292,14 +301,16 @@ class Rewrapper:
         ):
             await self.pace.acquire(len(page))
             outcomes = await self._rewrap(page, module_slots)
-            rewrapped = [
-                _build_rewrap_outcome(record, outcome)
-                for record, outcome in zip(page, outcomes, strict=True)
-                if not outcome.refusal_number
-            ]
-            refused = [record.key_id for record, outcome in zip(page, outcomes, strict=True) if outcome.refusal_number]
-            self.rejected_count += len(refused)
-            self.rejected_keys = (*self.rejected_keys, *refused)[:_MAX_REPORTED_KEYS]
+            rewrapped = []
+            for record, outcome in zip(page, outcomes, strict=True):
+                if outcome.refusal_number == OutdatedRecord.number:
+                    outdated = [*self._outdated, (record.key_id, record.resting.head)]
+                    self._outdated = sorted(outdated)[:_MAX_REPORTED_KEYS]
+                elif outcome.refusal_number:
+                    self.rejected_count += 1
+                    self.rejected_keys = (*self.rejected_keys, record.key_id)[:_MAX_REPORTED_KEYS]
+                else:
+                    rewrapped.append(_build_rewrap_outcome(record, outcome))
             await storage.put(rewrapped)
 
     def _seconds_since(self, since: float) -> float:
@@ -327,7 +338,17 @@ class Rewrapper:
             asyncio.get_running_loop().call_later(delay, module_slots.release)
         if len(response.outcomes) != len(page):
             raise FormatError("the module returned a wrong number of records")
-        return response.outcomes
+        return tuple(map(_discard_if_outdated, page, response.outcomes))
+
+
+def _discard_if_outdated(listed: repository.KeyToRewrap, outcome: KeyRewrapResult) -> KeyRewrapResult:
+    """Keep the result for an outdated record away from the database, in case the module has restarted (L3).
+
+    The module is asked first, because only it can tell an outdated record from a damaged one.
+    """
+    if listed.is_outdated and not outcome.refusal_number:
+        return KeyRewrapResult(refusal_number=OutdatedRecord.number)
+    return outcome
 
 
 def _find_first_error(group: BaseExceptionGroup[BaseException]) -> BaseException:

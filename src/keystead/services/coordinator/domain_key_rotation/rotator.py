@@ -214,12 +214,13 @@ class Rotator:
         if rotation is None or not rotation.is_unfinished or not gone <= set(rotation.old):
             raise DropDenied("no rotation has replaced the domain key: begin one")
         if reasons := await self._list_reasons_to_keep_old_keys(rotation):
-            raise DropDenied("; ".join(reasons))
+            raise DropDenied("; ".join(filter(None, (*reasons, self.blocker))))
         await self._require_only_shredded_keys_left(tuple(gone))
 
     async def _require_safe_to_retire_domain_keys(self, retired: tuple[DomainKeyId, ...], before: DomainState) -> None:
         if not await self._rewrapper.is_complete(retired):
-            raise DropDenied("keys still depend on the domain key that would be retired: wait until all are rewrapped")
+            cure = self.blocker or "wait until all are rewrapped"
+            raise DropDenied(f"keys still depend on the domain key that would be retired: {cure}")
         if (wait := await self._compute_retirement_wait_ms(before)) > 0:
             raise DropDenied(f"sessions may depend on the domain key for {-(-wait // 1000)} s more")
         await self._require_only_shredded_keys_left(retired)
@@ -354,6 +355,12 @@ class Rotator:
                 f"reinstate the domain key that they need: {' '.join(sorted(key.hex() for key in retired))}"
                 if retired
                 else f"restore them from a backup, or run keystead domain request discard-damaged {keys}"
+            )
+        elif rolled_back := self._rewrapper.rolled_back_keys:
+            self._reason = (
+                f"keys whose rows were rolled back are not rewrapped, such as {' '.join(rolled_back)}: "
+                "put their newest rows back (see keystead repository losses), "
+                "or give up their later changes, even a shredding, with keystead repository accept-loss"
             )
         return may_continue()
 

@@ -152,7 +152,7 @@ class RequestExecutor:
         self._authorizer = PolicyAuthorizer(throttle=self._throttle)
         self._dependencies = RequestDependencies(vault, self._authorizer, peers)
         self._cache = DecryptedKeyRecordCache(vault)
-        self._rollback_guard = RollbackGuard()
+        self.rollback_guard = RollbackGuard()
         self._material_guard = KeyMaterialCommitTracker()
         self._trail = trail
         self.unconfirmed_changes = UnconfirmedChanges(trail)
@@ -174,7 +174,7 @@ class RequestExecutor:
     @property
     def rollback_count(self) -> int:
         """The number of key records that were rejected as rolled back."""
-        return self._rollback_guard.rollback_count
+        return self.rollback_guard.rollback_count
 
     @property
     def cache_sizes_in_bytes(self) -> dict[str, int]:
@@ -189,7 +189,7 @@ class RequestExecutor:
     def reject_outdated_key_record(self, metadata: KeyMetadata, now: int) -> None:
         """Raise RecordError if the module has seen a newer state of the key."""
         try:
-            self._rollback_guard.check(metadata, now)
+            self.rollback_guard.check(metadata, now)
         except ServiceError:
             raise RecordError("the supplied key record is outdated: the module has seen a newer one") from None
 
@@ -207,7 +207,7 @@ class RequestExecutor:
         work = decode_request_frame(content)
         self.request_count += len(work.items)
         vouchers = [self._open_authentication_session(token, now) for token in work.vouchers]
-        records = KeyRecordDecryptor(work.records, self._cache, self._rollback_guard, self._throttle, now)
+        records = KeyRecordDecryptor(work.records, self._cache, self.rollback_guard, self._throttle, now)
         # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
             records.mark_records_committed(self._material_guard)

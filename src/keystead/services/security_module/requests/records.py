@@ -9,15 +9,19 @@ seen a newer record since it started (L3).
 
 from collections import OrderedDict
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
-from keystead.core.keys.metadata import KeyMetadata
+from msgspec import msgpack
+from msgspec.structs import replace
+
+from keystead.core.keys.metadata import DAY_MS, METADATA_FORMAT_V1, KeyMetadata
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_ERROR_CODE
-from keystead.errors import RecordError, ServiceError
+from keystead.errors import OutdatedRecord, RecordError, ServiceError
 from keystead.identifiers import KeyId
 from keystead.primitives.cache import Cache
+from keystead.primitives.digest import sha256
 from keystead.services.security_module.requests.new_material import (
     UNCOMMITTED_CHANGE_WINDOW_MS,
     KeyMaterialCommitTracker,
@@ -37,6 +41,12 @@ THROTTLE_COST_PER_DECRYPTED_RECORD: Final = 32
 """Cost of decrypting one key record for a listing, in the units of the throttling budget (``core.policy.budget``)."""
 
 
+class _SeenRecord(NamedTuple):
+    generation: int
+    first_seen: int
+    state_digest: bytes
+
+
 class RollbackGuard:
     """Detects outdated key records by the newest generation (change counter) that the module has seen of each key.
 
@@ -45,7 +55,7 @@ class RollbackGuard:
 
     def __init__(self) -> None:
         """Start with no keys tracked."""
-        self._generations: OrderedDict[KeyId, tuple[int, int]] = OrderedDict()
+        self._generations: OrderedDict[KeyId, _SeenRecord] = OrderedDict()
         self.rollback_count = 0
         """Number of records that were too old to come from a front end's cache."""
 
@@ -61,36 +71,66 @@ class RollbackGuard:
         RecordError.
         """
         newest_seen = self._generations.get(metadata.key_id)
-        if newest_seen is None or metadata.generation > newest_seen[0]:
-            if not is_committed and now - _estimate_change_time(metadata) < UNCOMMITTED_CHANGE_WINDOW_MS:
+        if newest_seen is None or metadata.generation > newest_seen.generation:
+            if not is_committed and now - _estimate_change_time(metadata, now) < UNCOMMITTED_CHANGE_WINDOW_MS:
                 return
-            newest_seen = self._generations[metadata.key_id] = metadata.generation, now
+            newest_seen = _SeenRecord(metadata.generation, now, _compute_state_digest(metadata))
+            self._generations[metadata.key_id] = newest_seen
         self._generations.move_to_end(metadata.key_id)
         if len(self._generations) > MAX_KEYS_IN_ROLLBACK_GUARD:
             self._generations.popitem(last=False)
         # Stops the replay of a record from before a key was disabled or its policy was tightened.
-        if metadata.generation < newest_seen[0]:
-            if now - newest_seen[1] > OUTDATED_RECORD_GRACE_PERIOD_MS:
+        if metadata.generation < newest_seen.generation:
+            if now - newest_seen.first_seen > OUTDATED_RECORD_GRACE_PERIOD_MS:
                 self.rollback_count += 1
                 raise RecordError(
                     f"the record is older than another one of this key that the module has seen: {metadata.arn}"
                 )
             raise ServiceError(OUTDATED_RECORDS_ERROR_CODE)
 
+    def require_current_state(self, metadata: KeyMetadata) -> None:
+        """Raise OutdatedRecord if a record lacks a change that the module has seen, other than a last use.
 
-def _estimate_change_time(metadata: KeyMetadata) -> int:
+        The record is not remembered, because a pass over all keys would evict those in use.
+        """
+        newest_seen = self._generations.get(metadata.key_id)
+        if newest_seen is None or metadata.generation > newest_seen.generation:
+            return
+        # An equal generation is not enough: a use that lost the race against a shredding has the same one.
+        if _compute_state_digest(metadata) != newest_seen.state_digest:
+            raise OutdatedRecord(f"the module has seen a later state of {metadata.arn}")
+
+
+def _compute_state_digest(metadata: KeyMetadata) -> bytes:
+    """Return a digest of all fields except those that a use or a rewrap changes."""
+    state = replace(
+        metadata,
+        format=METADATA_FORMAT_V1,
+        generation=1,
+        used=0,
+        used_for=None,
+        used_by=None,
+        old_uses=(),
+        versions=tuple([replace(version, token=b"") for version in metadata.versions]),
+        pending=metadata.pending and replace(metadata.pending, token=b""),
+    )
+    return sha256(msgpack.encode(state))
+
+
+def _estimate_change_time(metadata: KeyMetadata, now: int) -> int:
     """Estimate when the key last changed, from the newest timestamp in its metadata.
 
     The timestamps include the expiry times of the requests that recently changed the key. A request expires within
-    minutes, so these are close enough.
+    minutes, so these are close enough. Times far in the future come from a clock that has been corrected since.
     """
-    return max(
+    times = (
         metadata.used,
         metadata.shredded,
         *[version.created for version in metadata.versions[-1:]],
         *[proof.expires for proof in metadata.recent],
         *[use.used for use in metadata.old_uses],
     )
+    return max([time for time in times if time < now + DAY_MS], default=0)
 
 
 class DecryptedKeyRecordCache:

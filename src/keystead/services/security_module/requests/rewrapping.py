@@ -18,15 +18,17 @@ from keystead.errors import DeviceUnavailable, Refusal
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
 from keystead.services.security_module.requests.frame import apply_stage_to_each_item
+from keystead.services.security_module.requests.records import RollbackGuard
 from keystead.services.security_module.vault.vault import DomainVault
 
 
 class RecordRewrapper:
     """Executes the coordinator's requests to rewrap key records. Runs on the event loop without yielding to it."""
 
-    def __init__(self, vault: DomainVault) -> None:
+    def __init__(self, vault: DomainVault, rollback_guard: RollbackGuard) -> None:
         """Use this vault for all sealing and opening."""
         self._vault = vault
+        self._rollback_guard = rollback_guard
         self._previous_request_count = 0
 
     def rewrap_records(self, content: Buffer, served: int) -> bytearray:
@@ -50,7 +52,10 @@ class RecordRewrapper:
         return bytearray(encode_rewrap_response(tuple(outcomes), new_requests))
 
     def _open_record(self, key: WrappedKeyRecord) -> VerifiedKeyRecord:
-        return self._vault.open_record(KeyRecord(key.head, key.tokens, {}))
+        opened = self._vault.open_record(KeyRecord(key.head, key.tokens, {}))
+        # Stops the repository (T6) from getting shredded material under a domain key that no receipt covers (L3).
+        self._rollback_guard.require_current_state(opened.metadata)
+        return opened
 
     def _rewrap_key_material(self, key: VerifiedKeyRecord, newest: DomainKeyId) -> "_KeyWithRewrappedMaterial":
         """Re-encrypt the material of each key version under the newest domain key.

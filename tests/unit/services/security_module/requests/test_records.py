@@ -197,6 +197,13 @@ def test_the_least_recently_seen_key_is_evicted(monkeypatch: pytest.MonkeyPatch)
         known.check(replace(METADATA, key_id=KeyId("new"), generation=1), 0)
 
 
+def test_a_record_from_a_clock_that_was_ahead_is_remembered():
+    guard, now = RollbackGuard(), 2 * 10**12
+    guard.check(replace(METADATA, generation=2, used=2 * now), now)
+    with pytest.raises(ServiceError, match=OUTDATED_RECORDS_ERROR_CODE):
+        guard.check(replace(METADATA, generation=1), now)
+
+
 def _make_discard_request(owner: Owner) -> messages.DiscardDamage:
     arn = key_arn(REGION, ACCOUNT, owner.key)
     approved = owner.domain.make_approved_request(DiscardDamagedKeys((DamagedKey(arn, (1,)),)))
