@@ -111,11 +111,11 @@ def test_only_a_key_that_lacks_more_than_a_use_is_not_sealed_anew(run):
 
 def test_deleted_rows_block_the_drop_of_a_domain_key(run):
     async def script(cluster, _):
-        await cluster.a.keeper.reject_change_if_data_was_lost(DropDomainKey(OLD, ()))
+        await cluster.a.keeper.reject_change_if_data_was_lost(DropDomainKey(OLD, (), ()))
         await cluster.roll_back({table: [] for table in TABLES})
         await sweep(cluster)
         with pytest.raises(InstallationDenied, match="repository losses"):
-            await cluster.a.keeper.reject_change_if_data_was_lost(DropDomainKey(OLD, ()))
+            await cluster.a.keeper.reject_change_if_data_was_lost(DropDomainKey(OLD, (), ()))
 
     run(script)
 
