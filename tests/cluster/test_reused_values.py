@@ -1,6 +1,8 @@
 """``helm upgrade --reuse-values`` works from every released chart. Helm uses a real API server, but no pod runs."""
 
 import os
+import re
+import shlex
 import shutil
 import subprocess
 from itertools import count
@@ -10,7 +12,7 @@ import yaml
 
 from tests.acceptance.network import Network
 from tests.acceptance.service import REPOSITORY
-from tests.cluster.control_plane import find_program, run_control_plane
+from tests.cluster.control_plane import find_program, poll_until, run_control_plane
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.xdist_group("reused_values")]
 
@@ -92,3 +94,32 @@ def test_an_upgrade_that_drops_the_values_is_refused(run):
         upgrade(run, CHART, "--set=events.enabled=true")
     upgrade(run, CHART, "--set=events.enabled=true", "--reset-then-reuse-values")
     upgrade(run, CHART, "--set=image=keystead:latest")
+
+
+@pytest.mark.parametrize(("part", "count"), [("modules", 2), ("authentication", 2), ("coordinator", 1)])
+def test_the_advised_commands_enlarge_volumes_and_keep_the_pods(run, tmp_path, part, count):
+    def read(kind, field):
+        selector = f"--selector=keystead/role={part.removesuffix('s')}"
+        return run("kubectl", "get", kind, selector, f"--output=jsonpath={{.items[*].{field}}}").split()
+
+    storage_class = {"provisioner": "kubernetes.io/no-provisioner", "allowVolumeExpansion": True}
+    objects = [{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": part}, **storage_class}]
+    volume = {"storageClassName": part, "capacity": {"storage": "20Gi"}, "accessModes": ["ReadWriteOnce"]}
+    for name in (f"{part}-{number}" for number in range(count)):
+        spec = volume | {"hostPath": {"path": str(tmp_path / name)}}
+        objects.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
+    (tmp_path / "storage.yaml").write_text(yaml.safe_dump_all(objects))
+    run("kubectl", "apply", "--filename", tmp_path / "storage.yaml")
+    run("helm", "install", "keystead", CHART, f"--set={part}.storage.storageClassName={part}")
+    poll_until(lambda: read("pvc", "status.phase") == ["Bound"] * count, "the claims")
+    poll_until(lambda: len(read("pods", "metadata.uid")) == count, "the pods")
+    pods = read("pods", "metadata.uid")
+
+    enlargement = ("--reset-then-reuse-values", f"--set={part}.storage.size=40Gi")
+    with pytest.raises(AssertionError, match="repeat your command") as refusal:
+        upgrade(run, CHART, *enlargement)
+    for command in re.findall(r"^ +(kubectl .*?)(?: &&)?$", str(refusal.value), re.MULTILINE):
+        run(*shlex.split(command))
+    upgrade(run, CHART, *enlargement)
+    assert read("pvc", "spec.resources.requests.storage") == ["40Gi"] * count
+    assert read("pods", "metadata.uid") == pods

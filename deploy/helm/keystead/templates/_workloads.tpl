@@ -3,6 +3,7 @@ A workload whose pods have a name and a volume each; call with the dict of keyst
 The first pod has the number .start.
 */}}
 {{- define "keystead.stateful" -}}
+{{- include "keystead.checkVolumeSize" . }}
 {{- range $index, $host := .hosts }}
 apiVersion: v1
 kind: Service
@@ -46,6 +47,28 @@ spec:
 ---
 # Nodes are drained so that all pods but one keep serving.
 {{ include "keystead.budget" . }}
+{{- end }}
+
+{{/*
+Kubernetes cannot change the volume size of a StatefulSet, and Helm would fail in the middle of the upgrade.
+Sizes such as 1024Mi are not compared, because the API server rewrites them.
+*/}}
+{{- define "keystead.checkVolumeSize" -}}
+{{- $name := printf "keystead-%s" .component }}
+{{- $wanted := toString .storage.size }}
+{{- range (lookup "apps/v1" "StatefulSet" .root.Release.Namespace $name | dig "spec" "volumeClaimTemplates" list) }}
+{{- $installed := .spec.resources.requests.storage }}
+{{- if and (ne $installed $wanted) (regexMatch "^[1-9][0-9]{0,2}[MGT]i?$" $wanted) }}
+{{- $kubectl := printf "kubectl --namespace %s" $.root.Release.Namespace }}
+{{- $patch := dict "spec" (dict "resources" (dict "requests" (dict "storage" $wanted))) | toJson }}
+{{- $commands := list }}
+{{- range $index, $_ := $.hosts }}
+{{- $commands = append $commands (printf "%s patch pvc %s-%s-%d --patch '%s'" $kubectl $.claim $name (add $index $.start) $patch) }}
+{{- end }}
+{{- $commands = append $commands (printf "%s delete statefulset %s --cascade=orphan" $kubectl $name) }}
+{{- fail (printf "the volumes of %s have %s, and Helm cannot change that to %s. To enlarge them while the pods keep running, run this, and then repeat your command:\n  %s" $name $installed $wanted (join " &&\n  " $commands)) }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "keystead.budget" -}}
