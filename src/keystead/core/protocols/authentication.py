@@ -324,6 +324,13 @@ class IdentityRequest(msgspec.Struct, frozen=True, array_like=True, tag=14):
     body: Annotated[bytes, msgspec.Meta(max_length=MAX_BODY_BYTES)]
 
 
+UNWRITABLE_TRAIL_MESSAGE: Final = (
+    "The request was not executed, because the audit trail cannot be written. "
+    "Ask the operator to check the disk space with keystead status."
+)
+"""With the status 503, this message also tells the identity service that it may ask another authentication service."""
+
+
 class IdentityResponse(msgspec.Struct, frozen=True, array_like=True, tag=15):
     """The response for the client. Responses arrive in any order. ``repr`` omits the body, which may have secrets."""
 

@@ -47,7 +47,12 @@ from keystead.core.policy.evaluation import evaluate
 from keystead.core.policy.principals import Principal
 from keystead.core.policy.request import EvaluationRequest, get_principal_conditions, get_time_conditions
 from keystead.core.ports import Randomness
-from keystead.core.protocols.authentication import AuthenticationRequest, IdentityRequest, IdentityResponse
+from keystead.core.protocols.authentication import (
+    UNWRITABLE_TRAIL_MESSAGE,
+    AuthenticationRequest,
+    IdentityRequest,
+    IdentityResponse,
+)
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_query import decoding, rendering
 from keystead.core.protocols.proof import CallerClaims
@@ -156,10 +161,10 @@ class IdentityRequestHandler:
             return IdentityResponse(request.number, HTTPStatus.OK.value, request_id, body)
         except ServiceError as error:
             name, message = rendering.translate_error_code(error.code), error.message
-        except (ConflictError, RepositoryError, NotWrittenDown) as error:
-            # Another host won the race, or the database or audit trail is unavailable. Nothing was changed.
-            if isinstance(error, NotWrittenDown):
-                self._report(text_id, type(error).__name__)
+        except NotWrittenDown as error:
+            self._report(text_id, type(error).__name__)
+            name, message = "ServiceUnavailable", UNWRITABLE_TRAIL_MESSAGE
+        except (ConflictError, RepositoryError):  # another host won the race, or the database is unavailable
             name, message = "ServiceUnavailable", "The identity store cannot be changed at the moment. Try again."
         except Exception as error:  # noqa: BLE001 - the client always gets a response, which reveals no details
             self._report(text_id, type(error).__name__)

@@ -1,15 +1,17 @@
 """The identity service's client of the authentication services.
 
-It uses the first service that responds, normally the one on its own host. A request is never resent, because a service
-that failed to respond may already have created a user or an access key.
+It uses the first service that responds, normally the one on its own host. A request goes to the next service only if
+the first has refused it for a full disk. One that failed to respond may already have created a user or an access key.
 """
 
 import asyncio
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import Any, Final
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
+    UNWRITABLE_TRAIL_MESSAGE,
     AuthenticationRequest,
     Challenge,
     ChallengeResponse,
@@ -56,7 +58,16 @@ class IdentityClient:
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_SECONDS), self._in_flight_slots:
                 connection = await self._get_connection()
-                return await connection.send_request(signed, body)
+                response = await connection.send_request(signed, body)
+                refusing: list[_Connection] = []
+                while _is_trail_unwritable(response):
+                    refusing.append(connection)
+                    try:
+                        connection = await self._get_connection(refusing)
+                    except PeerUnavailable:
+                        break
+                    response = await connection.send_request(signed, body)
+                return response
         except TimeoutError:
             if connection is not None:
                 connection.close()
@@ -67,11 +78,13 @@ class IdentityClient:
         for connection in self._connections.values():
             connection.close()
 
-    async def _get_connection(self) -> "_Connection":
+    async def _get_connection(self, excluded: "Sequence[_Connection]" = ()) -> "_Connection":
         """Return a connection to the first service that can be reached."""
         async with self._connect_lock:
             for address in self._addresses:
                 connection = self._connections.get(address)
+                if connection in excluded:
+                    continue
                 if connection is not None and connection.is_open:
                     return connection
                 if self._skip_until.get(address, 0.0) <= (now := asyncio.get_running_loop().time()):
@@ -87,6 +100,10 @@ class IdentityClient:
             await self._network.connect(address, connection)
             await connection.introduced
         return connection
+
+
+def _is_trail_unwritable(response: IdentityResponse) -> bool:
+    return response.status == HTTPStatus.SERVICE_UNAVAILABLE and UNWRITABLE_TRAIL_MESSAGE.encode() in response.body
 
 
 class _Connection(ChannelHandler):

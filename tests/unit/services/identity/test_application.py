@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from keystead.core.domain.state import Permission
-from keystead.core.protocols.authentication import IdentityResponse
+from keystead.core.protocols.authentication import UNWRITABLE_TRAIL_MESSAGE, IdentityResponse
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.services.authentication.server import ClientConnection
 from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, IdentityApplication
@@ -32,12 +32,15 @@ class FakeRequestHandler:
         self.name = name.encode()
         self.asked: list[Any] = []
         self.is_silent = False
+        self.error = ""
 
     async def handle(self, request, _now):
         """Answer with the name of the service."""
         self.asked.append(request)
         if self.is_silent:
             await asyncio.Event().wait()
+        if self.error:
+            return IdentityResponse(request.number, 503, bytes(16), self.error.encode())
         return IdentityResponse(request.number, 200, b"\1" * 16, self.name)
 
 
@@ -108,6 +111,19 @@ def test_another_host_answers_when_this_one_cannot():
         world.wire.services["next"] = near
         world.client.set_addresses("next")
         assert (await world.send_request()).body == b"near"
+
+    asyncio.run(script())
+
+
+def test_only_a_full_disk_passes_a_refused_request_to_the_next_service():
+    async def script():
+        world = World()
+        world.services["near"].error = "The database does not answer."
+        assert (await world.send_request()).status == 503
+        world.services["near"].error = UNWRITABLE_TRAIL_MESSAGE
+        assert (await world.send_request()).body == b"far"
+        world.services["far"].error = UNWRITABLE_TRAIL_MESSAGE
+        assert b"disk space" in (await world.send_request()).body
 
     asyncio.run(script())
 
