@@ -25,6 +25,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, Refusal, RepositoryBusy, RepositoryUnavailable
 from keystead.host.config.other_hosts import load_config_with_peer_addresses
 from keystead.host.config.schema import CoordinatorConfiguration
+from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence import schema
@@ -41,7 +42,7 @@ from keystead.persistence.engines.engine import (
 from keystead.persistence.engines.measured import MeasuredDatabase
 from keystead.persistence.history.journal_copy import JournalCopy, build_copy_path
 from keystead.persistence.history.key_index import INDEX_SUFFIX, KeyIndex
-from keystead.persistence.keys import key_reader, key_writer
+from keystead.persistence.keys import held_keys, key_reader, key_writer
 from keystead.persistence.keys.rewrapping import SqlRewrapWriter
 from keystead.persistence.locking.lease import LeaseGuardedDatabase
 from keystead.primitives.process_hardening import harden_process
@@ -61,6 +62,7 @@ from keystead.services.coordinator.domain_key_rotation.rotator import RotationPo
 from keystead.services.coordinator.installation import installer, ledger, rebuilding
 from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
 from keystead.services.coordinator.journal_keeper import JournalManager
+from keystead.services.coordinator.key_holds import KeyHolds
 from keystead.services.coordinator.key_rollback import (
     KeyRollbackMonitor,
     RollbackCheckingReader,
@@ -163,12 +165,18 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     )
     journal_copy = JournalCopy(build_copy_path(Path(configuration.operator_key), configuration.domain))
     is_member = partial(_is_operator_of_domain, configuration, measured_database)
-    journal = JournalManager(measured_database, journal_copy, name, is_member, HostClock(), log.log_throttled)
+    # Read this before the journal gets an entry with the present time, which may be wrong.
+    last_ran = await held_keys.read_last_change_time(measured_database) or HostClock().now()
+    retention = RetentionClock(HostDisk(Path(configuration.operator_key).parent), HostClock(), last_ran)
+    retention_task = asyncio.create_task(retention.run())
+    journal = JournalManager(
+        measured_database, journal_copy, name, is_member, HostClock(), log.log_throttled, retention.measure_age
+    )
     journal_task = asyncio.create_task(journal.run())
     key_index = KeyIndex(journal_copy.path.with_suffix(INDEX_SUFFIX))
     rollbacks = KeyRollbackMonitor(measured_database, key_index, journal.run_maintenance, is_member, log.log_throttled)
     rollback_task = asyncio.create_task(rollbacks.run())
-    backup = build_continuous_backup(configuration, measured_database, name, is_member, log)
+    backup = build_continuous_backup(configuration, measured_database, name, is_member, log, retention.measure_age)
     backup_task = asyncio.create_task(backup.run())
     format_level_task = asyncio.create_task(
         format_levels.keep_format_level_file_updated(
@@ -195,8 +203,9 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         ):
             if await standby.wait_for_leadership(database, network, configuration.listen, get_leader_address, stopped):
                 log.info("leads")
+                holds = KeyHolds(database, HostClock(), last_ran)
                 await _run_as_leader(
-                    config, configuration, database, network, stopped, log, monitored, journal, rollbacks
+                    config, configuration, database, network, stopped, log, monitored, journal, rollbacks, holds
                 )
             if stopped.done():
                 await backup.ship_remaining_changes()
@@ -205,6 +214,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         journal_task.cancel()
         rollback_task.cancel()
         backup_task.cancel()
+        retention_task.cancel()
         await key_index.close()
         await journal_copy.close()
         await database.close()
@@ -246,6 +256,7 @@ async def _run_as_leader(  # noqa: PLR0913, PLR0917 - it connects the components
     monitored: MonitoredComponents,
     journal: JournalManager,
     rollbacks: KeyRollbackMonitor,
+    holds: KeyHolds,
 ) -> None:
     """Coordinate the domain until this process is stopped or another coordinator becomes the leader.
 
@@ -261,15 +272,18 @@ async def _run_as_leader(  # noqa: PLR0913, PLR0917 - it connects the components
     coordinator.check_installable = check_installation
     async with asyncio.TaskGroup() as tasks:
         leader = _LeaderComponents(configuration, coordinator, rotation, database, network, log, tasks)
-        monitored.sample_sources += [leader.monitoring.samples, rotation.rotator.collect_samples]
+        monitored.sample_sources += [leader.monitoring.samples, rotation.rotator.collect_samples, holds.collect_samples]
         monitored.coordinator = coordinator
         listener = await network.listen(configuration.listen, lambda: server.OperatorConnection(leader.handler))
         leader.sweeper.check_key = rollbacks.check_key
-        leader.undeleter.check_key = rollbacks.check_key
+        leader.sweeper.holds = holds
+        leader.undeleter.check_key = leader.sweeper.end_key_unless_held
+        holds_task = tasks.create_task(holds.run())
         leader.start(config)
         await _wait_for_end_of_leadership(coordinator, database, stopped, log, tasks)
         await listener.close()
         leader.stop()
+        holds_task.cancel()
 
 
 async def _resume_coordinator(

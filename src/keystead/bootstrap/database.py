@@ -19,6 +19,7 @@ from keystead.host import service_names
 from keystead.host.config import other_hosts
 from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
+from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain.domain_directory import DomainDirectory, read_data_format_level
 from keystead.persistence.engines.postgresql import PostgresqlDatabase
@@ -76,13 +77,15 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
         serve_monitoring(build_report, clock, configuration.monitoring, group_may_connect=group_may_connect),
         asyncio.TaskGroup() as tasks,
     ):
+        retention_clock = RetentionClock(HostDisk(folders.own), clock, last_ran=0)
         loops = (
+            retention_clock.run(),
             agent.run(domain.read_state, domain.list_other_database_agents, domain.do_all_hosts_support_queries),
             agent.maintain_users(PrivilegeManager(repository)),
             agent.terminate_untrusted_sessions(server),
             agent.fail_over_when_primary_stalls(server),
             agent.etcd_repairer.run(agent.list_hosts),
-            agent.remove_expired_data_directories(clock, reader),
+            agent.remove_expired_data_directories(clock, reader, retention_clock.measure_age),
             end_emergency_mode_when_due(
                 folders.public, lambda: "primary" in agent.monitor.standings.values(), clock, log
             ),

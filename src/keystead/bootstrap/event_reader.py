@@ -16,6 +16,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.host.config.schema import EventsConfiguration
 from keystead.host.config.toml_io import load
+from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain.domain_directory import DomainDirectory, poll_for_new_domain_tokens
 from keystead.persistence.events.event_index import EventIndex
@@ -50,11 +51,13 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
             f"cannot create the event index in {configuration.directory}: {error}",
             "check the owner of that directory and the free disk space",
         ) from None
+    last_ran = index.get_disk_usage().changed or clock.now()
+    retention_clock = RetentionClock(HostDisk(Path(configuration.directory)), clock, last_ran)
     reader = EventReader(
         UnixNetwork(),
         partial(find_sockets, configuration.trails),
         index,
-        RetentionPolicy(configuration.keep, configuration.share),
+        RetentionPolicy(configuration.keep, configuration.share, retention_clock.measure_age),
         lambda: domain.state,
         clock,
         partial(log.log_throttled, "warning"),
@@ -73,6 +76,7 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
     ):
         background_tasks = [
             tasks.create_task(reader.run()),
+            tasks.create_task(retention_clock.run()),
             tasks.create_task(
                 poll_for_new_domain_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
             ),

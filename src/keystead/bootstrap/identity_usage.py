@@ -9,7 +9,7 @@ from keystead.core.ports import Clock
 from keystead.errors import NotWrittenDown
 from keystead.host.config.request_quotas import compute_sts_and_iam_rate_limits
 from keystead.host.config.schema import AuthenticationConfiguration
-from keystead.host.system import HostDisk
+from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.last_use_store import DIRECTORY_NAME, LastUsedTimeSynchronizer
@@ -26,6 +26,7 @@ def build_last_use_store(
         lambda: HostDisk(Path(configuration.directory) / DIRECTORY_NAME),
         lambda: read_data_format_level(domain_disk),
         log.create_throttled_logger("register_not_shared"),
+        HostClock(),
     )
 
 

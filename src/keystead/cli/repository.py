@@ -9,7 +9,9 @@ from keystead.cli.options import DataOption, JsonOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(
-    name="repository", help="Move the key database, or recover changes that it has lost.", no_args_is_help=True
+    name="repository",
+    help="Move the key database, recover its lost changes, or confirm the clock.",
+    no_args_is_help=True,
 )
 
 
@@ -77,3 +79,16 @@ def accept_lost_changes(
     from keystead.admin.repository import lost_changes
 
     raise typer.Exit(lost_changes.accept_lost_changes(data, yes=yes, as_json=as_json))
+
+
+@app.command("confirm-clock")
+def confirm_clock(
+    *,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Confirm the time after downtime, a jump of the clock or a restore. Keys that were held are then destroyed."""
+    from keystead.admin.repository import clock
+
+    raise typer.Exit(clock.confirm_clock(data, yes=yes, as_json=as_json))

@@ -160,6 +160,9 @@ LOST_DATABASE_WRITES_METRIC: Final = define_metric(
 ROLLED_BACK_KEYS_METRIC: Final = define_metric(
     "coordinator", "gauge", "keystead_rolled_back_keys", "Keys that are blocked because their rows were rolled back"
 )
+HELD_KEYS_METRIC: Final = define_metric(
+    "coordinator", "gauge", "keystead_held_keys", "Keys that are due, but are kept until the clock is confirmed"
+)
 KEY_INDEX_FAILING_METRIC: Final = define_metric(
     "coordinator", "gauge", "keystead_key_index_failing", "1 while this host cannot compare the keys with its index"
 )

@@ -16,7 +16,7 @@ from keystead.cli.app import run_cli
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.probes import get_outcome, wait_until
-from tests.acceptance.service import modify_repository, running_keystead
+from tests.acceptance.service import modify_repository, run_keystead_command, running_keystead
 from tests.acceptance.shifted_clock import shift_clock
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180), pytest.mark.xdist_group("erasure")]
@@ -206,7 +206,11 @@ def test_a_key_that_can_be_undeleted_starts_no_rotation_until_it_is_shredded(tmp
         arn = Host(service).run("key create old").strip()
         Host(service).run("key allow old shred")
         Host(service).run("key delete old --days 7")
-    with running_keystead(data, environment=shift_clock(tmp_path / "clock", 8 * 86400, monkeypatch)) as service:
+    environment = shift_clock(tmp_path / "clock", 8 * 86400, monkeypatch)
+    with running_keystead(data, environment=environment) as service:
+        with monkeypatch.context() as shifted:
+            shifted.setenv("PYTHONPATH", environment["PYTHONPATH"])
+            run_keystead_command("repository", "confirm-clock", "--yes", "--data", str(data))
         wait_until(lambda: "keys_ended" in service.read_logs())
         host = Host(service)
         host.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "can be undeleted until")

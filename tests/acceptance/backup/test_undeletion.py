@@ -53,6 +53,7 @@ def test_a_restored_host_undeletes_the_key_that_every_backup_has_as_overdue(tmp_
     monkeypatch.setitem(botocore.auth.AUTH_TYPE_MAPS, "v4", botocore.auth.SigV4Auth)
     with running_keystead(data, environment=environment) as service:
         client = service.create_client()
+        run(data, "repository", "confirm-clock", "--yes")
         wait_until(lambda: "keys_ended" in (data / "logs" / "coordinator.log").read_text())
         assert undelete(data, arn, shredded).returncode == ExitStatus.REFUSED
         assert get_outcome(client.describe_key, KeyId=arn) == "NotFoundException"

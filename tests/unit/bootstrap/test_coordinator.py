@@ -160,7 +160,7 @@ def test_the_leader_asks_the_journal_and_the_rotation_before_it_installs(tmp_pat
     async def scenario(configuration, database) -> None:
         log = ServiceLog("coordinator", HostClock())
         with pytest.RaisesGroup(InterruptedError):
-            await _run_as_leader(None, configuration, database, UnixNetwork(), None, log, None, Journal(), None)
+            await _run_as_leader(None, configuration, database, UnixNetwork(), None, log, None, Journal(), None, None)
         parties = PARTIES.copy()
         with_key = parties.verify_successor(
             parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA)

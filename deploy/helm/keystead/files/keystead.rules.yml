@@ -44,6 +44,14 @@ groups:
           summary: The rows of a key were replaced by older ones or deleted, so the key is refused.
           next_step: Run "keystead repository losses" (docs/how-to/recover-lost-changes.md).
 
+      - alert: KeysteadKeysHeld
+        expr: keystead_held_keys > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Keys are due after a jump of the clock, downtime or a restore. They are refused, but not destroyed.'
+          next_step: Check the clock, and run "keystead status" (docs/how-to/wrong-clock.md).
+
       - alert: KeysteadJournalCopyFailing
         expr: keystead_journal_copy_failing == 1 or keystead_key_index_failing == 1
         for: 5m

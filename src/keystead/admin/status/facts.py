@@ -14,6 +14,7 @@ from keystead.admin.backup.status import automatic_status, continuous_status, co
 from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
+from keystead.admin.repository.clock import ClockReport, read_clock_report
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import journal_reach, next_steps, readiness, service_checks
 from keystead.admin.status.differing_hosts import compare_with_hosts
@@ -162,6 +163,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     missing: list[readiness.MissingItem] = []
     declared_disk_encryption: str = ""
     erasures: ErasuresReport | None = None
+    clock: ClockReport | None = None
 
 
 async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: ServiceFacts | None = None) -> HostFacts:
@@ -179,8 +181,11 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
         unit_problems, unit_warnings = await service_checks.check_systemd_services() if is_running else ([], [])
         repository = data_directory.locate_repository(Path())
         state, domain_error = _read_domain_state()
+        clock = None
         try:
             database = await _read_database(repository, data, backup_command)
+            if services.domain is not None:
+                clock = await read_clock_report(repository, endpoint.region)
         except RepositoryError as error:
             database = DatabaseFacts(error=error)
         backups = await _read_backups(directory, endpoint, services, backup_command)
@@ -219,6 +224,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             full_object_store=_find_full_object_store(directory),
             missing=readiness.list_missing_items(directory, endpoint, has_proved_backup=has_proved_backup),
             declared_disk_encryption=read_setup_record(directory).disk_encryption,
+            clock=clock,
             erasures=await check_erasures(repository) if services.is_serving and database.error is None else None,
         )
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from keystead.admin.backup.status import automatic_status, other_hosts
 from keystead.admin.kmip import status as kmip_status
+from keystead.admin.repository import clock
 from keystead.admin.status import database_servers, differing_hosts, next_steps, service_warnings
 from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
@@ -120,6 +121,8 @@ def _find_problems(facts: HostFacts) -> Iterator[Problem]:
         agent = services.get_report(service_names.DATABASE_AGENT_SERVICE)
         yield from database_servers.find_problems(agent, facts.emergency_mode_until)
     yield from facts.database.key_problems
+    if facts.clock and facts.clock.held_count:
+        yield Problem(facts.clock.describe(), clock.suggest_next_step(facts.clock, facts.data))
     yield from next_steps.find_rotation_problems(services.rotation, facts.data)
     yield from facts.backups.problems
 
@@ -146,6 +149,8 @@ def _find_recommendations(facts: HostFacts) -> Iterator[str]:
     if facts.domain_state is not None:
         yield from list_state_warnings(facts.domain_state)
     yield from facts.unit_warnings
+    if facts.clock and not facts.clock.held_count and any(gap.is_long for gap in facts.clock.gaps):
+        yield f"{facts.clock.describe()}: {clock.suggest_next_step(facts.clock, facts.data)}"
     yield from database_servers.list_warnings(_list_database_servers(facts))
     yield from facts.backups.warnings
     yield from facts.recovery_key_warnings

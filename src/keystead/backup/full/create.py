@@ -47,6 +47,7 @@ from keystead.host.data_directory import (
     locate_repository,
 )
 from keystead.host.open_directories import move_file_into_directory, open_directory
+from keystead.host.retention_clock import CLOCK_HISTORY_FILE
 from keystead.host.safe_paths import (
     read_regular_file,
     require_trusted_link,
@@ -486,7 +487,7 @@ def _is_included_file(path: Path) -> bool:
     parent_name = path.parent.name
     is_trail = parent_name == AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
     is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
-    is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
+    is_left_out = is_left_out or path.name in {*state_files.HOST_ONLY_FILES, CLOCK_HISTORY_FILE}
     # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.
     is_left_out = is_left_out or path.parent.match("authentication/archiver")
     is_left_out = is_left_out or parent_name == RECOVERY_COPY_DIRECTORY.name  # on a coordinator's volume

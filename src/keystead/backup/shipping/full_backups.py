@@ -28,6 +28,7 @@ from keystead.core.backoff import Backoff
 from keystead.core.backup import catalog as backup_catalog
 from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof
 from keystead.core.backup.segments import SegmentChain, derive_stream_id
+from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.common_metrics import Sample
 from keystead.errors import ChangesStopped, FormatError, KeysteadError, PeerUnavailable
 from keystead.persistence.domain import backups
@@ -50,7 +51,9 @@ class FullBackups:
         writer: WriterClient,
         open_store: Callable[[BackupSettings], FullBackupStore],
         context: JournalShipperDependencies,
+        measure_age: AgeMeter = measure_clock_age,
     ) -> None:
+        self._measure_age = measure_age
         self._writer = writer
         self._open_store = open_store
         self._context = context
@@ -220,7 +223,7 @@ class FullBackups:
         # The target may only be unmounted, and nobody would ever delete a backup that the catalog has forgotten.
         if all(entry.is_damaged for entry in entries):
             return []
-        return backup_catalog.select_expired(entries, policy, self._context.clock.now())
+        return backup_catalog.select_expired(entries, policy, self._context.clock.now(), self._measure_age)
 
     async def _delete_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
         catalog = replace(self._get_catalog(shipper), retention_failure="")

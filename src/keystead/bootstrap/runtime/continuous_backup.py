@@ -19,6 +19,7 @@ from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.full_store import FullBackupStore
 from keystead.backup.target.locations import open_segment_store, open_stream
 from keystead.bootstrap.runtime.process import ServiceLog
+from keystead.core.clock_gaps import AgeMeter
 from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
@@ -34,6 +35,7 @@ def build_continuous_backup(
     host: str,
     is_member: Callable[[], Awaitable[bool]],
     log: ServiceLog,
+    measure_age: AgeMeter,
 ) -> ContinuousBackup:
     """Return the coordinator's continuous backup task, which is idle until an operator configures a target."""
     directory = Path(configuration.operator_key).absolute().parent
@@ -66,7 +68,7 @@ def build_continuous_backup(
 
     exchange = directory / full_files.DIRECTORY
     writer = WriterClient(exchange, HostDisk(exchange), partial(copy_database, configuration.repository), context.clock)
-    full_backups = FullBackups(writer, open_store, context)
+    full_backups = FullBackups(writer, open_store, context, measure_age)
     return ContinuousBackup(
         context.disk,
         build_shipper,

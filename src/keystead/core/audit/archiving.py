@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 import msgspec
 
 from keystead.core.audit.reading import TrailReader, read_header
+from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.encoding import Bytes16, Bytes32, ModuleIdField, StrictCodec
 from keystead.core.ports import Buffer, LogDiskUsage
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
@@ -167,13 +168,14 @@ class RetentionPolicy(msgspec.Struct, frozen=True):
     """Limit for the trail's share of the disk: its size divided by the sum of its size and the free space. Above this
     limit, archived files are deleted before ``days`` have passed.
     """
+    measure_age: AgeMeter = measure_clock_age
 
     def has_expired(self, usage: LogDiskUsage, now: int) -> bool:
         """Return whether the oldest audit file is past its retention period, or the audit trail uses too much disk.
 
         Even then, the file is deleted only after it has been archived.
         """
-        is_old = now - usage.changed > self.days * _DAY_MS
+        is_old = self.measure_age(usage.changed, now) > self.days * _DAY_MS
         return is_old or usage.size > self.share * (usage.size + usage.free)
 
 

@@ -6,6 +6,8 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.clock_gaps import AgeMeter, measure_clock_age
+
 MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS: Final = 5
 DAY_MS: Final = 86_400_000
 DEFAULT_KEPT_BACKUPS: Final = 7
@@ -81,7 +83,9 @@ def explain_why_due(last: BackupEntry | None, policy: BackupPolicy, domain_versi
     return next((reason for reason, applies in reasons.items() if applies), "")
 
 
-def select_expired(entries: Sequence[BackupEntry], policy: BackupPolicy, now: int) -> list[BackupEntry]:
+def select_expired(
+    entries: Sequence[BackupEntry], policy: BackupPolicy, now: int, measure_age: AgeMeter = measure_clock_age
+) -> list[BackupEntry]:
     """Return the backups to delete. ``entries`` are in the order in which they were taken."""
     usable = [entry for entry in entries if entry.is_usable]
     kept = [*usable[-policy.keep :], *entries[-1:]]
@@ -91,4 +95,5 @@ def select_expired(entries: Sequence[BackupEntry], policy: BackupPolicy, now: in
         is_replacement_tested = bool(policy.drilled) and successors <= set(policy.drilled)
         if recipient not in policy.recipients and not is_replacement_tested:
             kept.append(entry)
-    return [entry for entry in entries if entry not in kept and now - entry.taken >= policy.keep_days * DAY_MS]
+    max_age_ms = policy.keep_days * DAY_MS
+    return [entry for entry in entries if entry not in kept and measure_age(entry.taken, now) >= max_age_ms]

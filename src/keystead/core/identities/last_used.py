@@ -41,12 +41,17 @@ def decode_last_used_times(content: bytes) -> LastUses:
     return _CODEC.decode(content)[1]
 
 
-def merge_last_used_times(first: LastUses, second: LastUses, existing: Container[str]) -> dict[str, LastUse]:
+def choose_later_use(first: LastUse, second: LastUse, now: int) -> LastUse:
+    """Return the later use, unless only that one is in the future, and so comes from a clock that was ahead."""
+    return max(first, second, key=lambda use: (use.time - now < LAST_USED_RESOLUTION_MS, use))
+
+
+def merge_last_used_times(first: LastUses, second: LastUses, existing: Container[str], now: int) -> dict[str, LastUse]:
     """Merge two sets of last-used times, keeping the later one for each access key and role that still exists."""
     merged = {name: use for name, use in first.items() if name in existing}
     for name, use in second.items():
-        if name in existing and (name not in merged or merged[name] < use):
-            merged[name] = use
+        if name in existing:
+            merged[name] = choose_later_use(merged.get(name, use), use, now)
     return merged
 
 
@@ -61,5 +66,5 @@ class LastUseTracker:
         """Record that an access key, or the role of a session, has signed a request at ``now`` milliseconds."""
         name = access_key_id if session is None else session.unique_id
         known = self.uses.get(name)
-        if known is None or now - known.time >= LAST_USED_RESOLUTION_MS:
+        if known is None or abs(now - known.time) >= LAST_USED_RESOLUTION_MS:
             self.uses[name] = LastUse(now, service, region)

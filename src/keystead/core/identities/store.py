@@ -153,7 +153,7 @@ def _add_key_and_retire_others(keys: SealingKeys, secret: bytes, now: int) -> Se
 def needs_new_session_key(stored: IdentityStore, now: int) -> bool:
     """Whether the key that seals session tokens is at least 30 days old."""
     newest = stored.session_keys[0]
-    return bool(newest.created_at) and now >= newest.created_at + _SESSION_KEY_ROTATION_MS
+    return bool(newest.created_at) and abs(now - newest.created_at) >= _SESSION_KEY_ROTATION_MS
 
 
 def rotate_session_key(stored: IdentityStore, secret: bytes, now: int) -> IdentityStore:

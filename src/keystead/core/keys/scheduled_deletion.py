@@ -16,7 +16,7 @@ from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.attachments import decode_aliases
 from keystead.core.keys.imported import find_expired_versions, remove_material
 from keystead.core.keys.kmip import list_name_and_owner_index_entries
-from keystead.core.keys.metadata import TOMBSTONE_FORMAT_LEVEL, KeyMetadata, Tombstone, get_destruction_date
+from keystead.core.keys.metadata import DAY_MS, TOMBSTONE_FORMAT_LEVEL, KeyMetadata, Tombstone, get_destruction_date
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -65,6 +65,19 @@ def get_most_recent_past_due_date(metadata: KeyMetadata, now: int) -> int:
     if not past_dates:
         raise EndNotDue("by this module's clock, neither the key nor its material is due for deletion")
     return max(past_dates)
+
+
+def find_start_of_waiting_period(metadata: KeyMetadata, due: int) -> int:
+    """Return the earliest time from which the key has counted towards any of its end dates up to ``due``."""
+    starts = [due]
+    if 0 < metadata.deletion <= due:
+        starts.append(metadata.deletion - metadata.deletion_window * DAY_MS if metadata.deletion_window else 0)
+    rule = metadata.rule
+    if rule is not None and get_destruction_date(replace(metadata, deletion=0)) <= due:
+        starts.append(metadata.created if rule.age else max(metadata.used, rule.since))
+    if find_expired_versions(metadata, due):  # the time of an import is not recorded
+        starts.append(metadata.created)
+    return min(starts)
 
 
 def confirm_deletion_is_due(

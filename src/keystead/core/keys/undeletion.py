@@ -20,16 +20,20 @@ UNDELETION_WINDOW_DAYS: Final = 30
 def require_reversible_deletion(key: VerifiedKeyRecord, state: DomainState, now: int) -> Tombstone:
     """Return the tombstone of a key that is marked or overdue; raises DeletionIsFinal if it must not come back."""
     metadata = key.metadata
-    tombstone = metadata.tombstone if metadata.shredded else scheduled_deletion.build_tombstone(metadata)
+    tombstone = metadata.tombstone
+    deleted = metadata.deletion if tombstone is None else tombstone.due
+    if not metadata.shredded:
+        # The coordinator may be holding the key. Its rule is final only once the key is marked.
+        tombstone = Tombstone("deletion", get_destruction_date(metadata), metadata.rule)
     refusal = f"{metadata.arn} cannot be undeleted"
     if tombstone is None:
         raise DeletionIsFinal(f"{refusal}: it was shredded, or deleted before the upgrade to version 0.6 was finished")
     if tombstone.cause != "deletion":
         raise DeletionIsFinal(f"{refusal}: it was shredded")
-    if now >= tombstone.due + UNDELETION_WINDOW_DAYS * DAY_MS:
+    if deleted and now >= deleted + UNDELETION_WINDOW_DAYS * DAY_MS:
         raise DeletionIsFinal(f"{refusal}: it was deleted more than {UNDELETION_WINDOW_DAYS} days ago")
     # Stops an early deletion from being used to keep a key beyond the date of its shredding rule.
-    if 0 < get_destruction_date(replace(metadata, deletion=0, rule=tombstone.rule)) <= now:
+    if metadata.shredded and 0 < get_destruction_date(replace(metadata, deletion=0, rule=tombstone.rule)) <= now:
         raise DeletionIsFinal(f"{refusal}: its shredding rule has become due")
     _require_no_other_party(metadata, refusal)
     if _is_material_destroyed(key, state):

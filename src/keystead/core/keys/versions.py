@@ -4,6 +4,7 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
+from keystead.core.clock_gaps import is_far_ahead
 from keystead.core.keys.metadata import DAY_MS, PENDING_KEY_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
@@ -23,8 +24,10 @@ def require_rotation_due(metadata: KeyMetadata, now: int) -> None:
 
     Among related multi-Region keys, only the primary rotates, and only while it has no pending material.
     """
+    # A clock that was ahead must not postpone the next rotation.
+    is_postponed = is_far_ahead(metadata.rotation_due - metadata.rotation_period * DAY_MS, now)
     if (
-        not 0 < metadata.rotation_due <= now
+        not (0 < metadata.rotation_due <= now or is_postponed)
         or get_effective_state(metadata, now) != "Enabled"
         or is_deleted_or_shredded(metadata, now)
     ):
@@ -57,7 +60,7 @@ def _compute_next_rotation_date(metadata: KeyMetadata, now: int) -> int:
     """
     period = metadata.rotation_period * DAY_MS
     unchanged = metadata.rotation_due + period
-    return unchanged if unchanged > now else now + period
+    return unchanged if now < unchanged <= now + period else now + period
 
 
 def build_key_version(

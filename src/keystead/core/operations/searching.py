@@ -81,7 +81,7 @@ def _describe_key_for_search_result(context: OperationContext, key: VerifiedKeyR
         tags=[
             shapes.Tag(tag_key=tag.key, tag_value=tag.value) for tag in decode_tags(key.get_attachment(TAGS_ATTACHMENT))
         ],
-        last_used_date=to_api_timestamp(metadata.used) if metadata.used else None,
+        last_used_date=to_api_timestamp(min(metadata.used, context.now)) if metadata.used else None,
         is_suspended=metadata.suspended is not None,
         kmip_client=None if metadata.kmip is None else metadata.kmip.owner,
         is_rolled_back=ROLLED_BACK_ATTACHMENT in key.attachments or None,

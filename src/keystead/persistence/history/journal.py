@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 from keystead.core import journal
+from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import ConflictError
@@ -165,7 +166,9 @@ class SqlJournal:
         """Delete the entries after a position from a copy of the journal."""
         await self._database.write(lambda transaction: transaction.execute(_DELETE_ENTRIES_AFTER_POSITION, (position,)))
 
-    async def prune(self, now: int, max_bytes: int = journal.MAX_RETAINED_BYTES) -> bool:
+    async def prune(
+        self, now: int, max_bytes: int = journal.MAX_RETAINED_BYTES, measure_age: AgeMeter = measure_clock_age
+    ) -> bool:
         """Delete a batch of entries beyond the age or size limit; return whether there were any.
 
         The newest entry is never deleted.
@@ -173,7 +176,7 @@ class SqlJournal:
         last_expired = 0
         for _, newest_position, _, newest_total in await self._database.fetch(_SELECT_NEWEST_ENTRY):
             for position, time, total in await self._database.fetch(_SELECT_OLDEST_ENTRY, (_MAX_PRUNED_ENTRIES,)):
-                is_kept = now - time <= journal.RETENTION_MS and newest_total - total <= max_bytes
+                is_kept = measure_age(time, now) <= journal.RETENTION_MS and newest_total - total <= max_bytes
                 if is_kept or position >= newest_position:
                     break
                 last_expired = position

@@ -13,12 +13,13 @@ from keystead.core.identities.last_used import (
     MIN_FORMAT_LEVEL_FOR_LAST_USED_TIMES,
     LastUses,
     LastUseTracker,
+    choose_later_use,
     decode_last_used_times,
     encode_last_used_times,
     merge_last_used_times,
 )
 from keystead.core.identities.principals import Identities
-from keystead.core.ports import LockableDirectory
+from keystead.core.ports import Clock, LockableDirectory
 from keystead.errors import FormatError, OperatorError, RepositoryError
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import open_database_context
@@ -40,6 +41,7 @@ class LastUsedTimeSynchronizer:
         open_disk: Callable[[], LockableDirectory],
         format_level: Callable[[], int],
         report: Callable[[str], None],
+        clock: Clock,
     ) -> None:
         """``identities`` returns the current identities. ``report`` is called with each problem."""
         self._tracker = tracker
@@ -47,6 +49,7 @@ class LastUsedTimeSynchronizer:
         self._open_disk = open_disk
         self._format_level = format_level
         self._report = report
+        self._clock = clock
 
     async def run(self, database_url: str) -> None:
         """Synchronize until cancelled; ``database_url`` is empty if this host shares no database."""
@@ -98,7 +101,7 @@ class LastUsedTimeSynchronizer:
         disk.lock(wait=True)
         try:
             stored = self._decode(disk.read(FILE_NAME), "the file")
-            merged = merge_last_used_times(stored, own, existing)
+            merged = merge_last_used_times(stored, own, existing, self._clock.now())
             if merged != stored:
                 disk.write(FILE_NAME, encode_last_used_times(merged))
         finally:
@@ -115,12 +118,13 @@ class LastUsedTimeSynchronizer:
     def _merge_into_tracker(self, uses: LastUses) -> None:
         # Update the dictionary in place, because the thread that authenticates requests writes to it meanwhile.
         known = dict(self._tracker.uses)
-        merged = merge_last_used_times(known, uses, self._list_tracked_ids())
+        now = self._clock.now()
+        merged = merge_last_used_times(known, uses, self._list_tracked_ids(), now)
         for name in known.keys() - merged.keys():
             self._tracker.uses.pop(name, None)
         for name, use in merged.items():
             if use is not known.get(name):
-                self._tracker.uses[name] = max(use, self._tracker.uses.get(name, use))
+                self._tracker.uses[name] = choose_later_use(use, self._tracker.uses.get(name, use), now)
 
     def _list_tracked_ids(self) -> set[str]:
         """Return the unique ids of all roles, and the ids of all access keys."""

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Final, Literal, Protocol
 
 from keystead.core import journal, metrics
+from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.common_metrics import Sample
 from keystead.core.domain import change_request
 from keystead.core.ports import Clock
@@ -59,6 +60,7 @@ class JournalManager:
         is_member: Callable[[], Awaitable[bool]],
         clock: Clock,
         log: ThrottledLog,
+        measure_age: AgeMeter = measure_clock_age,
     ) -> None:
         """``is_member`` returns whether the domain still lists this coordinator, whose host is named ``host``."""
         self._database = database
@@ -68,6 +70,7 @@ class JournalManager:
         self._is_member = is_member
         self._clock = clock
         self._report = log
+        self._measure_age = measure_age
         self._lock = asyncio.Lock()
         self._losses: DataLossSummary | None = None
         self._has_reported = False
@@ -185,7 +188,9 @@ class JournalManager:
         if self._losses is not None or self._clock.monotonic() < self._next_prune:
             return False
         now = self._clock.now()
-        has_more = await self._journal.prune(now) | await (await self._copy.open()).prune(now, self._copy.max_bytes)
+        has_more = await self._journal.prune(now, measure_age=self._measure_age)
+        copy = await self._copy.open()
+        has_more |= await copy.prune(now, self._copy.max_bytes, self._measure_age)
         if not has_more:
             self._next_prune = self._clock.monotonic() + PRUNE_INTERVAL_SECONDS
         return has_more

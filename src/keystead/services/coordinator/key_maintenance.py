@@ -1,19 +1,22 @@
 """Maintains customers' keys: periodic deletion and rotation of keys that are due, and removal of damaged records.
 
-Modules make the decisions, and the coordinator stores no state of its own. For a deletion, one module confirms that the
-key is due and another makes the change; for a rotation, one module does both. The repository accepts a change only if
+Modules make the decisions, but the coordinator holds keys after clock gaps. For a deletion, one module confirms that
+the key is due and another makes the change; for a rotation, one does both. The repository accepts a change only if
 the key has not changed in the meantime. The next sweep picks up interrupted work. Sweeps need not be punctual: modules
 reject a key as soon as it is due for deletion, and a key that is due for rotation keeps working.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Final, Protocol
 
+from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.domain.change_request import DamagedKey, DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
+from keystead.core.keys.scheduled_deletion import DELETION_CONFIRMATION_CODEC
 from keystead.core.ports import Clock
 from keystead.core.protocols.module_session import messages
 from keystead.errors import (
@@ -26,9 +29,11 @@ from keystead.errors import (
     RepositoryError,
 )
 from keystead.identifiers import KeyId
+from keystead.persistence.keys.held_keys import HeldKeys
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
+from keystead.services.coordinator.key_holds import KeyHolds
 
 SWEEP_INTERVAL_SECONDS: Final = 3600.0
 """Time between the starts of two sweeps, unless a sweep takes longer."""
@@ -37,6 +42,7 @@ PAUSE_AS_MULTIPLE_OF_WORK_TIME: Final = 2.0
 """Delay after each page, as a multiple of the time that the page took. Ten million keys take about an hour."""
 _NOT_READY_RETRY_SECONDS: Final = 2.0
 """Long enough for a module that has just started to learn the format level, which is sent every second."""
+_MIN_DELAY_AFTER_FAILURE_SECONDS: Final = 10.0
 _MIN_KEY_ID: Final = KeyId("")
 _UNEXPECTED_RESPONSE_MESSAGE: Final = "the module sent an unexpected response"
 
@@ -89,6 +95,7 @@ class KeySweeper:
         self._report = report
         self.check_key: Callable[[KeyId], Awaitable[None]] | None = None
         """Blocks a key if it was rolled back."""
+        self.holds: KeyHolds | None = None
 
     async def run(self) -> None:
         """Sweep periodically until cancelled. A failed sweep is reported."""
@@ -99,7 +106,16 @@ class KeySweeper:
                 await self.sweep()
             except KeysteadError as error:
                 self._report("sweep_failed", reason=str(error))
-            await asyncio.sleep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0))
+                await asyncio.sleep(_MIN_DELAY_AFTER_FAILURE_SECONDS)
+            await self._wait_for_next_sweep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0))
+
+    async def _wait_for_next_sweep(self, seconds: float) -> None:
+        if self.holds is None:
+            await asyncio.sleep(seconds)
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.holds.wait_until_sweep_is_needed()
 
     async def sweep(self) -> int:
         """Delete or rotate every key whose scheduled date has passed, and return for how many that succeeded.
@@ -108,19 +124,28 @@ class KeySweeper:
         """
         now = asyncio.get_running_loop().time
         after, deleted, rotated, began = _MIN_KEY_ID, 0, 0, now()
+        held = HeldKeys(() if self.holds is None else (await self.holds.observe_clock()).gaps)
         while page := await self._reader.list_sealed_metadata(after, KEYS_PER_PAGE):
             after = page[-1][0]
-            deleted += await self._delete_due_keys_in_page(page)
+            deleted += await self._delete_due_keys_in_page(page, held)
             rotated += await self._rotate_due_keys_in_page(page)
             await asyncio.sleep(PAUSE_AS_MULTIPLE_OF_WORK_TIME * (now() - began))
             began = now()
         for event, count in (("keys_ended", deleted), ("keys_rotated", rotated)):
             if count:
                 self._report(event, count=count)
+        if self.holds is not None:
+            await self.holds.publish(held)
         return deleted + rotated
 
-    async def _delete_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
-        """Delete the keys in this page whose deletion date has passed, and return how many were deleted."""
+    async def end_key_unless_held(self, key_id: KeyId) -> None:
+        """Sweep one key, so that its undeletion does not depend on when the sweep runs; raises KeysteadError."""
+        record = await self._read_current_record(key_id)
+        if record is not None:
+            await self._delete_due_keys_in_page([(key_id, record.head)], HeldKeys())
+
+    async def _delete_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]], held: HeldKeys) -> int:
+        """Delete the keys in this page that are due, or add them to ``held``. Return how many were deleted."""
         heads = tuple(head for _, head in page)
         witness, response = await call_first_available_module(self._modules, messages.AttestDue(heads))
         if not isinstance(response, messages.KeysDueForDeletionResponse) or len(response.statements) != len(heads):
@@ -130,7 +155,30 @@ class KeySweeper:
             for (key_id, head), statement in zip(page, response.statements, strict=True)
             if statement
         ]
-        return sum([await self._delete_due_key(witness, *key) for key in due])
+        deleted = 0
+        for key_id, head, statement in due:
+            if await self._must_hold(witness, head, DELETION_CONFIRMATION_CODEC.decode(statement).due):
+                held.add(key_id, head)
+                self._report("key_held", key=key_id)
+            else:
+                deleted += await self._delete_due_key(witness, key_id, head, statement)
+        return deleted
+
+    async def _must_hold(self, witness: ModuleControlConnection, head: bytes, due: int) -> bool:
+        """Return whether skipped time may be the reason why a key has reached the date ``due``."""
+        if self.holds is None:
+            return False
+        # Read the clock after the module has, so that a jump in the middle of a sweep is noticed.
+        history = await self.holds.observe_clock()
+        if due > history.seen + MAX_HOST_SKEW_MS:  # the modules' clocks are ahead of this host's
+            return True
+        if not history.has_gap_between(0, due):
+            return False
+        try:
+            response = await witness.send_admin_request(messages.FindWaitingPeriod(head, due))
+        except (PeerUnavailable, Refusal):  # version 0.6 does not know the message
+            return True
+        return history.has_gap_between(messages.expect_response(messages.WaitingPeriodResponse, response).start, due)
 
     async def _rotate_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
         """Rotate the keys in this page whose rotation date has passed, and return how many were rotated."""

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from keystead.core import database_health, database_hosts, metrics
+from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Disk, Network
@@ -163,14 +164,16 @@ class Agent:
                     self._clients.activate_if_accepted_by_all_hosts(serving)
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def remove_expired_data_directories(self, clock: Clock, server: Queries) -> None:
+    async def remove_expired_data_directories(
+        self, clock: Clock, server: Queries, measure_age: AgeMeter = measure_clock_age
+    ) -> None:
         """Delete old PostgreSQL data directories that exceed the retention limits. Runs until cancelled."""
         while True:
             copies = await asyncio.to_thread(
                 former_data.list_old_data_directories, self._folders.own / files.OLD_DATA_DIRECTORY
             )
             expired = former_data.select_expired_data_directories(
-                copies, clock.now(), shutil.disk_usage(self._folders.own).total
+                copies, clock.now(), shutil.disk_usage(self._folders.own).total, measure_age
             )
             if expired and not await _is_data_loss_suspected(server):
                 for copy in expired:

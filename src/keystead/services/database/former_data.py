@@ -14,6 +14,8 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.clock_gaps import AgeMeter, measure_clock_age
+
 OLD_DATA_RETENTION_DAYS: Final = 7
 MAX_OLD_DATA_DIRECTORIES: Final = 10
 MAX_DISK_FRACTION_FOR_OLD_DATA: Final = 0.25
@@ -64,15 +66,14 @@ def measure_directory_size(directory: Path) -> int:
 
 
 def select_expired_data_directories(
-    copies: Sequence[OldDataDirectory], now_ms: int, disk_bytes: int
+    copies: Sequence[OldDataDirectory], now_ms: int, disk_bytes: int, measure_age: AgeMeter = measure_clock_age
 ) -> list[OldDataDirectory]:
     """Return the old PostgreSQL data directories that exceed the limits on age, number or total size.
 
     ``copies`` lists all old data directories, oldest first. The newest directory expires only by age.
     """
-    kept = [copy for copy in copies if now_ms - copy.set_aside_at_ms < _OLD_DATA_DIRECTORY_RETENTION_MS][
-        -MAX_OLD_DATA_DIRECTORIES:
-    ]
+    recent = [copy for copy in copies if measure_age(copy.set_aside_at_ms, now_ms) < _OLD_DATA_DIRECTORY_RETENTION_MS]
+    kept = recent[-MAX_OLD_DATA_DIRECTORIES:]
     while len(kept) > 1 and sum(copy.size_bytes for copy in kept) > MAX_DISK_FRACTION_FOR_OLD_DATA * disk_bytes:
         del kept[0]
     return [copy for copy in copies if copy not in kept]

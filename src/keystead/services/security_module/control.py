@@ -10,6 +10,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, parse_advertised_format_level
+from keystead.core.keys.record import KeyRecord
+from keystead.core.keys.scheduled_deletion import find_start_of_waiting_period
 from keystead.core.protocols.module_session import handshake, messages
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.messages import Request, Response
@@ -134,6 +136,11 @@ def _delete_key_or_expired_material(module: SecurityModule, request: messages.En
     return messages.ScheduledDeletionResponse(key_maintenance.apply_scheduled_deletion(module, request, now))
 
 
+def _find_waiting_period(module: SecurityModule, request: messages.FindWaitingPeriod, _now: int) -> Response:
+    key = module.vault.open_record(KeyRecord(request.head, {}, {}))
+    return messages.WaitingPeriodResponse(find_start_of_waiting_period(key.metadata, request.due))
+
+
 def _rotate_due_keys(module: SecurityModule, request: messages.RotateDue, now: int) -> Response:
     return messages.ScheduledRotationResponse(key_maintenance.rotate_due_keys(module, request.heads, now))
 
@@ -241,6 +248,7 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.SignReceipt: _sign_key_shredding_receipt,
     messages.AttestDue: _attest_that_keys_may_be_destroyed,
     messages.EndDue: _delete_key_or_expired_material,
+    messages.FindWaitingPeriod: _find_waiting_period,
     messages.RotateDue: _rotate_due_keys,
     messages.ReadAlarm: _read_tamper_alarm,
     messages.ReadForwardedChanges: _read_queued_key_changes,

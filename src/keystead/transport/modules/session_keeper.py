@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from keystead.core.backoff import Backoff
+from keystead.core.clock_gaps import is_far_ahead
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.module_session.handshake import Session, create_hello
@@ -139,7 +140,7 @@ class SessionRenewer:
         modules will soon stop accepting.
         """
         while (left := (session.renewal_time - self._clock.now()) / 1000) > 0:
-            if self._is_outdated(session):
+            if self._is_outdated(session) or is_far_ahead(session.started, self._clock.now()):
                 return False
             try:
                 async with asyncio.timeout(min(left, SESSION_CHECK_INTERVAL_SECONDS)):

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -84,7 +85,12 @@ class Process:
     def __init__(self, directory: Path, level: int = 4) -> None:
         self.tracker, self.identities, self.problems = LastUseTracker(), (USER,), []
         self.store = LastUsedTimeSynchronizer(
-            self.tracker, lambda: self.identities, lambda: HostDisk(directory), lambda: level, self.problems.append
+            self.tracker,
+            lambda: self.identities,
+            lambda: HostDisk(directory),
+            lambda: level,
+            self.problems.append,
+            SimpleNamespace(now=lambda: DEFAULT_TIME_MS),
         )
 
     def use(self, key: str, now: int = DEFAULT_TIME_MS) -> "Process":
@@ -138,3 +144,9 @@ def test_hosts_share_uses_and_repair_a_database_that_lost_them(tmp_path: Path) -
 
     asyncio.run(share())
     assert (third.tracker.uses, len(first.problems)) == (second.tracker.uses, 1)
+
+
+def test_a_use_replaces_one_from_a_clock_that_was_ahead(tmp_path: Path) -> None:
+    process = Process(tmp_path).use("ONE", DEFAULT_TIME_MS + 100 * LAST_USED_RESOLUTION_MS)
+    process.synchronize_file()
+    assert process.use("ONE").synchronize_file() == Process(tmp_path).synchronize_file() == {"ONE": DEFAULT_TIME_MS}

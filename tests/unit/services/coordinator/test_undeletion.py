@@ -175,10 +175,9 @@ def test_the_index_is_consulted_first(key):
         key.undelete()
 
 
-@with_and_without_sweep
-def test_a_rule_that_is_due_with_the_deletion_is_the_cause(key, swept):
+def test_a_rule_that_is_due_with_the_deletion_is_the_cause(key):
     key.call("Keystead.PutShreddingRule", AgeInDays=7)
-    key.delete(swept=swept)
+    key.delete()
     assert_final(key, "it was shredded$")
 
 

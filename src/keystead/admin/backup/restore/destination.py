@@ -26,6 +26,7 @@ from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.engines.sqlite import merge_wal
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.journal_pending import has_journal
+from keystead.persistence.keys import held_keys
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 
 _PUBLIC_FILE_MODE: Final = 0o644
@@ -102,16 +103,16 @@ def _start_journal_epoch(repository: Path) -> None:
     """Start a new epoch (numbered period) in the restored database's change journal; raises OperatorError.
 
     Hosts detect lost changes by comparing the database with their own copies of the journal, but only within one epoch.
-    Without a new epoch, they would report all changes since the backup as lost.
+    Without a new epoch, they would report all changes since the backup as lost. That time also becomes a clock gap.
     """
 
     async def start() -> None:
         async with open_database_context(str(repository)) as database:
-            if (
-                await has_journal(database)
-                and await SqlDataFormatLevelRepository(database).read_data_format_level()
-                >= journal.MIN_FORMAT_LEVEL_FOR_JOURNAL
-            ):
+            if not await has_journal(database):
+                return
+            await held_keys.record_restore(database, HostClock().now())
+            level = await SqlDataFormatLevelRepository(database).read_data_format_level()
+            if level >= journal.MIN_FORMAT_LEVEL_FOR_JOURNAL:
                 await SqlJournal(database).start_epoch(HostClock().now())
 
     try:

@@ -95,7 +95,7 @@ def _get_access_key_last_used(context: IamRequestContext, request: iam_shapes.Ge
                 return IamResult(
                     content={
                         **_render_user_name(user),
-                        "AccessKeyLastUsed": _render_last_use(context.last_uses.get(key_id)),
+                        "AccessKeyLastUsed": _render_last_use(context.last_uses.get(key_id), context.now),
                     }
                 )
     raise ServiceError(
@@ -105,10 +105,10 @@ def _get_access_key_last_used(context: IamRequestContext, request: iam_shapes.Ge
     )
 
 
-def _render_last_use(use: LastUse | None) -> dict[str, ResponseContent]:
+def _render_last_use(use: LastUse | None, now: int) -> dict[str, ResponseContent]:
     if use is None:
         return {"ServiceName": "N/A", "Region": "N/A"}
-    return {"LastUsedDate": format_iso_time(use.time), "ServiceName": use.service, "Region": use.region}
+    return {"LastUsedDate": format_iso_time(min(use.time, now)), "ServiceName": use.service, "Region": use.region}
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (

@@ -77,7 +77,9 @@ def _create_role(context: IamRequestContext, request: iam_shapes.CreateRoleReque
 def _get_role(context: IamRequestContext, request: iam_shapes.GetRoleRequest) -> IamResult:
     role = authorize_and_find_identity(ROLE_KIND, "iam:GetRole", context, request)
     use = context.last_uses.get(role.unique_id)
-    last_used = {} if use is None else {"LastUsedDate": format_iso_time(use.time), "Region": use.region}
+    last_used = (
+        {} if use is None else {"LastUsedDate": format_iso_time(min(use.time, context.now)), "Region": use.region}
+    )
     return IamResult(content={"Role": {**_render_role(role, context.index.names), "RoleLastUsed": last_used}})
 
 

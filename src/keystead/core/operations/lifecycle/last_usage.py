@@ -14,6 +14,7 @@ from keystead.core.keys.metadata import (
     LAST_USED_RESOLUTION_MS,
     KeyMetadata,
     LastUseOfKeyVersion,
+    ShreddingRule,
     get_required_format_level,
 )
 from keystead.core.keys.next_state import build_next_state
@@ -30,7 +31,7 @@ _MIN_FORMAT_LEVEL_TO_TRACK_KEY_VERSIONS: Final = 2
 
 
 def get_key_last_usage(
-    _context: OperationContext, _request: shapes.GetKeyLastUsageRequest, keys: tuple[VerifiedKeyRecord, ...]
+    context: OperationContext, _request: shapes.GetKeyLastUsageRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return when the key was last used, and for which operation."""
     (key,) = keys
@@ -39,7 +40,7 @@ def get_key_last_usage(
     return OperationResult(
         shapes.GetKeyLastUsageResponse(
             key_id=metadata.key_id,
-            key_last_usage=_build_last_usage(metadata),
+            key_last_usage=_build_last_usage(metadata, context.now),
             tracking_start_date=created,
             key_creation_date=created,
         )
@@ -60,7 +61,13 @@ def record_last_use(
     # By id, because a request may name one key twice.
     changes = [
         build_next_state(
-            context.vault, key, used=context.now, used_for=operation, used_by=context.claims.id, **old_uses
+            context.vault,
+            key,
+            used=context.now,
+            used_for=operation,
+            used_by=context.claims.id,
+            rule=_preserve_shredding_date(key.metadata, context.now),
+            **old_uses,
         )
         for key in {key.metadata.key_id: key for key in keys}.values()
         if (old_uses := _update_last_use_of_key_versions(operation, context, key.metadata, result))
@@ -73,7 +80,16 @@ def record_last_use(
 
 
 def _is_last_used_time_outdated(context: OperationContext, used: int) -> bool:
-    return context.now - used >= LAST_USED_RESOLUTION_MS
+    # The distance counts in both directions, so that a use replaces one from a clock that was ahead.
+    return abs(context.now - used) >= LAST_USED_RESOLUTION_MS
+
+
+def _preserve_shredding_date(metadata: KeyMetadata, now: int) -> ShreddingRule | None:
+    """Return the key's rule, so that a use by a clock that is behind does not make the key due earlier."""
+    rule = metadata.rule
+    if rule is None or not rule.unused or metadata.used - now < LAST_USED_RESOLUTION_MS:
+        return rule
+    return structs.replace(rule, since=max(rule.since, metadata.used))
 
 
 def _update_last_use_of_key_versions(
@@ -110,12 +126,12 @@ def _can_store_last_use_per_version(context: OperationContext, metadata: KeyMeta
     return False
 
 
-def _build_last_usage(metadata: KeyMetadata) -> shapes.KeyLastUsageData:
+def _build_last_usage(metadata: KeyMetadata, now: int) -> shapes.KeyLastUsageData:
     if metadata.used_by is None:
         return shapes.KeyLastUsageData()
     return shapes.KeyLastUsageData(
         operation=metadata.used_for,
-        timestamp=to_api_timestamp(metadata.used),
+        timestamp=to_api_timestamp(min(metadata.used, now)),
         cloud_trail_event_id=derive_event_id(metadata.used_by),
         kms_request_id=format_request_id(metadata.used_by).decode(),
     )

@@ -293,6 +293,13 @@ class UndeleteKey(msgspec.Struct, frozen=True, array_like=True, tag=53):
     """Those of the key's KMIP index entries that now belong to other keys."""
 
 
+class FindWaitingPeriod(msgspec.Struct, frozen=True, array_like=True, tag=56):
+    """Queries since when a key has waited for its end dates up to ``due``. Response: WaitingPeriodResponse."""
+
+    head: bytes
+    due: encoding.Milliseconds
+
+
 class FindDestruction(msgspec.Struct, frozen=True, array_like=True, tag=54):
     """Queries how later records of keys endanger their material. Response: DestructionResponse."""
 
@@ -545,6 +552,12 @@ class UndeletedKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=53)
     """Identifies the change in ReportChangeResult."""
 
 
+class WaitingPeriodResponse(msgspec.Struct, frozen=True, array_like=True, tag=56):
+    """When the earliest of a key's waiting periods began."""
+
+    start: encoding.Milliseconds
+
+
 class DestructionResponse(msgspec.Struct, frozen=True, array_like=True, tag=54):
     """One result for each pair of records."""
 
@@ -587,6 +600,7 @@ Request: TypeAlias = (
     | FindDamage
     | DiscardDamage
     | InspectDeletion
+    | FindWaitingPeriod
     | UndeleteKey
     | FindDestruction
     | UseFormatLevel
@@ -619,6 +633,7 @@ Response: TypeAlias = (
     | DamagedKeyPartsResponse
     | RepairedKeyRecordResponse
     | DeletionResponse
+    | WaitingPeriodResponse
     | UndeletedKeyResponse
     | DestructionResponse
     | SupportedFormatLevelsResponse

@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core import metrics
+from keystead.core.clock_gaps import is_far_ahead
 from keystead.core.common_metrics import Sample
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, RetireDomainKey
 from keystead.core.domain.state import DomainKeyStatus, DomainState
@@ -245,11 +246,9 @@ class Rotator:
 
     async def _compute_retirement_wait_ms(self, state: DomainState) -> int:
         """Return how long to wait until no session or authentication proof depends on the old domain keys."""
-        return (
-            await self._rotations.get_domain_key_added_time(state.newest_key_id)
-            + self._policy.retirement_delay_ms
-            - self._clock.now()
-        )
+        added = await self._rotations.get_domain_key_added_time(state.newest_key_id)
+        now = self._clock.now()
+        return 0 if is_far_ahead(added, now) else added + self._policy.retirement_delay_ms - now
 
     async def _apply_event(self, seen: Rotation, event: RotationEvent, retired: int | None = None) -> bool:
         """Apply an event to the stored rotation. Always returns True, so that the next step runs at once.
@@ -290,10 +289,17 @@ class Rotator:
         age = self._clock.now() - await self._rotations.get_domain_key_added_time(state.newest_key_id)
         usage = (await self._rotations.get_usage_by_domain_key()).get(state.newest_key_id)
         cause = self._policy.limits.get_reason_to_rotate(age, 0 if usage is None else usage.operations)
+        if last is not None and self._has_blocking_times(last):
+            cause = RotationCause.AGE
         if cause is None:
             return False
         await self.begin(_get_next_rotation_number(last), cause)
         return True
+
+    def _has_blocking_times(self, last: Rotation) -> bool:
+        """Whether a clock that was ahead postpones the drop or the next rotation. A new rotation replaces its times."""
+        latest = max(last.begun, last.last_rewrap, last.retired)
+        return is_far_ahead(latest, self._clock.now()) and (last.is_unfinished or self._policy.limits.age > 0)
 
     async def _add_domain_key(self, rotation: Rotation, state: DomainState) -> bool:
         del rotation

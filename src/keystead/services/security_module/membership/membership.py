@@ -23,6 +23,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from keystead import errors
+from keystead.core.clock_gaps import is_far_ahead
 from keystead.core.domain import domain_token, genesis, holders, promise, release, succession
 from keystead.core.domain.promise import get_members_needed_to_install_token
 from keystead.core.domain.release import ProofOfAbandonedDomainToken
@@ -375,5 +376,6 @@ class Membership:
 def _record_when_domain_keys_were_retired(
     record: MembershipRecord, state: DomainState, now: int
 ) -> tuple[DomainKeyRetirement, ...]:
-    earlier = {retirement.key: retirement.since for retirement in record.retired}
+    # A waiting period that a wrong clock has put in the future starts again.
+    earlier = {entry.key: entry.since for entry in record.retired if not is_far_ahead(entry.since, now)}
     return tuple(DomainKeyRetirement(key, earlier.get(key, now)) for key in sorted(state.retired_key_ids))

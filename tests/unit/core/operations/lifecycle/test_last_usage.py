@@ -163,3 +163,13 @@ def test_policies_can_test_how_long_a_key_was_unused(service: SimulatedService, 
     service.encrypt(key_id)
     service.clock += 2 * DAY_MS
     assert told() == "2"
+
+
+def test_a_use_does_not_stay_in_the_future(service: SimulatedService, key_id: KeyId) -> None:
+    service.clock += 365 * DAY_MS
+    ciphertext = service.encrypt(key_id)
+    service.clock = START_TIME_MS
+    assert get_reported_usage(service, key_id) == ("Encrypt", START_TIME_MS / 1000)
+    service.decrypt(ciphertext)
+    service.clock += DAY_MS
+    assert get_reported_usage(service, key_id) == ("Decrypt", START_TIME_MS / 1000)

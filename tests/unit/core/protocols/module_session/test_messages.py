@@ -84,6 +84,7 @@ from keystead.identifiers import AccountId, AliasName, DomainId, DomainKeyId, Ke
 
 REQUESTS: list[Request] = [
     messages.FindDestruction(((b"before", b"after"),)),
+    messages.FindWaitingPeriod(b"head", 1),
     messages.InspectDeletion(KeyRecord(b"head", {1: b"token"}, {})),
     messages.UndeleteKey(b"approved", KeyRecord(b"head", {1: b"token"}, {}), (AliasName("kmip/nas/id/1"),)),
     Identify(),
@@ -121,6 +122,7 @@ REQUESTS: list[Request] = [
     Attach(OperatorId(bytes(16)), b"token", bytes(16)),
 ]
 RESPONSES: list[Response] = [
+    messages.WaitingPeriodResponse(1),
     messages.DestructionResponse((Destruction.ENDED,)),
     messages.DeletionResponse("arn", 1, is_deleted=True),
     messages.UndeletedKeyResponse(KeyTransaction(()), "ticket"),

@@ -1,0 +1,228 @@
+"""The sweep holds keys that are due because of skipped time. The modules and the database of the gaps are real."""
+
+import asyncio
+from base64 import b64decode, b64encode
+from copy import copy
+
+import pytest
+
+from keystead import errors
+from keystead.core.domain.change_request import DeletedKey
+from keystead.core.keys.metadata import get_destruction_date
+from keystead.core.protocols.module_session.messages import AttestDue, FindWaitingPeriod
+from keystead.persistence.engines import engine
+from keystead.persistence.keys import held_keys
+from keystead.services.coordinator.key_holds import KeyHolds
+from tests.simulators.deleted_keys import DirectConnection, OwnedKey
+from tests.simulators.key_import import wrap_key_material
+
+PLAINTEXT = "cGF5cm9sbA=="
+
+
+class WatchedKey(OwnedKey):
+    """Each step has a new leader, which knows only what the database has."""
+
+    def __init__(self, directory, **members):
+        super().__init__(**members)
+        self.location = str(directory / "keys.sqlite")
+        self.leader_clock = self.domain.clock
+        self.undeleter.check_key = self.sweeper.end_key_unless_held
+        asyncio.run(engine.upgrade(self.location))
+        self.sweep()
+
+    def lead(self, action):
+        async def run():
+            async with engine.open_database_context(self.location) as database:
+                self.sweeper.holds = KeyHolds(database, self.leader_clock, self.leader_clock.now())
+                return await action(database)
+
+        return asyncio.run(run())
+
+    def sweep(self):
+        return self.lead(lambda _: self.sweeper.sweep())
+
+    def run_for_days(self, days):
+        for _ in range(days):
+            self.pass_days(1)
+            self.lead(lambda _: self.sweeper.holds.observe_clock())
+
+    def is_held(self):
+        before = self.record
+        self.sweep()
+        return self.record == before and self.id in self.lead(held_keys.read_clock_record).held.named
+
+    def confirm(self):
+        self.lead(lambda database: held_keys.record_confirmation(database, self.domain.clock.now()))
+
+    def revive(self):
+        approved = self.approve(DeletedKey(self.arn, get_destruction_date(self.opened.metadata)))
+        self.lead(lambda _: self.undeleter.undelete_keys(approved))
+
+    def is_usable(self):
+        return "CiphertextBlob" in self.call("Encrypt", Plaintext=PLAINTEXT)
+
+    def import_material_for_a_week(self):
+        algorithm = "RSAES_OAEP_SHA_256"
+        given = self.call("GetParametersForImport", WrappingAlgorithm=algorithm, WrappingKeySpec="RSA_2048")
+        wrapped = b64encode(wrap_key_material(b64decode(given["PublicKey"]), algorithm, bytes(32))).decode()
+        expires = self.domain.clock.now() // 1000 + 7 * 86_400
+        self.call("ImportKeyMaterial", ImportToken=given["ImportToken"], EncryptedKeyMaterial=wrapped, ValidTo=expires)
+
+
+@pytest.fixture(params=["UnusedInDays", "AgeInDays", "deletion", "material"])
+def ending(request, tmp_path):
+    """A key of which something ends in a week."""
+    key = WatchedKey(tmp_path, Origin="EXTERNAL" if request.param == "material" else "AWS_KMS")
+    if request.param == "material":
+        key.import_material_for_a_week()
+    elif request.param == "deletion":
+        key.schedule_deletion()
+    else:
+        key.call("Keystead.PutShreddingRule", **{request.param: 7})
+    return key
+
+
+@pytest.fixture
+def key(tmp_path):
+    key = WatchedKey(tmp_path)
+    key.call("Keystead.PutShreddingRule", UnusedInDays=7)
+    return key
+
+
+def test_running_time_ends_it_without_an_operator(ending):
+    ending.run_for_days(8)
+    assert ending.sweep() == 1
+
+
+def test_after_a_jump_it_is_refused_but_held_until_the_clock_is_confirmed(ending):
+    ending.pass_days(365)
+    ending.run_for_days(9)
+    assert ending.is_held()
+    assert not ending.is_usable()
+    ending.confirm()
+    assert ending.sweep() == 1
+
+
+def test_correcting_the_clock_brings_it_back(ending):
+    before = ending.call("DescribeKey")
+    ending.pass_days(365)
+    assert ending.is_held()
+    ending.pass_days(-365)
+    assert not ending.is_held()
+    assert ending.call("DescribeKey") == before
+
+
+def test_a_gap_that_only_shortens_the_waiting_period_holds_it_too(ending):
+    ending.pass_days(5)
+    ending.run_for_days(3)
+    assert ending.is_held()
+
+
+def test_a_restore_holds_it_however_recent_the_backup_is(ending):
+    ending.run_for_days(1)
+    ending.lead(lambda database: held_keys.record_restore(database, ending.domain.clock.now()))
+    ending.run_for_days(7)
+    assert ending.is_held()
+
+
+@pytest.mark.parametrize("is_deleted", [True, False])
+def test_a_waiting_period_that_begins_after_the_gap_ends_on_time(key, is_deleted):
+    key.pass_days(3)
+    key.sweep()
+    assert key.is_usable()
+    if is_deleted:
+        key.schedule_deletion()
+    key.run_for_days(8)
+    assert key.sweep() == 1
+
+
+def test_a_key_that_was_due_before_the_gap_is_not_held(key):
+    key.run_for_days(8)
+    key.pass_days(365)
+    assert key.sweep() == 1
+
+
+def test_a_jump_during_the_sweep_is_noticed_even_with_modules_of_the_previous_version(key, monkeypatch):
+    send = DirectConnection.send_admin_request
+
+    async def jump_and_send(connection, request):
+        if isinstance(request, AttestDue):
+            key.pass_days(365)
+        if isinstance(request, FindWaitingPeriod):
+            raise errors.PeerUnavailable("the module closed the connection")
+        return await send(connection, request)
+
+    monkeypatch.setattr(DirectConnection, "send_admin_request", jump_and_send)
+    assert key.is_held()
+
+
+def test_modules_whose_clocks_are_ahead_of_the_coordinator_end_nothing(key):
+    key.leader_clock = copy(key.domain.clock)
+    key.pass_days(365)
+    assert key.is_held()
+
+
+def test_a_damaged_row_confirms_nothing(key):
+    key.pass_days(365)
+    key.lead(lambda database: database.write(lambda rows: rows.execute("UPDATE registers SET content = x'00'")))
+    assert key.is_held()
+
+
+def test_a_quorum_revives_a_held_key_and_its_rule_starts_again(key):
+    blob = key.call("Encrypt", Plaintext=PLAINTEXT)["CiphertextBlob"]
+    key.pass_days(365)
+    key.revive()
+    key.confirm()
+    assert key.sweep() == 0
+    key.call("EnableKey")
+    assert key.call("Decrypt", CiphertextBlob=blob)["Plaintext"] == PLAINTEXT
+    key.run_for_days(8)
+    assert key.sweep() == 1
+
+
+def test_a_key_that_is_due_by_its_rule_but_not_held_stays_final(key):
+    key.run_for_days(8)
+    with pytest.raises(errors.DeletionIsFinal, match="it was shredded"):
+        key.revive()
+
+
+def test_the_owner_can_shred_a_held_key(key):
+    key.pass_days(365)
+    assert key.is_held()
+    key.call("Keystead.ShredKey")
+    assert key.opened.metadata.tombstone.cause == "request"
+
+
+def test_holding_does_not_extend_the_30_days_of_a_deletion(key):
+    key.schedule_deletion()
+    key.pass_days(37)
+    with pytest.raises(errors.DeletionIsFinal, match="more than 30 days"):
+        key.revive()
+    key.pass_days(-1)
+    key.revive()
+
+
+def test_a_held_multi_region_key_cannot_be_revived(tmp_path):
+    key = WatchedKey(tmp_path, MultiRegion=True)
+    key.call("Keystead.PutShreddingRule", UnusedInDays=7)
+    key.pass_days(365)
+    with pytest.raises(errors.DeletionIsFinal, match="multi-Region"):
+        key.revive()
+    assert key.is_held()
+
+
+def test_a_use_by_a_clock_that_is_behind_does_not_make_a_key_due_earlier(key):
+    key.run_for_days(5)
+    assert key.is_usable()
+    due = get_destruction_date(key.opened.metadata)
+    key.pass_days(-365)
+    assert key.is_usable()
+    assert get_destruction_date(key.opened.metadata) == due
+
+
+def test_a_clock_that_was_ahead_does_not_postpone_rotation(tmp_path):
+    key = WatchedKey(tmp_path)
+    key.call("EnableKeyRotation", RotationPeriodInDays=90)
+    for days, rotations in ((365, 1), (-365, 1), (89, 0), (1, 1)):
+        key.pass_days(days)
+        assert key.sweep() == rotations
