@@ -15,6 +15,7 @@ from keystead.client.connection import connect, explain_service_errors
 from keystead.client.kms_client import KmsClient
 from keystead.client.output_file import create_output_file
 from keystead.host import terminal
+from keystead.host.access_lists import copy_access_list
 from keystead.host.client_options import ConnectionOptions
 
 
@@ -140,18 +141,8 @@ def _copy_permissions(source: int, target: int, mode: int | None) -> None:
         old, new = os.fstat(source), os.fstat(target)
         if (old.st_uid, old.st_gid) != (new.st_uid, new.st_gid):
             os.fchown(target, old.st_uid, old.st_gid)
-        _copy_access_list(source, target)
+        copy_access_list(source, target)
         os.fchmod(target, stat.S_IMODE(old.st_mode) if mode is None else mode)
-
-
-def _copy_access_list(source: int, target: int) -> None:
-    if sys.platform == "linux":
-        attribute = "system.posix_acl_access"
-        try:
-            access_list = os.getxattr(source, attribute)
-        except OSError:  # the file or the file system has none
-            return
-        os.setxattr(target, attribute, access_list)
 
 
 def _require_unchanged(path: Path, original: os.stat_result) -> None:

@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from keystead.errors import ForbiddenError
+from keystead.host.access_lists import copy_access_list
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, resolve_safely
 from keystead.host.system import HostDisk
 
@@ -90,7 +91,7 @@ def remove_files(directory: int, names: Iterable[str]) -> None:
 
 
 def _copy_into_directory(directory: int, source: Path, name: str) -> None:
-    """Copy a file with its owner and mode, completely or not at all."""
+    """Copy a file with its owner and permissions, completely or not at all."""
     temporary_name, status = f".keystead-{name}.new", source.stat()
     with suppress(FileNotFoundError):
         os.unlink(temporary_name, dir_fd=directory)
@@ -99,9 +100,10 @@ def _copy_into_directory(directory: int, source: Path, name: str) -> None:
         os.fdopen(os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory), "wb") as writing,
     ):
         shutil.copyfileobj(reading, writing)
-        # A private file needs neither call, and may be a backup for a share that refuses them.
+        # A private file needs none of these calls, and may be a backup for a share that refuses them.
         if (status.st_uid, stat.S_IMODE(status.st_mode)) != (os.geteuid(), 0o600):
             os.fchown(writing.fileno(), status.st_uid, status.st_gid)
+            copy_access_list(reading.fileno(), writing.fileno())
             os.fchmod(writing.fileno(), stat.S_IMODE(status.st_mode))
         writing.flush()
         os.fsync(writing.fileno())
