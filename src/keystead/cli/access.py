@@ -19,13 +19,17 @@ class Job(StrEnum):
     VERIFY = "verify"
     GENERATE_MAC = "generate-mac"
     VERIFY_MAC = "verify-mac"
+    CREATE = "create"
     VIEW = "view"
     ADMIN = "admin"
 
 
 NameArgument = Annotated[str, typer.Argument(help="NAME or user/NAME for a user, role/NAME, or an ARN.")]
 KeysOption = Annotated[
-    list[str] | None, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of a key. Can be repeated.")
+    list[str] | None,
+    typer.Option(
+        "--key", "-k", metavar="KEY", help="Name, ID or ARN of a key, or a prefix such as 'tenant/*'. Can be repeated."
+    ),
 ]
 CaBundleOption = Annotated[
     Path | None,
@@ -54,8 +58,8 @@ def grant(
         typer.Option(
             "--job",
             metavar="JOB",
-            help="encrypt, decrypt, sign, verify, generate-mac or verify-mac; or, for all keys, view or admin. "
-            "Can be repeated.",
+            help="encrypt, decrypt, sign, verify, generate-mac or verify-mac; for a prefix, also create; "
+            "or, for all keys, view or admin. Can be repeated.",
             show_default="both jobs that the key is for; with a new profile, those granted before",
         ),
     ] = None,
@@ -136,7 +140,7 @@ def revoke(
 
 @app.command()
 def who(
-    key: Annotated[str, typer.Argument(help="Name, ID or ARN of the key.")],
+    key: Annotated[str, typer.Argument(help="Name, ID or ARN of the key, or a prefix such as 'tenant/*'.")],
     *,
     read_as: ReadAsOption = None,
     region: RegionOption = None,

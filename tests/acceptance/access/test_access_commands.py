@@ -10,6 +10,9 @@ from pathlib import Path
 import pytest
 
 from keystead.cli.app import run_cli
+from keystead.client.connection import create_client
+from keystead.errors import ServiceError
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import Service, running_keystead
@@ -300,3 +303,54 @@ def test_a_new_profile_has_the_region_of_the_users_keys(run, tmp_path: Path) -> 
     assert "may still be in use" in run(f"principal revoke {used['id']} {data}")
     assert "could not check" in run(f"access issue web {data}")
     assert "may remain" in run(f"access revoke web {data}")
+
+
+def test_access_to_a_prefix_follows_the_name_until_it_is_revoked(run, key: str, user: str) -> None:
+    assert "follows the name" in run(f"access grant {user} --key {user}/*")
+    run(f"access import {user}.profile")
+    run(f"key create {user}/acme")
+    run(f"encrypt --profile {user} --key {user}/acme plain -o message")
+    run(f"encrypt --profile {user} --key {key} plain -o other", ExitStatus.REFUSED)
+    assert "plans" in run(f"decrypt --profile {user} message")
+    run(f"access grant {user} --key {key}")
+    for wanted, name in ((f"{user}/acme", f"{user}/*"), (f"{user}/a*", f"{user}/*"), (key, key), ("key-*", key)):
+        assert [entry["name"] for entry in json.loads(run(f"access list {user} --key {wanted} --json"))] == [name]
+    assert f"user/{user}" in run(f"access who {user}/acme")
+    assert f"user/{user}" in run(f"access who {user}/*", ExitStatus.WAITING)
+    assert f"user/{user}" not in run("access who other/*", ExitStatus.WAITING)
+    assert "still has access" in run(f"access revoke {user} --key {user}/acme")
+    assert "revoked from" in run(f"access revoke {user} --key {user}/*")
+    wait_until(lambda: "plans" not in run(f"decrypt --profile {user} message", None))
+
+
+def test_only_the_start_of_a_name_is_a_prefix(run, key: str, user: str) -> None:
+    for wrong in ("*", "a*b", "a/**", "a?/*", "${aws:username}/*", "aws/*", f"{key} --job create"):
+        run(f"access grant {user} --key {wrong}", ExitStatus.USAGE)
+    too_many = " ".join(f"--key {number}/*" for number in range(100))
+    assert "'tenant/*'" in run(f"access grant {user} {too_many}", ExitStatus.REFUSED)
+    assert user not in run("principal list --json")
+
+
+def test_the_job_create_leads_to_no_other_key(run, key: str, user: str) -> None:
+    run(f"access grant {user} --key {user}/* --job create")
+    run(f"access grant {user} --key {user}/*")
+    assert json.loads(run(f"access list {user} --json"))[0]["jobs"] == ["encrypt", "decrypt", "create"]
+    run(f"access import {user}.profile")
+    client = create_client(ConnectionOptions(profile=user), user_agent="test")
+    principal = {"AWS": f"arn:aws:iam::000000000000:user/{user}"}
+    policy = json.dumps({"Statement": {"Effect": "Allow", "Principal": principal, "Action": "kms:*", "Resource": "*"}})
+    own = client.request("CreateKey", Policy=policy)["KeyMetadata"]["Arn"]
+    client.request("CreateAlias", AliasName=f"alias/{user}/own", TargetKeyId=own)
+    other = json.loads(run(f"key show {key} --json"))["arn"]
+    for operation, members in (
+        ("CreateAlias", {"AliasName": f"alias/{user}/other", "TargetKeyId": other}),
+        ("UpdateAlias", {"AliasName": f"alias/{user}/own", "TargetKeyId": other}),
+        ("UpdateAlias", {"AliasName": f"alias/{key}", "TargetKeyId": own}),
+        ("CreateAlias", {"AliasName": f"alias/outside-{user}", "TargetKeyId": own}),
+        ("TagResource", {"KeyId": other, "Tags": [{"TagKey": "a", "TagValue": "b"}]}),
+        ("Keystead.CreateKey", {"KeyId": key}),
+        ("Keystead.CreateKey", {"KeyId": f"outside-{user}"}),
+    ):
+        with pytest.raises(ServiceError, match="AccessDenied"):
+            client.request(operation, **members)
+    assert "keys that it created" in run(f"access revoke {user}")

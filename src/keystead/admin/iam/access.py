@@ -2,13 +2,14 @@
 
 from collections.abc import Iterable, Mapping
 from functools import partial
+from itertools import filterfalse, product
 from pathlib import Path
 
 import msgspec
 
 from keystead import errors
 from keystead.admin.iam.key_facts import fetch_key_facts
-from keystead.admin.iam.key_lookup import KeyLookup, LookupOptions, fetch_key_names, open_lookup
+from keystead.admin.iam.key_lookup import KeyLookup, LookupOptions, fetch_alias_arns, fetch_key_names, open_lookup
 from keystead.admin.iam.principal_names import format_principal, warn_of_similar_names
 from keystead.admin.iam.principals import (
     lock_identity_store,
@@ -21,7 +22,7 @@ from keystead.admin.iam.who_can import format_permissions
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.permissions import list_key_access
 from keystead.core.identities import access_jobs, principals
-from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, JOBS_BY_KEY_USAGE
+from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, CREATE_JOB, JOBS_BY_KEY_USAGE, is_prefix
 from keystead.core.identities.principals import AccessKey, Identities, Identity
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
@@ -40,7 +41,7 @@ class AccessReport(msgspec.Struct, frozen=True):
 
     principal: str
     key: str
-    """The key's ARN, or ``*`` for all keys."""
+    """The key's ARN, an alias ARN that ends in ``*`` for a prefix, or ``*`` for all keys."""
     name: str
     """A name of the key; empty if none is known."""
     jobs: list[str]
@@ -69,12 +70,23 @@ def grant_access(name: str, options: AccessOptions, output: Path | None, *, as_j
     if as_json:
         print_json({"principal": arn, "granted": granted, "profile": output and str(output)})
     print_message(f"granted to {arn}:", *_format_access(granted, {}))
+    _explain_prefixes(granted)
     warn_of_similar_names(identities, existing)
     if output and profile:
         explain_profile(output, profile)
     else:
         _explain_credentials(existing, name)
     return ExitStatus.DONE
+
+
+def _explain_prefixes(granted: access_jobs.Access) -> None:
+    if any(map(is_prefix, granted)):
+        print_message("access follows the name: it begins when a key gets such a name, and ends when the key loses it")
+    if any(CREATE_JOB in jobs for jobs in granted.values()):
+        print_message(
+            "to name a new key, the principal must allow itself kms:CreateAlias in that key's policy",
+            "see docs/how-to/give-access.md#a-key-per-tenant",
+        )
 
 
 def _explain_credentials(identity: Identity, name: str) -> None:
@@ -93,7 +105,14 @@ def _store_access(data: Path, arn: str, granted: access_jobs.Access, key: Access
         access = access_jobs.read_access(identity)
         for resource, jobs in granted.items():
             access.setdefault(resource, []).extend(jobs)
-        identities = principals.put_identity(credentials.identities, access_jobs.replace_access(identity, access))
+        identity = access_jobs.replace_access(identity, access)
+        if identity.total_policy_bytes > principals.MAX_TOTAL_POLICY_BYTES:
+            raise errors.ForbiddenError(
+                f"the policies of {arn} have no room for {len(access)} separate keys, so nothing was granted",
+                "revoke single keys, and grant a prefix of their names instead, such as --key 'tenant/*'; "
+                "see docs/how-to/give-access.md#a-key-per-tenant",
+            )
+        identities = principals.put_identity(credentials.identities, identity)
         if key is not None:
             identities = principals.add_access_key(identities, arn, key, now)
         credentials.replace_identities(identities)
@@ -109,9 +128,12 @@ def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> i
         (identity.arn, resource, jobs)
         for identity in chosen
         for resource, jobs in access_jobs.read_access(identity).items()
-        if not wanted or resource in (*wanted, ALL_KEYS)
     ]
+    if wanted:
+        matching = _match_resources({resource for _, resource, _ in rows}, wanted, options)
+        rows = [(arn, resource, jobs) for arn, resource, jobs in rows if resource in matching]
     names = fetch_key_names(options, (key for _, key, _ in rows))
+    names |= {key: key.partition(":alias/")[2] for _, key, _ in rows if is_prefix(key)}
     reports = [AccessReport(arn, key, names.get(key, ""), jobs) for arn, key, jobs in rows]
     if as_json:
         print_json(reports)
@@ -128,6 +150,21 @@ def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> i
         *(f"{arn} has other policies; see {format_command('principal', 'show')}" for arn in others),
     )
     return ExitStatus.DONE
+
+
+def _match_resources(granted: set[str], wanted: list[str], options: AccessOptions) -> set[str]:
+    """Return the resources that can stand for one of the wanted keys, or for a key with a wanted prefix."""
+    pairs = [pair for pair in product(granted - {ALL_KEYS}, wanted) if any(map(is_prefix, pair))]
+    keys = {resource for pair in pairs for resource in pair if not is_prefix(resource)}
+    aliases = fetch_alias_arns(options, keys)
+    if unread := sorted(keys - aliases.keys()):
+        print_message("warning: not compared with prefixes, because their names could not be read:", *unread)
+    matching = {*wanted, ALL_KEYS}
+    for resource, other in pairs:
+        names = product(aliases.get(resource, [resource]), aliases.get(other, [other]))
+        if any(access_jobs.has_common_name(first, second) for first, second in names):
+            matching.add(resource)
+    return matching
 
 
 def _print_table(reports: list[AccessReport], identities: Identities, data: Path, region: str) -> None:
@@ -157,7 +194,7 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
     identity = principals.find_identity(identities, _expand_principal(identities, name))
     lookup = KeyLookup(options, identity.account)
     wanted = [_resolve_key(key, lookup) for key in options.keys]
-    for key in set(wanted) - access_jobs.read_access(identity).keys():
+    for key in set(filterfalse(is_prefix, wanted)) - access_jobs.read_access(identity).keys():
         lookup.describe(key)  # a mistyped ID must not pass for access that is already revoked
     usage = read_access_key_usage(options.data)
     with lock_identity_store(options.data, "revoke-access") as credentials:
@@ -184,12 +221,18 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
     warn_of_keys_in_use(usage, identity.keys if deleted else ())
     warn_of_similar_names(identities, identity)
     print_message("these jobs remain:" if remaining else "no jobs remain", *_format_access(remaining, names))
-    if "admin" in remaining.get(ALL_KEYS, ()):
-        print_message("warning: the job admin still lets it use all keys")
-    if others := access_jobs.list_other_policies(identity):
-        print_message(f"warning: these policies remain, and may still allow access: {', '.join(others)}")
+    _warn_of_other_access(identity, revoked, remaining)
     _print_remaining_access(identity, sorted({*wanted, *revoked} - {ALL_KEYS}), options, names)
     return ExitStatus.DONE
+
+
+def _warn_of_other_access(identity: Identity, revoked: access_jobs.Access, remaining: access_jobs.Access) -> None:
+    if "admin" in remaining.get(ALL_KEYS, ()):
+        print_message("warning: the job admin still lets it use all keys")
+    if any(CREATE_JOB in jobs for jobs in revoked.values()):
+        print_message("warning: it wrote the policies of the keys that it created, which may still allow it access")
+    if others := access_jobs.list_other_policies(identity):
+        print_message(f"warning: these policies remain, and may still allow access: {', '.join(others)}")
 
 
 def _print_remaining_access(
@@ -198,7 +241,7 @@ def _print_remaining_access(
     """Say what all policies and grants still allow on these keys. A failure must not look like a failed revocation."""
     stored = read_identity_store(options.data)
     directory = CallerDirectory(stored, HostClock().now())
-    for arn in keys:
+    for arn in filterfalse(is_prefix, keys):
         try:
             key = fetch_key_facts(open_lookup(options, stored.identities, arn), arn)
         except errors.OperatorError as error:
@@ -254,6 +297,8 @@ def _choose_jobs(options: AccessOptions, lookup: KeyLookup) -> dict[str, list[st
         raise errors.UsageError(
             f"the job {account_jobs[0]} applies to all keys", "omit --key, or add a job for it, such as --job decrypt"
         )
+    if CREATE_JOB in key_jobs and not any(map(lookup.build_prefix_arn, options.keys)):
+        raise errors.UsageError("the job create needs a prefix of key names", "add one, such as --key 'tenant/*'")
     granted = dict(_choose_jobs_for_key(key, key_jobs, lookup) for key in options.keys)
     for job in key_jobs:
         if not any(job in jobs for jobs in granted.values()):
@@ -264,10 +309,12 @@ def _choose_jobs(options: AccessOptions, lookup: KeyLookup) -> dict[str, list[st
 
 
 def _choose_jobs_for_key(key: str, jobs: list[str], lookup: KeyLookup) -> tuple[str, list[str]]:
+    if prefix := lookup.build_prefix_arn(key):
+        return prefix, jobs or list(JOBS_BY_KEY_USAGE["ENCRYPT_DECRYPT"])
     try:
         metadata = lookup.describe(key)
     except errors.UnreachableError:
-        if not (jobs and lookup.build_arn(key) == key):
+        if not jobs or CREATE_JOB in jobs or lookup.build_arn(key) != key:
             raise
         print_message(f"warning: {lookup.endpoint.url} cannot be reached from here, so {key} was not checked")
         return key, jobs
@@ -283,7 +330,7 @@ def _choose_jobs_for_key(key: str, jobs: list[str], lookup: KeyLookup) -> tuple[
 
 def _resolve_key(key: str, lookup: KeyLookup) -> str:
     """Return a key's ARN. An ID or ARN needs no request, so that access to a deleted key can be revoked too."""
-    return lookup.build_arn(key) or lookup.describe(key)["Arn"]
+    return lookup.build_prefix_arn(key) or lookup.build_arn(key) or lookup.describe(key)["Arn"]
 
 
 def _format_access(access: access_jobs.Access, names: Mapping[str, str]) -> Iterable[str]:
@@ -291,6 +338,8 @@ def _format_access(access: access_jobs.Access, names: Mapping[str, str]) -> Iter
 
 
 def _format_resource(resource: str, names: Mapping[str, str]) -> str:
+    if is_prefix(resource):
+        return f"keys named {resource.partition(':alias/')[2]} in {resource.split(':')[3]}"
     if name := names.get(resource):
         return f"{name} ({resource})"
     return "all keys" if resource == ALL_KEYS else resource

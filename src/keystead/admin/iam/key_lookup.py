@@ -3,11 +3,13 @@
 The database is not asked, because only a security module can vouch for the key that a name stands for.
 """
 
+import re
 from collections.abc import Iterable
 from contextlib import suppress
-from functools import cached_property
+from functools import cache, cached_property
+from itertools import filterfalse
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -16,11 +18,14 @@ from keystead.admin.cluster.endpoints import CLUSTER_VIEW
 from keystead.admin.iam.principals import PrincipalAttachments, TemporaryCredentialsOptions, issue_session
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.client.kms_client import KmsClient, build_credentials
+from keystead.core.identities.access_jobs import is_prefix
 from keystead.core.identities.principals import Identities, find_identity
 from keystead.core.identities.session import MIN_SESSION_SECONDS
 from keystead.host.advice import format_command
 from keystead.host.endpoint import read_endpoint_file
 from keystead.identifiers import is_key_id, parse_arn, root_arn
+
+_PREFIX_PATTERN: Final = re.compile(r"arn:aws:kms:[a-z0-9-]+:[0-9]{12}:alias/(?!aws/)[A-Za-z0-9/_-]{1,250}\*")
 
 
 class LookupOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,6 +86,17 @@ class KeyLookup:
         is_arn = parse_arn(key) is not None and "*" not in key and is_key_id(key.partition(":key/")[2])
         return key if is_arn else None
 
+    def build_prefix_arn(self, key: str) -> str | None:
+        """Return the alias ARN for a prefix such as ``tenant/*``; None for one key. Raises UsageError."""
+        if "*" not in key:
+            return None
+        arn = key if key.startswith("arn:") else f"arn:aws:kms:{self.region}:{self._account}:{expand_key_name(key)}"
+        if not _PREFIX_PATTERN.fullmatch(arn):
+            raise errors.UsageError(
+                f"{key!r} is not a prefix of key names", "write the start of a name and one final *, as in 'tenant/*'"
+            )
+        return arn
+
     def describe(self, key: str) -> dict[str, Any]:
         """Return the metadata of a key; raises OperatorError."""
         try:
@@ -107,13 +123,26 @@ class KeyLookup:
 def fetch_key_names(options: LookupOptions, keys: Iterable[str]) -> dict[str, str]:
     """Return one name for each key ARN in the accounts and regions of these keys, if the service can tell."""
     names = {}
-    for region, account in {(key.region, key.account) for key in map(parse_arn, keys) if key}:
+    for region, account in {(key.region, key.account) for key in map(parse_arn, filterfalse(is_prefix, keys)) if key}:
         with suppress(errors.OperatorError, errors.ServiceError):
             lookup = KeyLookup(msgspec.structs.replace(options, region=region), account)
             for alias in lookup.client.list_all("ListAliases", "Aliases"):
                 if arn := lookup.build_arn(alias.get("TargetKeyId", "")):
                     names[arn] = alias["AliasName"].removeprefix(ALIAS_PREFIX)
     return names
+
+
+def fetch_alias_arns(options: LookupOptions, keys: Iterable[str]) -> dict[str, list[str]]:
+    """Return the alias ARNs of each of these key ARNs for which the service can tell."""
+    aliases = {}
+    connect = cache(lambda region, account: KeyLookup(msgspec.structs.replace(options, region=region), account).client)
+    with suppress(errors.OperatorError):
+        for key in keys:
+            if arn := parse_arn(key):
+                with suppress(errors.ServiceError):
+                    listed = connect(arn.region, arn.account).list_all("ListAliases", "Aliases", KeyId=key)
+                    aliases[key] = [alias["AliasArn"] for alias in listed]
+    return aliases
 
 
 def open_lookup(options: LookupOptions, identities: Identities, key: str) -> KeyLookup:

@@ -31,17 +31,31 @@ class KeyAccessReport(msgspec.Struct, frozen=True):
 def show_key_access(name: str, options: LookupOptions, *, as_json: bool) -> int:
     """Print who can use a key; return WAITING if the answer is incomplete."""
     stored = read_identity_store(options.data)
-    key = fetch_key_facts(open_lookup(options, stored.identities, name), name)
+    lookup = open_lookup(options, stored.identities, name)
+    prefix = lookup.build_prefix_arn(name)
+    key = fetch_key_facts(lookup, name) if prefix is None else _build_facts_of_prefix(prefix)
     found = list_key_access(key, CallerDirectory(stored, HostClock().now()))
     if as_json:
-        print_json(KeyAccessReport(key.arn, found, key.unread))
+        print_json(KeyAccessReport(prefix or key.arn, found, key.unread))
     else:
         for access in found:
             print_lines(_format_heading(access, key), *(f"  {line}" for line in format_permissions(access, key)))
     if key.metadata is not None and key.metadata.key_state != "Enabled":
         print_message(f"the key's state is {key.metadata.key_state}, which prevents some of these operations for now")
-    warn_of_unread_parts(key)
+    print_message(
+        "not listed: who can assume a listed role, and who can give themselves access through IAM or on the host"
+    )
+    if prefix is None:
+        warn_of_unread_parts(key)
+    else:
+        print_message(f"this is the access that all keys named {name} share; name one key for a complete answer")
     return ExitStatus.WAITING if key.unread else ExitStatus.DONE
+
+
+def _build_facts_of_prefix(prefix: str) -> KeyFacts:
+    """Return a key of which only the start of its name is known."""
+    start, _, alias = prefix.rpartition(":")
+    return KeyFacts(arn=f"{start}:key/any", aliases=(alias,), unread=("each key's own policy, grants and names",))
 
 
 def warn_of_unread_parts(key: KeyFacts) -> None:

@@ -1,6 +1,7 @@
 """The jobs that ``keystead access`` grants, and how they are stored.
 
-Each key has one inline policy, with one statement for each job. They are ordinary policies, which AWS IAM can manage.
+Each key or name prefix has one inline policy, with statements for each job. They are ordinary policies, which AWS IAM
+can manage.
 """
 
 import json
@@ -10,8 +11,14 @@ from typing import Final, TypeAlias
 from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity
+from keystead.identifiers import parse_arn
 
 ALL_KEYS: Final = "*"
+CREATE_JOB: Final = "create"
+"""This job applies only to a name prefix."""
+_MAX_PREFIX_CHARACTERS_IN_POLICY_NAME: Final = 64
+_NAME_OPERATOR: Final = "ForAnyValue:StringLike"
+_NAME_CONDITION_KEY: Final = "kms:ResourceAliases"
 _POLICY_NAME_PREFIX: Final = "keystead-access-"
 _SEARCH_ACTIONS: Final = ("keystead:SearchKeys", "keystead:LookupEvents")
 ACTIONS_BY_JOB: Final[Mapping[str, tuple[str, ...]]] = {
@@ -21,6 +28,7 @@ ACTIONS_BY_JOB: Final[Mapping[str, tuple[str, ...]]] = {
     "verify": ("kms:Verify", "kms:GetPublicKey", "kms:DescribeKey"),
     "generate-mac": ("kms:GenerateMac", "kms:DescribeKey"),
     "verify-mac": ("kms:VerifyMac", "kms:DescribeKey"),
+    CREATE_JOB: ("kms:CreateAlias",),
     "view": (*_SEARCH_ACTIONS, "kms:DescribeKey", "kms:GetKey*", "kms:GetPublicKey", "kms:List*"),
     "admin": (*_SEARCH_ACTIONS, "kms:*"),
 }
@@ -33,7 +41,18 @@ JOBS_BY_KEY_USAGE: Final[Mapping[str, tuple[str, ...]]] = {
 }
 
 Access: TypeAlias = Mapping[str, Collection[str]]
-"""The jobs for each key ARN, or for ``ALL_KEYS``."""
+"""The jobs for each key ARN, for each name prefix (an alias ARN that ends in ``*``), or for ``ALL_KEYS``."""
+
+
+def is_prefix(resource: str) -> bool:
+    """Return whether a resource stands for all keys that have a name with some beginning."""
+    return ":alias/" in resource and resource.endswith("*")
+
+
+def has_common_name(first: str, second: str) -> bool:
+    """Return whether two alias ARNs, each of which may be a prefix, can stand for the same name."""
+    pairs = ((first, second), (second, first))
+    return first == second or any(is_prefix(wide) and narrow.startswith(wide[:-1]) for wide, narrow in pairs)
 
 
 def read_access(identity: Identity) -> dict[str, list[str]]:
@@ -53,20 +72,37 @@ def replace_access(identity: Identity, access: Access) -> Identity:
     for resource, jobs in access.items():
         if not jobs:
             continue
-        name = _POLICY_NAME_PREFIX + resource.rpartition("/")[2].replace(ALL_KEYS, "account")
+        name = _POLICY_NAME_PREFIX + _format_policy_name(resource)
         while name in policies:  # edited by hand, or for a replica with the same key ID
             name += "+"
         policies[name] = _format_policy(resource, jobs)
     return replace(identity, policies=tuple(policies.values()), policy_names=tuple(policies))
 
 
+def _format_policy_name(resource: str) -> str:
+    if is_prefix(resource):
+        prefix = resource.partition(":alias/")[2].removesuffix("*").replace("/", ".")
+        return f"names-{prefix[:_MAX_PREFIX_CHARACTERS_IN_POLICY_NAME]}"
+    return resource.rpartition("/")[2].replace(ALL_KEYS, "account")
+
+
 def _format_policy(resource: str, jobs: Collection[str]) -> str:
-    statements = [
-        {"Sid": _format_sid(job), "Effect": "Allow", "Action": actions, "Resource": resource}
-        for job, actions in ACTIONS_BY_JOB.items()
-        if job in jobs
-    ]
+    statements = [statement for job in ACTIONS_BY_JOB if job in jobs for statement in _build_statements(resource, job)]
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, separators=(",", ":"))
+
+
+def _build_statements(resource: str, job: str) -> list[Mapping[str, object]]:
+    statement = {"Sid": _format_sid(job), "Effect": "Allow", "Action": ACTIONS_BY_JOB[job], "Resource": resource}
+    arn = parse_arn(resource)
+    if arn is None or not is_prefix(resource):
+        return [statement]
+    if job == CREATE_JOB:
+        # CreateAlias also needs a permission on the key, which only that key's policy may give. With one here, the
+        # principal could give any key of the account a name with the prefix, and then use it.
+        in_region = {"StringEquals": {"aws:RequestedRegion": arn.region}}
+        return [statement, {"Effect": "Allow", "Action": "kms:CreateKey", "Resource": "*", "Condition": in_region}]
+    keys = f"{resource.removesuffix(arn.resource)}key/*"
+    return [{**statement, "Resource": keys, "Condition": {_NAME_OPERATOR: {_NAME_CONDITION_KEY: arn.resource}}}]
 
 
 def _format_sid(job: str) -> str:
@@ -82,6 +118,8 @@ def _parse_policy(name: str, text: str) -> tuple[str, list[str]] | None:
     if not isinstance(statements, list) or not statements:
         return None
     resource = str(statements[0].get("Resource"))
+    if names := statements[0].get("Condition", {}).get(_NAME_OPERATOR, {}).get(_NAME_CONDITION_KEY):
+        resource = f"{resource.removesuffix('key/*')}{names}"
     sids = [statement.get("Sid") for statement in statements]
     jobs = [job for job in ACTIONS_BY_JOB if _format_sid(job) in sids]
     return (resource, jobs) if json.loads(_format_policy(resource, jobs)) == document else None
