@@ -1,6 +1,7 @@
 """An operator who signs changes of the domain, has a module make the token and the coordinator install it."""
 
 import asyncio
+import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -177,3 +178,9 @@ class DomainOperator:
         client = ModuleClient(UnixNetwork(), f"unix:{self.roles.data}/run/{module}.sock", SystemRandomness())
         async with keep_connected(client):
             return await client.send_admin_request(request)
+
+
+def remove_delay_before_retirement(data):
+    """Let the next start of a stopped installation retire domain keys without the usual minute."""
+    configuration = data / "run" / "coordinator.toml"
+    configuration.write_text("rotation_settle = 0\n" + re.sub(r"rotation_settle.*\n", "", configuration.read_text()))

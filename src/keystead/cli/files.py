@@ -77,7 +77,7 @@ def decrypt(
 
 
 @add_connection_options
-def reencrypt(
+def reencrypt(  # noqa: PLR0913 - one for each option
     files: FilesArgument,
     *,
     key: Annotated[
@@ -94,6 +94,17 @@ def reencrypt(
         list[str] | None, typer.Option(metavar="NAME", help="Remove this pair from the context. Can be repeated.")
     ] = None,
     mode: Annotated[str | None, typer.Option(metavar="OCTAL", help="New file permissions, such as 640.")] = None,
+    source_profile: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME",
+            help="Move the files from this profile's service to --key. This profile and --profile then ignore the "
+            "shell's variables, and mean AWS KMS if they have no endpoint_url.",
+        ),
+    ] = None,
+    source_region: Annotated[
+        str | None, typer.Option(metavar="REGION", help="Region of the old keys.", show_default="the source profile's")
+    ] = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
@@ -102,11 +113,17 @@ def reencrypt(
 
     if mode is not None and not re.fullmatch(r"0?[0-7]{3}", mode):
         raise UsageError(f"--mode {mode} is not a file mode", "use three octal digits, such as 640")
+    if not source_profile and (source_profile, source_region) != (None, None):
+        raise UsageError("no source profile is named", "add --source-profile NAME")
+    if source_profile and not key:
+        raise UsageError("files cannot keep their keys in another service", "name the new key with --key")
     changes = Changes(
         keys=key or (),
         context=parse_unique_pairs(context, "--context"),
         removed_context=remove_context or (),
         mode=None if mode is None else int(mode, 8),
+        source_profile=source_profile,
+        source_region=source_region,
     )
     raise typer.Exit(reencrypt_files(connection, files, changes, as_json=as_json))
 

@@ -17,6 +17,7 @@ from aws_encryption_sdk.key_providers.base import MasterKeyProvider, MasterKeyPr
 from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyInfo
 
 from keystead.client.kms_client import KmsClient
+from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFoundError, ServiceError
 from keystead.host.advice import format_command
 from keystead.identifiers import parse_arn
@@ -125,7 +126,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
                 )
         failures: list[KeysteadError] = []
         candidates: list[str | None] = [*self._keys] or [None]
-        for entry, key in product(encrypted_data_keys, candidates):
+        for entry, key in product(sorted(encrypted_data_keys, key=_is_foreign), candidates):
             if entry.key_provider.provider_id != self.provider_id:
                 continue
             blob = entry.encrypted_data_key
@@ -134,9 +135,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
                     "Decrypt", KeyId=key, CiphertextBlob=blob, EncryptionContext=encryption_context
                 )
             except ServiceError as error:
-                failures.append(
-                    self._convert_decrypt_error(error, entry.key_provider.key_info.decode(errors="replace"))
-                )
+                failures.append(self._convert_decrypt_error(error, entry))
             else:
                 return self._build_data_key(response, blob)
         # Report "key not found" or "another key" only if there is no other error, because a message can also name
@@ -144,16 +143,28 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         failures.sort(key=lambda failure: (isinstance(failure, NotFoundError), isinstance(failure, ForbiddenError)))
         raise failures[0] if failures else FormatError("it has no data key that a KMS key encrypts")
 
-    def _convert_decrypt_error(self, error: ServiceError, arn: str) -> KeysteadError:
-        if error.code == "IncorrectKeyException":
+    def _convert_decrypt_error(self, error: ServiceError, entry: Any) -> KeysteadError:  # noqa: ANN401
+        arn = entry.key_provider.key_info.decode(errors="replace")
+        # The service denies access to a missing key, so that nobody can probe for the keys of other accounts.
+        is_missing = error.code == "AccessDeniedException" and _MISSING_KEY_REASON in (error.message or "")
+        is_unknown = is_missing or error.code in {"InvalidCiphertextException", "ValidationException"}
+        is_other_key = error.code == "IncorrectKeyException"
+        move = format_command("reencrypt", "FILE", "--source-profile", "NAME", "--key", "KEY")
+        if (is_unknown or is_other_key) and _is_foreign(entry):
+            return NotFoundError(
+                f"{self._client.endpoint} cannot decrypt the data key, which names {arn}: it is not in Keystead's "
+                "format, so it comes from another service, such as AWS KMS, or is damaged",
+                f"see docs/how-to/move-from-aws.md; with a profile for that service, move the file: {move}",
+            )
+        if is_other_key:
             return ForbiddenError(
                 f"the input was encrypted with {arn}, not with {' or '.join(self._keys)}", "check the file and --key"
             )
-        # The service denies access to a missing key, so that nobody can probe for the keys of other accounts.
-        is_missing = error.code == "AccessDeniedException" and _MISSING_KEY_REASON in (error.message or "")
-        if is_missing or error.code in {"InvalidCiphertextException", "ValidationException"}:
-            undelete = format_command("key", "undelete", arn)
-            advice = f"check --region and --profile; if the key was deleted and not shredded: {undelete}"
+        if is_unknown:
+            advice = (
+                f"check --region and --profile; if the file comes from another installation: {move}; "
+                f"if the key was deleted here and not shredded: {format_command('key', 'undelete', arn)}"
+            )
             if (key := parse_arn(arn)) is not None and key.region != self._client.region:
                 advice = f"run this command with --region {key.region}"
             return NotFoundError(
@@ -173,6 +184,15 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         The base class requires this method, but calls it only from methods that are overridden here.
         """
         raise exceptions.InvalidKeyIdError(key_id)
+
+
+def _is_foreign(entry: Any) -> bool:  # noqa: ANN401
+    """Return whether an encrypted data key is anything but a Keystead ciphertext of the key that it names."""
+    try:
+        key_id = decode_any_blob(entry.encrypted_data_key).key_id
+    except FormatError:
+        return True
+    return not entry.key_provider.key_info.endswith(key_id.encode())  # another format can parse by chance
 
 
 def read_header(source: ByteReader) -> Header:

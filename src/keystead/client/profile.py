@@ -1,4 +1,7 @@
-"""Reads the user's AWS configuration as the AWS CLI would, but never contacts AWS or a metadata service."""
+"""Reads the user's AWS configuration as the AWS CLI would.
+
+It never contacts a metadata service, and contacts AWS only for a profile that the user has named for a migration.
+"""
 
 import os
 import re
@@ -16,11 +19,12 @@ from keystead.host.advice import format_command
 
 _INSTANCE_CREDENTIAL_PROVIDERS: Final = ("iam-role", "container-role")
 """botocore's names for the credential providers that query the metadata services of EC2 and ECS."""
+_PROVIDERS_WITHOUT_PROFILES: Final = ("ec2-credentials-file", "boto-config")
 _AWS_HOST_PATTERN: Final = re.compile(
     r"(^|\.)(kms|sts)(-fips)?\.([a-z0-9-]+\.)*(amazonaws\.(com|com\.cn|eu)|api\.aws|api\.amazonwebservices\.com\.cn)\.?$"
 )
 """Matches AWS KMS and AWS STS, but not other hosts at AWS, such as a load balancer in front of Keystead."""
-_CREDENTIAL_SETTINGS: Final = frozenset(
+CREDENTIAL_SETTINGS: Final = frozenset(
     {
         *("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ROLE_ARN"),
         *(
@@ -40,8 +44,9 @@ _PLACEHOLDER_REGION: Final = "us-east-1"
 class AwsProfile:
     """An AWS profile, or the equivalent environment variables."""
 
-    def __init__(self, name: str | None) -> None:
+    def __init__(self, name: str | None, *, may_be_aws: bool = False) -> None:
         """Read the configuration; raises OperatorError."""
+        self._may_be_aws = may_be_aws
         self._session = session = Session(profile=name)
         try:
             # The mode "auto" would ask the instance metadata service for its region.
@@ -50,6 +55,9 @@ class AwsProfile:
             for provider in _INSTANCE_CREDENTIAL_PROVIDERS:
                 # Disabled rather than removed, because a profile's credential_source refers to the same objects.
                 session.get_component("credential_provider").get_provider(provider).load = lambda: None
+            if may_be_aws:
+                for provider in _PROVIDERS_WITHOUT_PROFILES:
+                    session.get_component("credential_provider").remove(provider)
             self.endpoint = self._find_endpoint("kms")
             """None if requests would go to AWS."""
             self.credentials = session.get_credentials()
@@ -61,7 +69,7 @@ class AwsProfile:
         # botocore ignores AWS_REGION, which version 2 of the AWS CLI and the other SDKs prefer.
         self.environment_region = os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION")
         self.region: str | None = self.environment_region or session.get_scoped_config().get("region")
-        settings = _CREDENTIAL_SETTINGS & {*os.environ, *session.get_scoped_config()}
+        settings = CREDENTIAL_SETTINGS & {*os.environ, *session.get_scoped_config()}
         self.unusable_credential_setting = min(settings, default=None) if self.credentials is None else None
         """A setting which shows that the user meant to configure credentials, such as a variable that is empty."""
         self.ca_bundle: str | None = session.get_config_variable("ca_bundle")
@@ -76,6 +84,14 @@ class AwsProfile:
                 "set signature_version to v4 in the AWS profile; to use v4a, install the awscrt package",
             )
         return version
+
+    def resolve_aws_endpoint(self, region: str) -> str:
+        """Return the URL of AWS KMS, without a request; raises NotFoundError."""
+        try:
+            client = self._session.create_client("kms", region, config=Config(signature_version=UNSIGNED))
+        except (exceptions.BotoCoreError, ValueError) as error:
+            raise NotFoundError(f"cannot find AWS KMS in {region}: {error}", "correct the region") from None
+        return str(client.meta.endpoint_url)
 
     def _find_endpoint(self, service: str) -> str | None:
         """Return the URL that is configured for a service; None if there is none, or if it belongs to AWS."""
@@ -92,9 +108,10 @@ class AwsProfile:
         """Raise ForbiddenError if botocore is about to fetch credentials from AWS.
 
         Only STS requests to a configured endpoint outside AWS are allowed, so that a profile can assume a role in
-        Keystead.
+        Keystead. The exception is a profile for AWS KMS in a migration.
         """
-        if event_name.split(".")[1] != "sts" or self._find_endpoint("sts") is None:
+        is_for_aws = self._may_be_aws and self.endpoint is None
+        if not is_for_aws and (event_name.split(".")[1] != "sts" or self._find_endpoint("sts") is None):
             raise ForbiddenError(
                 f"the profile would get its credentials from AWS, at {urlsplit(request.url).hostname}",
                 "to assume a role in Keystead, set AWS_ENDPOINT_URL_STS; see docs/how-to/assume-a-role.md",

@@ -11,7 +11,8 @@ import msgspec
 
 from keystead import errors
 from keystead.client import files, messages, streams
-from keystead.client.connection import connect, explain_service_errors
+from keystead.client.connection import create_client, explain_service_errors
+from keystead.client.isolated_profile import create_isolated_client
 from keystead.client.kms_client import KmsClient
 from keystead.client.output_file import create_output_file
 from keystead.host import terminal
@@ -26,6 +27,9 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
     context: Mapping[str, str]
     removed_context: Sequence[str]
     mode: int | None
+    source_profile: str | None
+    """The profile of the service from which the files move."""
+    source_region: str | None
 
 
 class FileResult(msgspec.Struct, frozen=True):
@@ -34,6 +38,13 @@ class FileResult(msgspec.Struct, frozen=True):
     file: str
     keys: Sequence[str] = ()
     error: str = ""
+
+
+class _Services(msgspec.Struct, frozen=True):
+    """The service of the new keys, and that of the old keys if it is another one."""
+
+    destination: KmsClient
+    source: KmsClient | None = None
 
 
 class _PlaintextReader:
@@ -58,21 +69,23 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
     terminal.reopen_closed_standard_streams()
     results: list[FileResult] = []
     failures: list[errors.OperatorError] = []
-    with connect(connection) as client:
-        for number, name in enumerate(names, 1):
-            position = f"[{number}/{len(names)}] {name}"
-            try:
-                arns = _reencrypt_file(client, name, changes)
-            except errors.OperatorError as error:
-                terminal.print_message(f"{position} failed: {error.problem}", error.next_step)
-                results.append(FileResult(name, error=error.problem))
-                failures.append(error)
-                if isinstance(error, errors.UnreachableError):  # each further file would wait for a timeout
-                    results += [FileResult(skipped, error="not tried") for skipped in names[number:]]
-                    break
-            else:
-                terminal.print_message(f"{position} is re-encrypted with {', '.join(arns)}")
-                results.append(FileResult(name, arns))
+    services = _connect_services(connection, changes)
+    if services.source is not None:
+        changes = msgspec.structs.replace(changes, keys=_resolve_keys(services.destination, changes.keys))
+    for number, name in enumerate(names, 1):
+        position = f"[{number}/{len(names)}] {name}"
+        try:
+            outcome, arns = _reencrypt_file(services, name, changes)
+        except errors.OperatorError as error:
+            terminal.print_message(f"{position} failed: {error.problem}", error.next_step)
+            results.append(FileResult(name, error=error.problem))
+            failures.append(error)
+            if isinstance(error, errors.UnreachableError):  # each further file would wait for a timeout
+                results += [FileResult(skipped, error="not tried") for skipped in names[number:]]
+                break
+        else:
+            terminal.print_message(f"{position} {outcome} with {', '.join(arns)}")
+            results.append(FileResult(name, arns))
     if as_json:
         terminal.print_json(results)
     if failures:
@@ -83,19 +96,44 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
     return terminal.ExitStatus.DONE
 
 
-def _reencrypt_file(client: KmsClient, name: str, changes: Changes) -> list[str]:
-    """Replace one file, and return the ARNs of its keys; raises OperatorError."""
+def _connect_services(connection: ConnectionOptions, changes: Changes) -> _Services:
+    if changes.source_profile is None:
+        return _Services(create_client(connection, user_agent="keystead"))
+    source = create_isolated_client(changes.source_profile, changes.source_region)
+    if connection.profile and connection.data is None:
+        destination = create_isolated_client(connection.profile, connection.region)
+    else:
+        destination = create_client(connection, user_agent="keystead")
+    terminal.print_message(
+        f"moving from {source.endpoint} in {source.region} to {destination.endpoint} in {destination.region}"
+    )
+    return _Services(destination, source)
+
+
+def _resolve_keys(client: KmsClient, keys: Sequence[str]) -> list[str]:
+    """Return the ARNs of the keys, by which a repeated command recognizes the files that have moved."""
+    with explain_service_errors(client):
+        arns = [client.request("DescribeKey", KeyId=key)["KeyMetadata"]["Arn"] for key in keys]
+    return list(dict.fromkeys(arns))
+
+
+def _reencrypt_file(services: _Services, name: str, changes: Changes) -> tuple[str, Sequence[str]]:
+    """Replace one file, and return the outcome in words and the ARNs of its keys; raises OperatorError."""
     if name == streams.STANDARD_STREAM_ARGUMENT or streams.is_stream(name):
         raise errors.UsageError("it is not a regular file", "save the encrypted data in a file first")
     try:
-        with streams.open_source(name) as source, explain_service_errors(client):
-            return _replace_file(client, source, Path(name).resolve(), changes)
+        with streams.open_source(name) as source, explain_service_errors(services.destination):
+            return _replace_file(services, source, Path(name).resolve(), changes)
     except errors.FormatError as error:
         raise errors.OperatorError(str(error), "the file is unchanged; check it, and any --context") from None
 
 
-def _replace_file(client: KmsClient, source: streams.CountingSource, path: Path, changes: Changes) -> list[str]:
+def _replace_file(
+    services: _Services, source: streams.CountingSource, path: Path, changes: Changes
+) -> tuple[str, Sequence[str]]:
+    client = services.destination
     original = os.fstat(source.descriptor)
+    mode = stat.S_IMODE(original.st_mode)
     header = messages.read_header(source)
     source.rewind()
     if header.other_providers and not changes.keys:
@@ -103,9 +141,16 @@ def _replace_file(client: KmsClient, source: streams.CountingSource, path: Path,
             f"it also has a key of {', '.join(header.other_providers)}, which cannot be kept",
             "to give that key up, name the new keys with --key",
         )
-    plaintext = _PlaintextReader(messages.decrypt_stream(source, messages.DataKeyProvider(client, (), {})))
     kept = {name: value for name, value in header.context.items() if name not in changes.removed_context}
     context = {**kept, **changes.context}
+    if services.source is None:
+        plaintext = _PlaintextReader(_decrypt(client, source))
+    elif header == messages.Header(sorted(changes.keys), [], context) and changes.mode in {None, mode}:
+        return _verify_moved_file(client, source), changes.keys
+    elif set(header.keys) <= set(changes.keys):  # moved earlier, with other options
+        plaintext = _PlaintextReader(_decrypt(client, source))
+    else:
+        plaintext = _open_at_source(services.source, source)
     keys = messages.DataKeyProvider(client, changes.keys or _put_generator_first(client, header.keys, context), context)
     try:
         with create_output_file(path, overwrite=True, advice="") as target:
@@ -119,7 +164,35 @@ def _replace_file(client: KmsClient, source: streams.CountingSource, path: Path,
         raise
     if original.st_nlink > 1:
         terminal.print_message(f"warning: the other hard links to {path} keep the old content, and need the old keys")
-    return keys.key_arns
+    return "is re-encrypted", keys.key_arns
+
+
+def _decrypt(client: KmsClient, source: streams.CountingSource) -> Iterator[bytes]:
+    return messages.decrypt_stream(source, messages.DataKeyProvider(client, (), {}))
+
+
+def _open_at_source(client: KmsClient, source: streams.CountingSource) -> _PlaintextReader:
+    """Start to decrypt with the old service, whose errors must not advise commands for the new one."""
+    try:
+        with explain_service_errors(client):
+            return _PlaintextReader(_decrypt(client, source))
+    except (errors.ForbiddenError, errors.NotFoundError) as error:
+        raise type(error)(
+            f"at the source: {error.problem}",
+            "check --source-profile and --source-region, that the profile may decrypt, and that the old key is enabled",
+        ) from None
+
+
+def _verify_moved_file(client: KmsClient, source: streams.CountingSource) -> str:
+    """Decrypt a whole file, because its header proves nothing, and return the outcome in words."""
+    try:
+        for _ in _decrypt(client, source):
+            pass
+    except errors.ServiceError as error:
+        if error.code != "AccessDeniedException":
+            raise
+        return "is not verified, because you may not decrypt it; by its header, it is already encrypted"
+    return "has already moved, and decrypts"
 
 
 def _put_generator_first(client: KmsClient, arns: list[str], context: Mapping[str, str]) -> list[str]:

@@ -2,7 +2,6 @@
 
 import io
 import json
-import re
 import shlex
 import shutil
 import sys
@@ -14,7 +13,7 @@ import pytest
 from keystead.admin.erasure import drop
 from keystead.cli.app import run_cli
 from keystead.host.terminal import ExitStatus
-from tests.acceptance.domain_operator import DomainOperator
+from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import modify_repository, run_keystead_command, running_keystead
 from tests.acceptance.shifted_clock import shift_clock
@@ -60,11 +59,6 @@ class Host:
         self.run(f"shred finish {options}", status)
         assert reason in self.messages
         assert not self.operator.state.dropped
-
-
-def remove_delay_before_retirement(data):
-    configuration = data / "run" / "coordinator.toml"
-    configuration.write_text("rotation_settle = 0\n" + re.sub(r"rotation_settle.*\n", "", configuration.read_text()))
 
 
 @contextmanager
