@@ -3,12 +3,13 @@
 from collections.abc import Callable
 
 from keystead.core.audit import archiving
+from keystead.core.audit.writing import MAX_OPEN_FILE_AGE_MS
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.errors import PeerUnavailable
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.archiver.module_trail import ModuleTrailClient
 from keystead.services.security_module.audit_export import AuditExportConnection
-from keystead.transport.audit_trail_server import MAX_OPEN_FILE_AGE_MS, AuditFileRemovalPolicy
+from keystead.transport.audit_trail_server import AuditFileRemovalPolicy
 from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.parties import make_person
@@ -86,7 +87,7 @@ class ArchivedModule:
         for _ in range(count):
             self.use(2)
             self.wait()
-            self.host.module.trail.rotate_file_if_started_before(self.host.domain.clock.now())
+            self.host.module.trail.rotate_file_if_old(self.host.domain.clock.now())
 
     def restore(self) -> None:
         """Start the module again without its trail, as after it was restored from a backup."""

@@ -56,10 +56,11 @@ def make_session_claims(role: str, name: str) -> CallerClaims:
 
 
 def write_audit_file(directory: Path, *blocks: RecordBlock, by: str = "module-1") -> None:
-    """Append one audit file to an audit trail, as a module does between its start and stop."""
+    """Append one audit file to an audit trail, as a module does between its start and stop. Keeps no extent."""
     log = HostLog(directory)
     trail = AuditTrail(log, make_module_identity(by).signing)
     for block in blocks:
         trail.record(block)
     trail.sign()
     log.close()
+    directory.with_name(f".{directory.name}.extent.json").unlink(missing_ok=True)

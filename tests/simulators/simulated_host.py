@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from errno import ENOSPC
 from typing import Any
 
-from keystead.core.ports import FileUnchanged, LogDiskUsage
+from keystead.core.ports import Disk, FileUnchanged, LogDiskUsage
 from keystead.errors import NotWrittenDown
 from tests.simulators.loop import ProcessState, SimLoop, current_process
 
@@ -137,6 +137,8 @@ class MemoryLog:
 
     def __init__(self, files: dict[int, bytearray] | None = None) -> None:
         self.files = {} if files is None else files
+        self.name = "audit"
+        self.parent: Disk = MemoryDisk(SeededRandomness(0, "audit"))
         self.is_broken = False
         """Whether writes fail. Appended data is stored all the same, which is the worst case."""
         self._unacknowledged_bytes = 0
@@ -178,6 +180,14 @@ class MemoryLog:
     def resume_at_offset(self, number: int, end: int) -> None:
         """Truncate the file at ``end`` and continue appending there."""
         del self.files[number][end:]
+        self._unacknowledged_bytes = 0
+
+    def is_open_file_intact(self, ending: bytes) -> bool:
+        """Return whether the newest file ends with these bytes."""
+        return self.files.get(self.get_newest_file_number(), bytearray()).endswith(ending)
+
+    def close_without_truncating(self) -> None:
+        """Leave the newest file as it is."""
         self._unacknowledged_bytes = 0
 
     def append(self, content: bytes) -> None:

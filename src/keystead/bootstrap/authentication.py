@@ -200,6 +200,7 @@ class _AuthenticationProcess:
             for task in running:
                 task.cancel()
         await self._deactivated_keys.flush()
+        self._trail.count_unacknowledged_breaks()  # also stores where the trail ends
         await self._last_use_store.synchronize_file()
 
     def _create_module_sessions(self) -> dict[Region, connected_modules.ControlOnlyModuleSession]:
@@ -308,12 +309,14 @@ class _AuthenticationProcess:
         unserved = [region for region, session in self._sessions.items() if session.current_session is None]
         problem = f"no module of {', '.join(unserved)} has granted a session" if unserved else ""
         trail_usage = self._archived_trail.get_disk_usage()
+        breaks = await asyncio.to_thread(self._trail.count_unacknowledged_breaks)
         verdicts = (
             self._authenticator.verdict_counts
             + self._storage_authorizer.verdict_counts
             + self._identity_requests.verdict_counts
         )
         samples = (
+            common_metrics.AUDIT_TRAIL_BREAKS_METRIC.sample(breaks, self._trail.directory_name),
             common_metrics.AUDIT_TRAIL_BYTES_METRIC.sample(trail_usage.size),
             common_metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(trail_usage.free),
             metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(self._credentials.has_rotatable_keys),

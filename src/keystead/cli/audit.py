@@ -85,7 +85,7 @@ def show(  # noqa: PLR0913, options of a command
 
 
 @app.command()
-def verify(
+def verify(  # noqa: PLR0913, options of a command
     *,
     head: Annotated[
         list[str] | None,
@@ -93,6 +93,13 @@ def verify(
             metavar="HEAD", help="A head digest from an earlier run that a trail must still contain. Can be repeated."
         ),
     ] = None,
+    acknowledge: Annotated[
+        bool,
+        typer.Option("--acknowledge", help="Accept the breaks that exist now. They stay listed, but fail no check."),
+    ] = False,
+    allow_missing_start: Annotated[
+        bool, typer.Option("--allow-missing-start", help="Accept an archive or a copy whose oldest files were pruned.")
+    ] = False,
     trail: TrailsOption = None,
     archive: ArchiveOption = "",
     data: DataOption = DEFAULT_DATA_DIRECTORY,
@@ -105,7 +112,16 @@ def verify(
     from keystead.admin.domain.documents import DomainDocumentLocation
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(verify_trails(source, tuple(trail or ()), archive, tuple(head or ()), as_json=as_json))
+    status = verify_trails(
+        source,
+        tuple(trail or ()),
+        archive,
+        tuple(head or ()),
+        as_json=as_json,
+        acknowledge=acknowledge,
+        allow_missing_start=allow_missing_start,
+    )
+    raise typer.Exit(status)
 
 
 def count_requests(  # noqa: PLR0913, options of a command

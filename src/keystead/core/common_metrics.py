@@ -74,6 +74,15 @@ _define_audit_trail_metric = partial(define_metric, "security module, authentica
 AUDIT_TRAIL_BYTES_METRIC: Final = _define_audit_trail_metric(
     "gauge", "keystead_audit_trail_bytes", "Size of the audit trail on this disk"
 )
+AUDIT_TRAIL_BREAKS_METRIC: Final = _define_audit_trail_metric(
+    "gauge", "keystead_audit_trail_breaks", "Unacknowledged breaks: removed or damaged audit files", "directory"
+)
 AUDIT_DISK_FREE_BYTES_METRIC: Final = _define_audit_trail_metric(
     "gauge", "keystead_audit_trail_free_bytes", "Free space on the disk of the audit trail"
+)
+BLOCKED_AUDIT_CLEANUPS_METRIC: Final = define_metric(
+    "archiver",
+    "gauge",
+    "keystead_audit_trail_blocked_cleanups",
+    "Audit trails whose oldest file has expired, but is missing or different in an archive",
 )

@@ -85,13 +85,18 @@ class LockableDirectory(Disk, Protocol):
 class AppendOnlyLog(Protocol):
     """Numbered, append-only files of one process."""
 
+    name: str
+    """The name of their directory."""
+    parent: Disk
+    """The directory that contains it."""
+
     def get_newest_file_number(self) -> int:
         """Return the number of the newest file; 0 if there is none."""
 
     def read(self, number: int, start: int = 0, size: int = -1) -> bytes:
         """Read up to ``size`` bytes of a log file, starting at offset ``start``. By default, read the whole file.
 
-        The file may be padded with zeros at the end.
+        A negative offset counts from the end. The file may be padded with zeros at the end.
         """
 
     def start_file(self, number: int, content: bytes) -> None:
@@ -106,6 +111,12 @@ class AppendOnlyLog(Protocol):
 
         Only for processes that share a lock on the files.
         """
+
+    def is_open_file_intact(self, ending: bytes) -> bool:
+        """Return whether the file that receives appends is still in its place, and its data ends with these bytes."""
+
+    def close_without_truncating(self) -> None:
+        """Close that file unchanged, because other processes may have appended to it."""
 
     def append(self, content: bytes) -> None:
         """Append to the newest log file, and wait until the data is on disk.

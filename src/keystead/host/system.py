@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write
-from keystead.core.ports import FileUnchanged, LogDiskUsage
+from keystead.core.ports import Disk, FileUnchanged, LogDiskUsage
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.host.clock import HostClock as HostClock  # noqa: PLC0414 - services import their adapters from here
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_shared_file, require_trusted_link
@@ -144,8 +144,12 @@ class HostLog:
     def __init__(self, directory: Path) -> None:
         """Use this directory, and list its files; the first file creates it."""
         self._directory = directory
+        self.name = directory.name
+        self.parent: Disk = HostDisk(directory.parent)
         self._scan_files()
         self._file = -1
+        self._path = ""
+        self._inode = 0
         self._number = 0
         """Number of the open file."""
         self._end = 0
@@ -162,7 +166,7 @@ class HostLog:
         """Return the number of the newest file; 0 if there is none."""
         newest = next(reversed(self._sizes), 0)
         # Another process may have removed the file, and begun others.
-        if newest and not self._locate_file(newest).exists():
+        if not self._locate_file(newest).exists():
             self._scan_files()
             newest = next(reversed(self._sizes), 0)
         while self._locate_file(newest + 1).exists():  # another process has begun it
@@ -174,10 +178,10 @@ class HostLog:
     def read(self, number: int, start: int = 0, size: int = -1) -> bytes:
         """Return a log file's content from offset ``start``, at most ``size`` bytes if that is given.
 
-        The content may end with zeros, because space is preallocated.
+        A negative offset counts from the end. The content may end with zeros, because space is preallocated.
         """
         with self._locate_file(number).open("rb") as file:
-            file.seek(start)
+            file.seek(start if start >= 0 else max(file.seek(0, os.SEEK_END) + start, 0))
             return file.read(size)
 
     def start_file(self, number: int, content: bytes) -> None:
@@ -191,11 +195,20 @@ class HostLog:
             # Preallocate the space now, so that this call fails on a nearly full disk. Otherwise each failed append
             # would start another short file.
             HostDisk(self._directory).write(self._locate_file(number).name, content + bytes(_PREALLOCATION_BYTES))
-            self._file = self._open_file(number)
-        self._number = number
+            self._open_file(number)
         self._end = len(content)
         self._allocated = self._end + _PREALLOCATION_BYTES
         self._update_cached_file_size(number, self._allocated)
+
+    def is_open_file_intact(self, ending: bytes) -> bool:
+        """Return whether the open file is still in its place, and its data ends with these bytes."""
+        try:
+            status = os.stat(self._path)  # noqa: PTH116 - this runs for every frame, and Path is slow
+            os.lseek(self._file, self._end - len(ending), os.SEEK_SET)
+            found = os.read(self._file, len(ending))
+        except OSError:
+            return False
+        return (status.st_ino, status.st_size, found) == (self._inode, self._allocated, ending)
 
     def append(self, content: bytes) -> None:
         """Append to the current file, durably.
@@ -217,17 +230,19 @@ class HostLog:
     def resume_at_offset(self, number: int, end: int) -> None:
         """Continue appending to the newest file at offset ``end``, whichever process created it."""
         with _translate_disk_errors():
-            if number != self._number or self._file < 0:
-                self.close_without_truncating()
-                self._file, self._number = self._open_file(number), number
+            self.close_without_truncating()
+            self._open_file(number)
             self._end, self._allocated = end, os.fstat(self._file).st_size
+        self._update_cached_file_size(number, self._allocated)
 
     def close(self) -> None:
         """Close the file, truncating its preallocated space and any remains of a failed ``append``."""
         if self._file >= 0:
-            os.ftruncate(self._file, self._end)
+            size = min(self._end, os.fstat(self._file).st_size)  # someone may have emptied it
+            os.ftruncate(self._file, size)
             os.fsync(self._file)
-            self._update_cached_file_size(self._number, self._end)
+            if self._number in self._sizes:
+                self._update_cached_file_size(self._number, size)
             self.close_without_truncating()
 
     def close_without_truncating(self) -> None:
@@ -274,9 +289,11 @@ class HostLog:
             written = os.pwrite(self._file, rest, offset)
             rest, offset = rest[written:], offset + written
 
-    def _open_file(self, number: int) -> int:
+    def _open_file(self, number: int) -> None:
+        self._number, self._path = number, str(self._locate_file(number))
         # With O_DSYNC, each write is durable when it returns.
-        return os.open(self._locate_file(number), os.O_WRONLY | os.O_DSYNC | os.O_CLOEXEC)
+        self._file = os.open(self._path, os.O_RDWR | os.O_DSYNC | os.O_CLOEXEC)
+        self._inode = os.fstat(self._file).st_ino
 
     def _locate_file(self, number: int) -> Path:
         return self._directory / f"{number}.log"

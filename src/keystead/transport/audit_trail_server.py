@@ -5,7 +5,7 @@ The protocol calls an audit file a *part*.
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Protocol
 
 import msgspec
 
@@ -14,9 +14,6 @@ from keystead.core.audit.reading import Author
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, LogDiskUsage
 from keystead.errors import FormatError, NotArchived, NotWrittenDown, PartUnavailable, Refusal, SignatureError
 from keystead.primitives.openssh import OperatorPublicKey
-
-MAX_OPEN_FILE_AGE_MS: Final = 60_000
-"""An audit file is closed to further records this long after its first one, so that it can be archived."""
 
 
 class ArchivableTrail(Protocol):
@@ -30,8 +27,8 @@ class ArchivableTrail(Protocol):
     def last_finished_file_number(self) -> int:
         """Number of the newest audit file that will not change again; 0 if there is none."""
 
-    def rotate_file_if_started_before(self, moment: int) -> None:
-        """Close the current audit file for writing if its first record is older than ``moment``.
+    def rotate_file_if_old(self, now: int) -> None:
+        """Close the current audit file for writing if its first record is more than a minute old.
 
         Raises NotWrittenDown if writing to the disk fails.
         """
@@ -118,7 +115,7 @@ class ArchiverConnection(ChannelHandler):
     def _build_status(self) -> archiving.TrailStatus:
         trail, now = self._trail, self._clock.now()
         with suppress(NotWrittenDown):  # on a full disk, removing older files frees space
-            trail.rotate_file_if_started_before(now - MAX_OPEN_FILE_AGE_MS)
+            trail.rotate_file_if_old(now)
         usage = trail.get_disk_usage()
         is_removable = self._policy.archiver is not None and not trail.is_file_needed_for_restart(usage.oldest)
         is_due = is_removable and self._policy.retention.has_expired(usage, now)

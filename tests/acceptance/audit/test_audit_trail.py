@@ -1,13 +1,14 @@
 """The audit trail contains every answered request, while the modules continue to write it."""
 
 import json
+import shlex
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.acceptance.service import Service, run_keystead_command
+from tests.acceptance.service import Service, run_keystead_command, running_keystead
 
 pytestmark = pytest.mark.slow
 
@@ -50,3 +51,41 @@ def test_each_request_is_found_by_its_request_id(service: Service) -> None:
     verified = run_keystead_command("audit", "verify", "--data", str(service.data), "--json")
     assert verified.returncode == 0, verified.stderr
     assert sum(trail["uses"] for trail in json.loads(verified.stdout)) >= len((made, sealed, failed))
+
+
+def test_the_events_of_a_grant_name_its_id_but_not_its_token(service: Service) -> None:
+    kms = service.create_client()
+    key = kms.create_key()["KeyMetadata"]
+    grantee = f"arn:aws:iam::{key['AWSAccountId']}:root"
+    grant = kms.create_grant(KeyId=key["Arn"], GranteePrincipal=grantee, Operations=["Decrypt"])
+    retired = kms.retire_grant(GrantToken=grant["GrantToken"])
+    assert find_event(service, grant)["responseElements"] == {"grantId": grant["GrantId"]}
+    assert find_event(service, retired)["requestParameters"] == {"grantId": grant["GrantId"]}
+
+
+@pytest.mark.real_processes("module")
+def test_removed_audit_files_fail_both_checks_until_the_advised_command_is_run(tmp_path) -> None:
+    def run(*arguments):
+        return run_keystead_command(*arguments, "--data", str(tmp_path / "data"))
+
+    def list_reported_breaks():
+        failures = json.loads(run("status", "--check", "--json").stdout)["failed_checks"]
+        return [failure for failure in failures if failure.startswith("audit files of")]
+
+    with running_keystead(tmp_path / "data") as service:
+        kms = service.create_client()
+        kms.create_key()
+        for name in ("user/ada", "user/bob"):
+            run("principal", "put", name)
+        files = list(service.data.glob("*/*/[0-9].log"))
+        for file in files:
+            file.unlink()
+
+        assert find_event(service, kms.create_key())["eventName"] == "CreateKey"
+        reported = list_reported_breaks()
+        assert len(reported) == len({file.parent for file in files}) >= 2
+        assert run("audit", "verify").returncode == 1
+
+        acknowledged = run_keystead_command(*shlex.split(reported[0].partition("then run keystead ")[2]))
+        assert acknowledged.returncode == 0, acknowledged.stderr
+        assert (list_reported_breaks(), run("audit", "verify").returncode) == ([], 0)

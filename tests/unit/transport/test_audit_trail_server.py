@@ -155,12 +155,15 @@ def test_a_wrong_acknowledgement_removes_nothing(module: ArchivedModule, name: s
     assert len(module.host.log.files) == 4
 
 
-def test_an_audit_file_without_a_successor_stays(module: ArchivedModule) -> None:
-    """Somebody deleted the next part, so that nothing shows whether the archived one is the same."""
+def test_an_audit_file_without_a_successor_is_compared_with_its_archived_copy(module: ArchivedModule) -> None:
+    request, whole = make_removal_request(module), module.host.log.read(1)
     del module.host.log.files[2]
-    with pytest.raises(PartUnavailable, match="cannot be read"):
-        ArchiverConnection(module)(make_removal_request(module))
-    assert 1 in module.host.log.files
+    module.host.log.files[1] += b"\0\0\0\1" + b"not archived" * 10
+    with pytest.raises(NotArchived, match="differs"):
+        ArchiverConnection(module)(request)
+    module.host.log.files[1] = bytearray(whole)
+    ArchiverConnection(module)(request)
+    assert 1 not in module.host.log.files
 
 
 def test_without_an_archiver_nothing_is_removed(module: ArchivedModule) -> None:

@@ -210,6 +210,13 @@ groups:
           summary: The disk of {{ $labels.process }} will be full within a week. A module without space answers nothing.
           next_step: Archive old parts of the audit trail, or enlarge the disk (docs/how-to/audit-trail.md).
 
+      - alert: KeysteadAuditTrailBroken
+        expr: keystead_audit_trail_breaks > 0 or keystead_audit_trail_blocked_cleanups > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.process }} has found audit files that were removed, truncated or replaced.'
+          next_step: Run "keystead status" on that host, and follow its advice (docs/how-to/audit-trail.md).
+
       - alert: KeysteadAuditTrailNotSigned
         expr: time() - keystead_audit_trail_signature_timestamp_seconds > 300
         labels: {severity: warning}

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.key_names import read_key_names
-from keystead.core.audit.blocks import PARAMETERS_CONTEXT_KEY
+from keystead.core.audit.blocks import APPROVERS_CONTEXT_KEY, PARAMETERS_CONTEXT_KEY
 from keystead.core.audit.parameters import decode_parameters
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.protocols.proof import ACCESS_KEY_CONTEXT_KEY
@@ -43,6 +43,8 @@ class NamedLineFormatter:
             context.get(ACCESS_KEY_CONTEXT_KEY, "-"),
             *[f"{name}={self._shorten(str(parameters[name]))}" for name in _SHOWN_PARAMETERS if name in parameters],
         ]
+        if approvers := decode_parameters(context.get(APPROVERS_CONTEXT_KEY, "")):
+            fields.append(f"approvingOperators={','.join(map(str, approvers.values()))}")
         return " ".join(fields)
 
     def _shorten(self, text: str) -> str:

@@ -1,16 +1,15 @@
 """``keystead audit``: prints the audit trails of a host, and verifies that they are complete and unchanged."""
 
+import os
 import re
-from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from heapq import merge
-from itertools import chain, islice, takewhile
+from itertools import chain, takewhile
 from pathlib import Path
-from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Final
 from uuid import UUID
 
 import msgspec
@@ -18,24 +17,31 @@ import msgspec
 from keystead.admin.audit.lines import NamedLineFormatter, format_line_with_arns
 from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.admin.audit.restore_point import RestorePoint, read_restore_point, read_trail_positions
+from keystead.admin.audit.stored_trail import (
+    AuditFiles,
+    ReadAuditFile,
+    StoredTrail,
+    build_archive_error,
+    list_audit_files,
+)
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.key_names import resolve_key_name
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import access_keys, archiving, blocks, events
+from keystead.core.audit.breaks import FileRange, is_covered
 from keystead.core.audit.corrections import apply_corrections
 from keystead.core.audit.identity_events import DEACTIVATED_ACCESS_KEY_CODE, is_identity_event
-from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
+from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, derive_writer_id, read_header
 from keystead.core.audit.unstored_changes import (
     MAYBE_STORED_PREFIX,
     NOT_STORED_PREFIX,
-    UNCONFIRMED_CODE,
 )
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
 from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS
 from keystead.core.identities.store import AuditTrailPosition
-from keystead.core.operations.table import OPERATIONS, OPERATIONS_THAT_NEED_CONFIRMATION, UNDELETE_KEY_ACTION
-from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
+from keystead.core.operations.table import OPERATIONS, UNDELETE_KEY_ACTION
+from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UsageError
 from keystead.host import data_directory, service_names, system, terminal
 from keystead.host.config import schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
@@ -43,7 +49,13 @@ from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.services.archiver.archives import Archive
 
-_INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register", UNDELETE_KEY_ACTION)
+_INTERNAL_OPERATIONS: Final = (
+    "fetch-keys",
+    "follow-domain",
+    "merge-register",
+    UNDELETE_KEY_ACTION,
+    blocks.DISCARD_DAMAGE_ACTION,
+)
 """Operations that the authentication service performs on the identity store on its own initiative."""
 _COMMAND_PREFIXES: Final = ("principal-", "emergency-", "backup-", "repository-")
 """The groups of commands that write to the audit trail."""
@@ -53,141 +65,6 @@ _MEANING_BY_CODE_PREFIX: Final = {
     DEACTIVATED_ACCESS_KEY_CODE: "is a refused attempt by someone with the secret; only a sample of these is recorded",
 }
 _ACCESS_KEY_PATTERN: Final = re.compile("A[KS]IA[A-Z0-9]{16}")
-_AUDIT_FILE_SUFFIX: Final = ".log"
-_BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
-"""How much of an audit file is read to find its first record."""
-_INCOMPLETE_LAST_BLOCK_MESSAGE: Final = (
-    "what follows was changed, or the module died while it wrote it and has done nothing since"
-)
-
-
-ReadAuditFile: TypeAlias = Callable[[int], bytes]
-"""Returns up to the given number of bytes from the start of an audit file, or the whole file for -1."""
-AuditFiles: TypeAlias = Mapping[int, ReadAuditFile]
-
-
-class StoredTrail:
-    """One audit trail, read one file at a time to limit memory use."""
-
-    def __init__(
-        self,
-        name: str,
-        directory: Path | None,
-        wanted_digests: Collection[bytes] = (),
-        archived: AuditFiles = MappingProxyType({}),
-    ) -> None:
-        """Create a reader for the files in ``directory`` and ``archived``.
-
-        It records which of the block digests in ``wanted_digests`` occur in the trail.
-        """
-        self.name = name
-        self.reader = TrailReader(wanted_digests, changes=OPERATIONS_THAT_NEED_CONFIRMATION)
-        self.first_part = 0
-        """Number of the first audit file that was read."""
-        self.lacks_older_files = False
-        """Whether files that may have records of the requested time have been removed."""
-        self.record_count = 0
-        """Number of audit records that were read."""
-        self.first_time = 0
-        """Time of the first audit record that was verified."""
-        self.problem = ""
-        """Why the trail is corrupt or has the wrong signer; empty if it is valid."""
-        self.directory = directory
-        self.is_archived = bool(archived)
-        self._archived = archived
-
-    def read_entries(self, since: int = 0) -> Iterator[AuditEntry]:
-        """Yield the audit records, skipping files that end before ``since`` (milliseconds since the Unix epoch).
-
-        If the trail is corrupt, iteration stops there and ``problem`` is set. Raises NotFoundError if a file cannot be
-        read, and UnreachableError if the archive cannot be reached.
-        """
-        try:
-            parts = self._select_files(since)
-            for number, part in parts:
-                self.first_part = self.first_part or number
-                yield from self._read_file_entries(part, is_newest=number == parts[-1][0])
-        except Refusal as refusal:
-            self._mark_broken(str(refusal))
-        except OSError as error:
-            raise NotFoundError(
-                f"cannot read the audit trail of {self.name}: {error.strerror}",
-                "run the command as the owner of the trail",
-            ) from None
-        except PeerUnavailable as error:
-            raise _build_archive_error(error) from None
-        if self.reader.trailing_bytes and not self.problem:
-            self._mark_broken(_INCOMPLETE_LAST_BLOCK_MESSAGE if self.reader.is_torn else "what follows was changed")
-
-    def read_entries_with_corrections(self, since: int) -> Iterator[AuditEntry]:
-        """Yield the audit records as ``read_entries`` does, and then a correction for each unconfirmed change.
-
-        The module writes these corrections too, but only after a timeout or its next start.
-        """
-        yield from self.read_entries(since)
-        for entry in self.reader.unconfirmed.values():
-            use = msgspec.structs.replace(entry.use, code=UNCONFIRMED_CODE)
-            yield msgspec.structs.replace(entry, time=max(entry.time, self.reader.time), use=use)
-
-    def check_signer(self, authors: Collection[Author]) -> None:
-        """Set ``problem`` if the audit trail was signed by a module or service that is not in ``authors``."""
-        if self.reader.module is not None and self.reader.module not in authors:
-            self.problem = "signed by another process than the domain lists"
-
-    def _mark_broken(self, reason: str) -> None:
-        self.problem = f"broken in part {self.reader.part or self.first_part} after use {self.reader.uses}: {reason}"
-
-    def _select_files(self, since: int) -> list[tuple[int, ReadAuditFile]]:
-        """Return the audit files to read, from the time ``since`` on.
-
-        If a file exists both locally and in the archive, the archived copy is used, so that the archive gets verified
-        too.
-        """
-        parts = sorted({**_list_audit_files(self.directory), **self._archived}.items())
-        first_later_index = bisect_left(parts, 1, key=lambda part: not _has_records_older_than(since, part[1]))
-        self.lacks_older_files = bool(parts) and parts[0][0] > 1 and first_later_index == 0
-        return parts[max(first_later_index - 1, 0) :]
-
-    def _read_file_entries(self, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
-        content = read(-1)
-        yield from self.reader.read(content)
-        # The module may still be writing the last block, so read again. If the file stops growing, that write was
-        # interrupted.
-        while is_newest and self.reader.trailing_bytes:
-            before, content = content, read(-1)
-            if content == before:
-                return
-            yield from self.reader.read_appended(content)
-
-
-def _list_audit_files(directory: Path | None) -> dict[int, ReadAuditFile]:
-    """Map the number of each audit file in a directory to a function that reads the file.
-
-    The result is empty if the directory does not exist.
-    """
-    if directory is None or not directory.exists():
-        return {}
-    files = (path for path in directory.iterdir() if path.suffix == _AUDIT_FILE_SUFFIX and path.stem.isdecimal())
-    return {int(path.stem): partial(_read_file, path) for path in files}
-
-
-def _read_file(path: Path, size: int) -> bytes:
-    with path.open("rb") as file:
-        return file.read(size)
-
-
-def _has_records_older_than(time_ms: int, read: ReadAuditFile) -> bool:
-    """Return whether the first record of an audit file is older than ``time_ms``.
-
-    If it is, all earlier files can be skipped in a search for records from that time on.
-    """
-    if not time_ms:
-        return False
-    with suppress(Refusal):
-        return any(
-            entry.time < time_ms for entry in islice(TrailReader().read(read(_BYTES_TO_READ_FOR_FIRST_RECORD)), 1)
-        )
-    return False
 
 
 def find_trails(
@@ -218,7 +95,7 @@ def find_trails(
     try:
         return list(_merge_with_archive(local_trails, opened_archive, wanted_digests))
     except PeerUnavailable as error:
-        raise _build_archive_error(error) from None
+        raise build_archive_error(error) from None
     except OSError as error:
         raise NotFoundError(
             f"cannot read the archive {archive}: {error.strerror}", "check its path, or run the command as its owner"
@@ -229,40 +106,38 @@ def _merge_with_archive(
     local_trails: Mapping[str, Path], archive: Archive, wanted_digests: Collection[bytes]
 ) -> Iterator[StoredTrail]:
     """Yield each local trail together with its archived files, then the trails that exist only in the archive."""
-    unmatched = archive.list_trails()
+    unmatched = {trail: _list_archived_files(archive, trail) for trail in archive.list_trails()}
+    local: list[StoredTrail] = []
     for name, directory in local_trails.items():
-        parts = _list_audit_files(directory)
-        match = next(
-            (trail for trail in reversed(unmatched) if parts and _continues_archived_trail(archive, trail, parts)), None
-        )
-        if match is not None:
-            unmatched.remove(match)
-        yield StoredTrail(
-            name, directory, wanted_digests, {} if match is None else _list_archived_files(archive, match)
-        )
-    for trail in unmatched:
-        yield StoredTrail(trail, None, wanted_digests, _list_archived_files(archive, trail))
+        parts = list_audit_files(directory)
+        archived: dict[int, ReadAuditFile] = {}
+        # The archiver begins another directory after each break.
+        for trail, files in reversed(list(unmatched.items())):
+            if archived.keys().isdisjoint(files) and _continues_archived_trail(trail, files, parts):
+                archived |= unmatched.pop(trail)
+        local.append(StoredTrail(name, directory, wanted_digests, archived))
+    yield from local
+    acknowledged = {stored.extent.author.hex(): stored.acknowledged for stored in local}
+    for trail, files in unmatched.items():
+        stored = StoredTrail(trail, None, wanted_digests, files)
+        stored.acknowledged = acknowledged.get(trail.partition("-")[0], stored.acknowledged)
+        yield stored
 
 
-def _continues_archived_trail(archive: Archive, trail: str, parts: AuditFiles) -> bool:
+def _continues_archived_trail(trail: str, archived: AuditFiles, parts: AuditFiles) -> bool:
     """Return whether these local audit files continue or overlap an archived trail."""
-    first = min(parts)
-    with suppress(Refusal):
-        beginning = parts[first](-1)
-        if trail.startswith(derive_writer_id(read_header(beginning)).hex()):
-            common = archive.list_audit_file_numbers(trail, first - 1)
-            return bool(common) and archiving.is_file_consistent_with_archive(
-                beginning, archiving.verify_audit_file(archive.read(trail, common[0]))
-            )
+    for number in sorted(number for number in parts if number in archived or number - 1 in archived):
+        with suppress(Refusal):  # if one of the two files is damaged, the next ones decide
+            content = parts[number](-1)
+            if not trail.startswith(derive_writer_id(read_header(content)).hex()):
+                return False
+            read = archived.get(number - 1) or archived[number]
+            return archiving.is_file_consistent_with_archive(content, archiving.verify_audit_file(read(-1)))
     return False
 
 
 def _list_archived_files(archive: Archive, trail: str) -> AuditFiles:
     return {part: partial(archive.read, trail, part) for part in archive.list_audit_file_numbers(trail)}
-
-
-def _build_archive_error(error: PeerUnavailable) -> UnreachableError:
-    return UnreachableError(f"cannot read the archive: {error}", "check its address and your credentials")
 
 
 def _is_initialized_data_directory(data: Path) -> bool:
@@ -316,7 +191,7 @@ def _find_identity_trails(data: Path) -> dict[str, Path]:
 def find_copied_trails(directories: Collection[Path]) -> dict[str, Path]:
     """Map each given path to its audit trail directory; raises NotFoundError if one contains no trail."""
     for path in directories:
-        if not any(path.glob(f"*{_AUDIT_FILE_SUFFIX}")):
+        if not (os.access(path, os.R_OK) and list_audit_files(path)):
             raise NotFoundError(f"there is no audit trail in {path}", "specify a directory with files such as 1.log")
     return {str(path): path for path in directories}
 
@@ -351,6 +226,8 @@ class TrailReport(msgspec.Struct, frozen=True):
     head: str
     """Digest of the last block."""
     trouble: str
+    breaks: tuple[FileRange, ...]
+    """The audit files that are missing or damaged. If ``trouble`` is empty, an operator has acknowledged them."""
 
 
 def show_audit_records(
@@ -441,7 +318,9 @@ class AuditSearch:
             yield entry
 
     def _read_all_entries(self) -> Iterator[AuditEntry]:
-        sources = [trail.read_entries_with_corrections(self._filter.since) for trail in self._trails]
+        sources = [
+            trail.read_entries_with_corrections(self._filter.since, self._filter.until) for trail in self._trails
+        ]
         for entry in merge(*sources, key=lambda entry: entry.time):
             self._first_time = self._first_time or entry.time
             if self._filter.access_keys and access_keys.is_access_key_missing(entry.standing):
@@ -455,6 +334,8 @@ class AuditSearch:
         """Say if nothing matched or older files were missing, so that silence is not taken for "nobody"."""
         if archive:
             self._warn_of_unarchived_trails(archive)
+        if broken := ", ".join(trail.name for trail in self._trails if trail.broken_files):
+            terminal.print_message(f"warning: records of {broken} may be missing: files were removed or damaged")
         if not self._has_matches:
             names = ", ".join(trail.name for trail in self._trails) or "this archive"
             terminal.print_message(
@@ -508,6 +389,8 @@ def verify_trails(
     heads: tuple[str, ...],
     *,
     as_json: bool,
+    acknowledge: bool = False,
+    allow_missing_start: bool = False,
 ) -> int:
     """Verify the audit trails, and print how many records each has and how many of them are signed.
 
@@ -528,12 +411,24 @@ def verify_trails(
         _check_not_truncated(trails, end, read_restore_point(source.data))
     if archive and not any(trail.is_archived for trail in trails):
         _report_empty_archive(trails, archive)
+    if acknowledge:
+        for trail in trails:
+            trail.acknowledge_breaks()
     reports = list(map(_build_report, trails))
     if as_json:
         terminal.print_json(reports)
     else:
-        terminal.print_lines(*chain.from_iterable(map(_format_summary, reports)))
-    require_intact_trails(trails)
+        terminal.print_lines(*chain.from_iterable(map(_format_summary, trails)))
+    options = [word for directory in directories for word in ("--trail", directory)]
+    require_intact_trails(trails, [*options, "--archive", archive] if archive else options)
+    if not allow_missing_start:
+        # On its own disk, a trail lacks the files that its writer deleted once they were archived.
+        _require_first_files([trail for trail in trails if archive or (directories and not trail.extent.author)])
+    _require_heads(trails, digests)
+    return terminal.ExitStatus.DONE
+
+
+def _require_heads(trails: Sequence[StoredTrail], digests: frozenset[bytes]) -> None:
     missing = digests.difference(*[trail.reader.found for trail in trails])
     if missing:
         raise OperatorError(
@@ -541,7 +436,18 @@ def verify_trails(
             "a trail was truncated, or one of its files is missing",
             "find the missing file in your archives, and verify all files together",
         )
-    return terminal.ExitStatus.DONE
+
+
+def _require_first_files(trails: Sequence[StoredTrail]) -> None:
+    """Raise OperatorError if the beginning of a trail is missing, unless an acknowledged break explains that."""
+    for trail in trails:
+        previous = trail.first_part - 1
+        is_emptied = trail.directory is None and not trail.first_part
+        if is_emptied or (previous > 0 and not is_covered(previous, previous, trail.acknowledged.files)):
+            raise OperatorError(
+                f"the beginning of the audit trail of {trail.name} is missing",
+                "if its old files were pruned on purpose or are kept elsewhere, add --allow-missing-start",
+            )
 
 
 def _report_empty_archive(trails: Sequence[StoredTrail], archive: str) -> None:
@@ -634,9 +540,9 @@ def _read_domain_states(source: DomainDocumentLocation) -> list[DomainState]:
 
 def _verify_trail(trail: StoredTrail, states: Sequence[DomainState]) -> None:
     """Read a whole trail, and check its signer."""
-    for entry in trail.read_entries():
-        trail.first_time = trail.first_time or entry.time
-        trail.record_count += 1
+    for _ in trail.read_entries():
+        pass
+    trail.compare_with_extent()
     if states:
         trail.check_signer(_find_allowed_signers(states, trail.name))
 
@@ -655,11 +561,13 @@ def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition,
     ]
     if not matching or any(end.digest in trail.reader.found for trail in matching):
         return
+    if any(trail.first_part > 1 and end.events < (trail.first_use or trail.reader.uses + 1) for trail in matching):
+        return  # the position is in a file that has expired
     if end in restore.positions:
         # The restore began a new trail. The former one, if it was archived or copied back, must still be complete.
         matching = [trail for trail in matching if trail.directory is None or 0 < trail.first_time < restore.time]
     if matching:
-        matching[-1].problem = matching[-1].problem or f"cut off: the register of users knows its use {end.events}"
+        matching[0].lost_digests[end.digest] = f"cut off: the register of users knows its use {end.events}"
     else:
         terminal.print_message(
             f"this host was restored at {format_time(restore.time)}, and began new audit trails",
@@ -679,6 +587,7 @@ def _build_report(trail: StoredTrail) -> TrailReport:
         signed=reader.signed,
         head=reader.digest.hex() if reader.part else "",
         trouble=trail.problem,
+        breaks=trail.broken_files,
     )
 
 
@@ -698,11 +607,21 @@ def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collectio
     return {party.id for party in members if party.name == name} or services.union([party.id for party in members])
 
 
-def _format_summary(report: TrailReport) -> Iterator[str]:
+def _format_summary(trail: StoredTrail) -> Iterator[str]:
+    yield from _format_verified_files(trail)
+    for first, last in trail.broken_files:
+        state = "acknowledged" if is_covered(first, last, trail.acknowledged.files) else "not acknowledged"
+        yield f"  break  {_format_number_range('part', first, last)} missing or damaged, {state}"
+    for description in trail.lost_digests.values():
+        yield f"  break  {description}"
+
+
+def _format_verified_files(trail: StoredTrail) -> Iterator[str]:
+    report = _build_report(trail)
     if not report.last_part:
-        yield f"{report.trail}: {'no readable records' if report.trouble else 'no records yet'}"
+        yield f"{report.trail}: {'no readable records' if report.trouble or report.breaks else 'no records yet'}"
         return
-    uses = _format_number_range("use", report.last_use - report.uses + 1, report.last_use)
+    uses = _format_number_range("use", trail.first_use or report.last_use + 1, report.last_use)
     yield (
         f"{report.trail}: {_format_number_range('part', report.first_part, report.last_part)}, {uses}, "
         f"signed up to {report.signed}"
@@ -710,8 +629,10 @@ def _format_summary(report: TrailReport) -> Iterator[str]:
     signer = "operator" if report.trail.startswith(service_names.AUTHENTICATION_SERVICE) else "module"
     yield f"  {signer} {report.module}"
     yield f"  head   {report.head}"
-    if report.first_part > 1:
+    if report.first_part > 1 and not is_covered(1, report.first_part - 1, report.breaks):
         yield f"  before {_format_number_range('part', 1, report.first_part - 1)}, which must be in an archive"
+        if trail.first_time:
+            yield f"         records before {format_time(trail.first_time)} were not verified"
 
 
 def _format_number_range(kind: str, first: int, last: int) -> str:
@@ -720,11 +641,14 @@ def _format_number_range(kind: str, first: int, last: int) -> str:
     return f"{kind}s {first} to {last}" if first < last else f"no {kind}"
 
 
-def require_intact_trails(trails: Sequence[StoredTrail]) -> None:
-    """Raise OperatorError if a trail is corrupt or has the wrong signer."""
+def require_intact_trails(trails: Sequence[StoredTrail], options: Sequence[object] | None = None) -> None:
+    """Raise OperatorError if a trail has an unacknowledged break or the wrong signer.
+
+    ``options`` select these trails for ``audit verify``.
+    """
     problems = [f"the audit trail of {trail.name} is {trail.problem}" for trail in trails if trail.problem]
+    advice = "the other signed records are intact; find out what happened, and look in your audit archives"
+    if options is not None and any(trail.problem and trail.directory for trail in trails):
+        advice += f"; then run {format_command('audit', 'verify', *options, '--acknowledge')}"
     if problems:
-        raise OperatorError(
-            "; ".join(problems),
-            "the signed records before the damage are intact; look for the later records in your audit archives",
-        )
+        raise OperatorError("; ".join(problems), advice)

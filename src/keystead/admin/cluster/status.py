@@ -22,7 +22,7 @@ from keystead.core import metrics
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable, UnreachableError
 from keystead.host import service_names
-from keystead.host.advice import format_command, select_cluster
+from keystead.host.advice import format_command, format_remote_command, select_cluster
 from keystead.host.config import production
 from keystead.host.system import HostClock
 
@@ -106,7 +106,17 @@ def _merge_services(request: StatusRequest) -> facts.ServiceFacts:
         identity_components=checks.get(service_names.IDENTITY_SERVICE, {}),
         processes=processes,
         unarchived_files=request.unarchived_files,
+        broken_trails=dict(_find_broken_trails(request)),
     )
+
+
+def _find_broken_trails(request: StatusRequest) -> Iterator[tuple[str, str]]:
+    for pod, found in request.pods:
+        execute = request.cluster.format_command("exec", pod.name, "--container", pod.role, "--")
+        for service, report in found.reports.items():
+            for name in facts.list_broken_trails(report):
+                directory = production.STATE_DIRECTORY / service / name
+                yield pod.name, f"{execute} {format_remote_command('audit', 'verify', '--trail', directory)}"
 
 
 def _judge(known: facts.HostFacts, request: StatusRequest) -> StatusReport:

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.audit.trails import StoredTrail
+from keystead.admin.audit.stored_trail import StoredTrail
 from keystead.admin.iam.principals import find_shared_database, lock_identity_store
 from keystead.core.identities.principals import find_identity
 from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS

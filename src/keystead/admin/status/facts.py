@@ -23,6 +23,7 @@ from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import HostReport
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
+from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC
 from keystead.core.domain.state import DomainState
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
@@ -39,7 +40,7 @@ from keystead.host.endpoint import (
 from keystead.host.setup_record import read_setup_record
 from keystead.host.system import HostClock
 from keystead.identifiers import KeyId
-from keystead.output.formatting import format_time
+from keystead.output.formatting import format_command, format_time
 from keystead.persistence import emergency_switch
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import open_database_context
@@ -93,6 +94,8 @@ class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The services whose monitoring socket accepts connections, but sent no report."""
     unarchived_files: Mapping[str, int] = {}
     """The number of audit files that each lagging archive or log collector lacks."""
+    broken_trails: Mapping[str, str] = {}
+    """For each service or pod whose audit trail has an unacknowledged break, the command that verifies the trail."""
 
     @property
     def is_serving(self) -> bool:
@@ -173,10 +176,11 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
     """
     endpoint = endpoint or read_endpoint_file(data)
     backup_command = format_backup_command(data)
+    verify_command = format_command("audit", "verify", data=data)
     recovery_key_warnings = coverage.find_recovery_key_warnings(data)
     with chdir(data):  # the addresses of sockets are relative
         directory = Path.cwd()
-        services = await (_query_services(endpoint) if pods is None else _add_coordinator(pods))
+        services = await (_query_services(endpoint, verify_command) if pods is None else _add_coordinator(pods))
         is_running = services.components or services.domain
         unit_problems, unit_warnings = await service_checks.check_systemd_services() if is_running else ([], [])
         repository = data_directory.locate_repository(Path())
@@ -236,11 +240,12 @@ async def _add_coordinator(services: ServiceFacts) -> ServiceFacts:
     return msgspec.structs.replace(services, domain=domain, rotation=rotation, format_levels=levels)
 
 
-async def _query_services(endpoint: Endpoint) -> ServiceFacts:
+async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFacts:
     domain = await _query_domain_status()
     components = await _query_components(endpoint, endpoint.url)
-    reports = await asyncio.gather(*map(_query_processes, _QUERIED_SERVICES))
-    processes = dict(zip(_QUERIED_SERVICES, reports, strict=True))
+    queried = [*_QUERIED_SERVICES, *service_names.read_module_list(Path())]
+    reports = await asyncio.gather(*map(_query_processes, queried))
+    processes = dict(zip(queried, reports, strict=True))
     first = {service: processes[service][service] for service in processes}
     connected = read_values(first[service_names.HOST_LINK_SERVICE], metrics.HOST_CONNECTED_METRIC.name)
     hosts = [HostReport(name, bool(value)) for name, value in connected.items()]
@@ -255,6 +260,7 @@ async def _query_services(endpoint: Endpoint) -> ServiceFacts:
         format_levels=await query_format_levels(),
         slow=_find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0),
         silent=[name for name in first if first[name] is None and is_listening(_find_monitoring_address(name))],
+        broken_trails={name: verify_command for name in first if list_broken_trails(first[name])},
         unarchived_files=await _count_unarchived_files(first[service_names.AUDIT_ARCHIVER_SERVICE]),
     )
 
@@ -279,6 +285,11 @@ def read_values(report: MonitoringReport | None, metric: str) -> dict[str, int]:
     """Return the values of a metric by its first label."""
     samples = () if report is None else report.samples
     return {sample.labels[0]: int(sample.value) for sample in samples if sample.metric == metric}
+
+
+def list_broken_trails(report: MonitoringReport | None) -> list[str]:
+    """Return the names of a process's audit trail directories that have an unacknowledged break."""
+    return [name for name, count in read_values(report, AUDIT_TRAIL_BREAKS_METRIC.name).items() if count]
 
 
 async def _count_unarchived_files(archiver: MonitoringReport | None) -> dict[str, int]:

@@ -7,6 +7,7 @@ from keystead.admin.kmip import status as kmip_status
 from keystead.admin.status.facts import HostFacts
 from keystead.core import metrics
 from keystead.core.clocks import MAX_HOST_SKEW_MS
+from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.fetch_report import list_issuer_key_download_failures
 from keystead.core.protocols.coordination import FormatLevelStatus
@@ -77,6 +78,17 @@ def find_blind_spots(facts: HostFacts) -> Iterator[str]:
 
 
 def _find_audit_warnings(facts: HostFacts) -> Iterator[str]:
+    for name, command in facts.services.broken_trails.items():
+        yield (
+            f"audit files of {name} were removed, truncated or replaced: "
+            f"find out why (docs/how-to/audit-trail.md), and then run {command} --acknowledge"
+        )
+    for report in facts.services.list_reports(service_names.AUDIT_ARCHIVER_SERVICE):
+        if any(sample.value for sample in report.samples if sample.metric == BLOCKED_AUDIT_CLEANUPS_METRIC.name):
+            yield (
+                "expired audit files stay on disk, because an archive lacks one or has a different copy: "
+                "look for part_not_removed in the archiver's log (docs/how-to/audit-trail.md)"
+            )
     for destination, count in facts.services.unarchived_files.items():
         yield (
             f"{destination} lacks {count} of the finished audit files: "

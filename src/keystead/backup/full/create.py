@@ -24,6 +24,7 @@ from keystead.backup.full.archive import (
 from keystead.backup.full.recovery_keys import WRITER_DIRECTORY
 from keystead.backup.settings.reading import add_settings_to_copy
 from keystead.backup.state import continuous_files, full_files, state_files
+from keystead.core.audit.breaks import ACKNOWLEDGED_FILE_SUFFIX, EXTENT_FILE_SUFFIX
 from keystead.core.backup.catalog import Proof
 from keystead.core.domain import domain_token
 from keystead.core.domain.installation import TokenInstallationStage
@@ -486,6 +487,7 @@ def _is_included_file(path: Path) -> bool:
     """Return whether to back up a file. Audit trails are excluded: they change constantly and are archived."""
     parent_name = path.parent.name
     is_trail = parent_name == AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
+    is_trail = is_trail or path.name.endswith((EXTENT_FILE_SUFFIX, ACKNOWLEDGED_FILE_SUFFIX))
     is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
     is_left_out = is_left_out or path.name in {*state_files.HOST_ONLY_FILES, CLOCK_HISTORY_FILE}
     # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.

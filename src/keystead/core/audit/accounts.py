@@ -27,7 +27,13 @@ _PRE_AUTHORIZATION_ERRORS: Final = frozenset(
 _BATCH_ITEMS_SEPARATOR: Final = " (items "
 """Separates each error code of a batch from the numbers of the items that failed with it."""
 _CROSS_ACCOUNT_CONDITION_KEYS: Final = frozenset(
-    {"aws:sourceip", "aws:useragent", VIA_SERVICE_CONDITION_KEY, blocks.PARAMETERS_CONTEXT_KEY}
+    {
+        "aws:sourceip",
+        "aws:useragent",
+        VIA_SERVICE_CONDITION_KEY,
+        blocks.PARAMETERS_CONTEXT_KEY,
+        blocks.RESULTS_CONTEXT_KEY,
+    }
 )
 """The entries of the caller's context that other accounts may see. Its access keys must never be among them."""
 PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
@@ -91,6 +97,10 @@ class AccountHashChainTracker:
         """
         is_due = self.version > 1 and self._bytes_since_ends_block >= _CHECKPOINT_BYTES_PER_ACCOUNT * len(self.ends)
         return blocks.HashChainCheckpoint(self.since, dict(self.ends)) if is_due else None
+
+    def request_checkpoint(self) -> None:
+        """Make the next checkpoint due, because the last one may be lost."""
+        self._bytes_since_ends_block = inf
 
     def mark_checkpoint_written(self) -> None:
         """Note that a checkpoint was written, by resetting the byte count that decides when the next one is due."""

@@ -4,6 +4,7 @@
 reads finished audit files (*parts*); an event reader also reads the file that is still being written.
 """
 
+from contextlib import suppress
 from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
@@ -13,6 +14,7 @@ from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.encoding import Bytes16, Bytes32, ModuleIdField, StrictCodec
 from keystead.core.ports import Buffer, LogDiskUsage
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
+from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, verify_sshsig
 
 MAX_CHUNK_BYTES: Final = 256 * 1024
@@ -201,3 +203,12 @@ def verify_audit_file(part: Buffer) -> TrailReader:
     for _ in reader.read(part):
         pass
     return reader
+
+
+def compute_file_digest(part: bytes) -> bytes:
+    """Return the digest of an audit file's last block or, if the file is damaged, of all its content."""
+    with suppress(Refusal):
+        reader = verify_audit_file(part)
+        if reader.is_torn or not reader.trailing_bytes:
+            return reader.digest
+    return sha256(part.rstrip(b"\0"))

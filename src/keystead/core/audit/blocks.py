@@ -47,10 +47,15 @@ _RECORDED_CONDITION_KEYS: Final = (
 )
 PARAMETERS_CONTEXT_KEY: Final = "parameters"
 """The entry of the recorded claims' context that has the parameters of a change. It is never copied from a proof."""
+RESULTS_CONTEXT_KEY: Final = "results"
+"""Like PARAMETERS_CONTEXT_KEY, for the IDs in the response to a change."""
+APPROVERS_CONTEXT_KEY: Final = "approved-by"
+"""The entry that names the operators who approved a change. It is never copied from a proof either."""
 MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS: Final = 6
 """Lowest format level at which audit records name access keys and the parameters of changes."""
 
 NonNegativeInt = Annotated[int, Meta(ge=0)]
+DISCARD_DAMAGE_ACTION: Final = "Keystead.DiscardDamagedKey"
 QUORUM_PRINCIPAL: Final = "quorum"
 """The caller in the record of a change that the operators approved. Customers do not learn the operators' names."""
 
@@ -204,7 +209,9 @@ ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AuditRecordsForAccount]] = StrictCodec(
 )
 
 
-def encode_audited_claims(claims: CallerClaims, parameters: str = "", *, with_access_keys: bool = True) -> bytes:
+def encode_audited_claims(
+    claims: CallerClaims, parameters: str = "", results: str = "", *, with_access_keys: bool = True
+) -> bytes:
     """Encode the facts (claims) about an authenticated caller, keeping only those that audit trails record.
 
     Omits the caller's policies and tags, and the information about which other principals exist. These are long, and
@@ -215,6 +222,8 @@ def encode_audited_claims(claims: CallerClaims, parameters: str = "", *, with_ac
     context = {name: claims.context[name] for name in names if name in claims.context}
     if parameters:
         context[PARAMETERS_CONTEXT_KEY] = parameters
+    if results:
+        context[RESULTS_CONTEXT_KEY] = results
     return encode_caller_claims(
         CallerClaims(
             claims.principal,

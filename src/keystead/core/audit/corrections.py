@@ -17,7 +17,7 @@ def apply_corrections(entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
     held: deque[list[AuditEntry]] = deque()
     successes: dict[tuple[bytes, bytes], list[AuditEntry]] = {}
     for entry in entries:
-        while held and held[0][0].time + CORRECTION_WINDOW_MS < entry.time:
+        while held and abs(entry.time - held[0][0].time) > CORRECTION_WINDOW_MS:  # a clock may have been set back
             (oldest,) = cell = held.popleft()
             if successes.get((oldest.module, oldest.use.id)) is cell:
                 del successes[oldest.module, oldest.use.id]

@@ -9,7 +9,12 @@ from msgspec import UNSET, UnsetType, field
 from msgspec.structs import replace
 
 from keystead.core.audit.accounts import PRINCIPAL_ID_CONDITION_KEY
-from keystead.core.audit.blocks import PARAMETERS_CONTEXT_KEY, QUORUM_PRINCIPAL
+from keystead.core.audit.blocks import (
+    APPROVERS_CONTEXT_KEY,
+    PARAMETERS_CONTEXT_KEY,
+    QUORUM_PRINCIPAL,
+    RESULTS_CONTEXT_KEY,
+)
 from keystead.core.audit.identity_events import CLI_ACTION_PREFIX, IDENTITY_STORE_RESOURCE, OS_USER_NAME_PREFIX
 from keystead.core.audit.parameters import decode_parameters
 from keystead.core.audit.reading import AuditEntry
@@ -118,6 +123,8 @@ class AuditRecordLocation(msgspec.Struct, frozen=True, rename="camel"):
     """The identity that started this chain of sessions: ``issuer|subject`` of a web identity token, or the unique ID of
     a user or role.
     """
+    approving_operators: Mapping[str, object] | UnsetType = UNSET
+    """The names of the operators who approved the change, by their IDs. Hidden from customers, like ``number``."""
 
 
 class AuditEvent(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -133,6 +140,7 @@ class AuditEvent(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     user_agent: str | UnsetType = UNSET
     error_code: str | UnsetType = UNSET
     request_parameters: Mapping[str, object] | UnsetType = UNSET
+    response_elements: Mapping[str, object] | UnsetType = UNSET
     additional_event_data: AuditRecordLocation
     request_id: str = field(name="requestID")
     event_id: str = field(name="eventID")
@@ -153,6 +161,7 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
     is_service_event = service == CLI_ACTION_PREFIX or claims.principal == QUORUM_PRINCIPAL
     resources = tuple([_build_resource(arn) for arn in entry.keys if arn != IDENTITY_STORE_RESOURCE])
     identities = dict(zip(entry.keys, use.contexts, strict=False)) if service else UNSET
+    approvers = decode_parameters(claims.context.get(APPROVERS_CONTEXT_KEY, "")) if entry.number else {}
     return AuditEvent(
         user_identity=replace(
             _build_user_identity(claims),
@@ -167,12 +176,14 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
         user_agent=claims.context.get("aws:useragent", UNSET),
         error_code=use.code or UNSET,
         request_parameters=UNSET if service else _build_request_parameters(claims, use.contexts) or UNSET,
+        response_elements=decode_parameters(claims.context.get(RESULTS_CONTEXT_KEY, "")) or UNSET,
         additional_event_data=AuditRecordLocation(
             entry.module.hex(),
             entry.number or UNSET,
             entry.account_number or UNSET,
             identities,
             claims.context.get(ORIGINAL_CALLER_CONTEXT_KEY, UNSET),
+            approvers or UNSET,
         ),
         request_id=format_request_id(use.id).decode(),
         event_id=derive_event_id(use.id),

@@ -1,10 +1,14 @@
 """Selects the parameters of a change that its audit record contains (``spec/audit-trail.md``, section 1)."""
 
+from contextlib import suppress
 from typing import Final
 
 import msgspec
 
+from keystead.core.operations.access.grant_tokens import decode_grant_token
+from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json.model import Shape
+from keystead.errors import ServiceError
 
 MAX_PARAMETER_BYTES: Final = 4096
 _BYTES_FOR_OMITTED_NAMES: Final = 256
@@ -25,6 +29,21 @@ RECORDED_MEMBERS: Final = frozenset(
 """The members of requests that are known not to be secret. No other member is recorded."""
 
 
+class _Results(msgspec.Struct, frozen=True, rename="pascal"):
+    """The members of responses that later requests refer to. Decoding skips all others, which may be secret."""
+
+    grant_id: str | None = None
+    key_material_id: str | None = None
+    custom_key_store_id: str | None = None
+
+
+def encode_results(body: Buffer) -> str:
+    """Return the recorded members of a JSON response as a JSON object; empty if it has none."""
+    results = msgspec.structs.asdict(msgspec.json.decode(body or b"{}", type=_Results))
+    recorded = {_format_name(member): value for member, value in results.items() if value}
+    return msgspec.json.encode(recorded).decode() if recorded else ""
+
+
 def encode_parameters(request: Shape) -> str:
     """Return the recorded members of a request as a JSON object of at most MAX_PARAMETER_BYTES.
 
@@ -35,6 +54,9 @@ def encode_parameters(request: Shape) -> str:
         for member in request.list_present_members()
         if member in RECORDED_MEMBERS
     }
+    if token := getattr(request, "grant_token", None):
+        with suppress(ServiceError):  # the record's code reports a malformed token
+            values["grantId"] = msgspec.json.encode(decode_grant_token(token).grant_id)
     recorded: dict[str, object] = {}
     omitted = []
     size = _BYTES_FOR_OMITTED_NAMES

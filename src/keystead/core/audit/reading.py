@@ -27,6 +27,8 @@ Author: TypeAlias = ModuleId | OperatorId
 """The writer of an audit trail: a module or an authentication service."""
 _MAX_TIMESTAMP_MS: Final = 253_402_300_800_000
 """The year 10000, which ``datetime`` does not support."""
+HEADER_READ_BYTES: Final = 4096
+"""Enough of an audit file to cover its header and the start of the next block."""
 _SECTOR_BYTES: Final = 512
 """The unit that a disk writes atomically."""
 
@@ -114,6 +116,13 @@ class TrailReader:
         self._changes = changes
         self._sought = frozenset(sought)
         self._mac = own
+        self._has_previous_file = False
+
+    def skip_break(self) -> None:
+        """Accept any file of the same writer as the next one."""
+        self._has_previous_file = self.has_all_accounts = False
+        self.accounts = {}
+        self.trailing_bytes = 0
 
     def read(self, part: Buffer) -> Iterator[AuditEntry]:
         """Verify the next audit file and yield its entries.
@@ -168,18 +177,26 @@ class TrailReader:
         # Detects a file that was replaced by one signed with another key.
         if self.module not in (None, module):
             raise TrailBroken("the part is of another module's audit trail")
+        self.require_continuation(header)
+        self._has_previous_file = True
+        self.module, self.version, self.part, self.uses = module, header.version, header.part, header.uses
+        self.signed = min(self.signed, self.uses)  # numbers can repeat after a break
+        if header.uses:
+            self._mark_wanted_digest_as_found(header.previous)
+
+    def require_continuation(self, header: blocks.Header) -> None:
+        """Raise TrailBroken unless a file with this header goes on where the previous one ends."""
+        if not self._has_previous_file:
+            return
         # Detects deleted or reordered files.
-        if self.part and header.part != self.part + 1:
+        if header.part != self.part + 1:
             raise TrailBroken(f"part {header.part} follows part {self.part}: others are missing")
         # Detects a previous file that was truncated or rewritten.
-        if self.part and (header.previous, header.uses) != (self.digest, self.uses):
+        if (header.previous, header.uses) != (self.digest, self.uses):
             raise TrailBroken(f"part {header.part} does not go on where part {self.part} ends: something was changed")
         # A crash tears one block at most. Anything longer is an edit that hides the blocks after it.
         if self.trailing_bytes and not self.is_torn:
             raise TrailBroken(f"part {self.part} ends with more than an unfinished block: something was changed")
-        self.module, self.version, self.part, self.uses = module, header.version, header.part, header.uses
-        if header.uses:
-            self._mark_wanted_digest_as_found(header.previous)
 
     def _read_block_entries(self, block: blocks.Block, header: blocks.Header, author: Author) -> Iterator[AuditEntry]:
         """Yield the entries of a block, if any; raises FormatError if the block is not valid at this position."""

@@ -1,16 +1,19 @@
 """Writes an audit trail (``spec/audit-trail.md``).
 
 No response is sent before its audit record is durable. Blocks are chained and signed, so later changes are detected.
-Truncation of the audit trail is detected only by comparing it with a copy.
+If files are removed or damaged, the audit trail continues in a new file, and remembers the break.
 """
 
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Final, Protocol
 
 from keystead import errors
 from keystead.core.audit import accounts, blocks
+from keystead.core.audit.archiving import compute_file_digest
+from keystead.core.audit.breaks import BreakDetector, TrailEnd
 from keystead.core.audit.reading import (
-    Author,
+    HEADER_READ_BYTES,
     TrailReader,
     build_block_of_entry,
     can_verify_file_on_its_own,
@@ -28,12 +31,12 @@ from keystead.primitives.signatures import IdentityPublicKey
 
 MAX_AUDIT_FILE_BYTES: Final = 8 * 1024 * 1024
 """Size at which a new audit file starts. A module reads the last file at startup, in a quarter of a second."""
+MAX_OPEN_FILE_AGE_MS: Final = 60_000
+"""An audit file is closed to further records this long after its first one, so that it can be archived."""
 MAX_MULTI_PROCESS_FILE_BYTES: Final = 1024 * 1024
 """Size at which a new file starts in an audit trail that CLI commands also write. It is smaller than
 MAX_AUDIT_FILE_BYTES, because each command must first read the last file.
 """
-_HEADER_READ_BYTES: Final = 4096
-"""Enough of an audit file to cover its header and the start of the next block."""
 
 
 class TrailSigner(Protocol):
@@ -80,8 +83,9 @@ class AuditTrail:
         signer: TrailSigner,
         permitted: PermittedFormatLevel | None = None,
         changes: Collection[str] = (),
+        now: int = 0,
     ) -> None:
-        """Continue the audit trail on disk; raises OperatorError if it is damaged or belongs to another process.
+        """Continue the audit trail on disk; raises OperatorError if it belongs to another process.
 
         ``permitted`` gives the newest data formats that a module may write (its format level); the default is the
         oldest level. ``changes`` names the operations whose records need a confirmation.
@@ -108,18 +112,85 @@ class AuditTrail:
         """The records of the changes whose results are awaited, oldest first. The caller adds and removes them."""
         self._has_failed = False
         """Whether the last write failed, in which case the next write must start a new file."""
-        self._resume()
+        self._part, self._uses, self._digest, self._is_signed = 0, 0, blocks.INITIAL_CHAIN_DIGEST, True
+        self.breaks: Final = BreakDetector(log, self.author)
+        self._resume(now)
 
-    def _resume(self) -> None:
+    def _resume(self, now: int) -> None:
         """Read the end of the audit trail from disk. The next block starts a new file."""
-        end, self._first_needed_part = _read_trail_end(self._log, self.author, self._mac, self._changes)
+        self.breaks.load()
+        self.breaks.inspect_ends()
+        end = self._read_end()
+        if end is None:
+            # The hash chains of the accounts are lost, so lookups are complete only from now on.
+            self._accounts = accounts.AccountHashChainTracker(self.breaks.extent.end.version, {}, now + 1)
+            self.last_record_time = now
+            with suppress(errors.NotWrittenDown):  # the first record tries again
+                self._start_new_chain()
+            return
         self.has_confirmations = end.has_confirmations
         self.unconfirmed = {request.hex(): build_block_of_entry(entry) for request, entry in end.unconfirmed.items()}
         self._accounts = accounts.AccountHashChainTracker(end.version, end.accounts, end.since)
         self.last_record_time = end.time
         self._part, self._uses, self._digest = end.part, end.uses, end.digest
         self._is_signed = end.signed == end.uses
-        self._size = 0
+        self.breaks.set_end(TrailEnd(end.part, end.end, end.uses, end.digest, end.version))
+        self.breaks.save()
+
+    def _read_end(self) -> TrailReader | None:
+        """Verify the last audit file, and return the reader at its end; None if the trail cannot be continued there.
+
+        Earlier files are read too if they are needed to find where each account's hash chain ends. An incomplete last
+        block is ignored: a power failure interrupted it before its requests got a response. Blocks that are not signed
+        yet are verified by their MACs. Raises OperatorError if the whole trail is that of another process.
+        """
+        reader = TrailReader(own=self._mac, changes=self._changes)
+        first = newest = max(self._log.get_newest_file_number(), self.breaks.extent.end.part)
+        if not newest:
+            return reader
+        with suppress(errors.Refusal, FileNotFoundError, PermissionError):
+            while not can_verify_file_on_its_own(beginning := self._log.read(first, 0, HEADER_READ_BYTES)):
+                first -= 1
+            if not self.breaks.extent.end.part and derive_writer_id(read_header(beginning)) != self.author:
+                raise errors.OperatorError(
+                    "the audit trail was written by a different module or service",
+                    "move it elsewhere to begin a new one",
+                )
+            for part in range(first, newest + 1):
+                for _ in reader.read(self._log.read(part)):
+                    pass
+            is_whole = reader.part == newest and (reader.is_torn or not reader.trailing_bytes)
+            if is_whole and not self.breaks.is_broken(newest):
+                self._first_needed_part = first
+                return reader
+        self.breaks.add_breaks((newest, newest))
+        self._part, self._uses = newest, max(reader.uses, self.breaks.extent.end.uses)
+        return None
+
+    def _start_new_chain(self) -> None:
+        """Start a file that is not linked to the previous one; raises ``NotWrittenDown``."""
+        # A link would put this process's signature on an attacker's edits.
+        self._digest, self._is_signed, self._size = blocks.INITIAL_CHAIN_DIGEST, True, 0
+        self._log.close_without_truncating()
+        self._start_audit_file()
+
+    def inspect(self) -> None:
+        """Look for breaks, and start a new file if a restart could not continue; raises ``NotWrittenDown``."""
+        try:
+            self._remember_end()
+            self.breaks.load()
+            self.breaks.inspect_ends()
+            self.breaks.inspect_finished_files()
+        except OSError as error:
+            raise errors.NotWrittenDown(f"the audit trail cannot be read: {error.strerror}") from None
+        self.breaks.save()
+        if any(map(self.breaks.is_broken, range(self._first_needed_part, self._part + 1))):
+            self._accounts.request_checkpoint()
+            self._start_audit_file()
+
+    def _remember_end(self) -> None:
+        if self._size:
+            self.breaks.set_end(TrailEnd(self._part, self._size, self._uses, self._digest, self._accounts.version))
 
     @property
     def record_count_and_last_digest(self) -> tuple[int, bytes]:
@@ -169,11 +240,11 @@ class AuditTrail:
         if self._accounts.version > 1 or not self._permitted.allows(accounts.MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP):
             return
         self._finish_audit_file()
-        if self._part == 1:
-            heads = accounts.compute_initial_hash_chain_heads(self._log.read(1))
+        if self._part == 1 and not self.breaks.is_broken(1):
+            heads = accounts.compute_initial_hash_chain_heads(self._read_if_present(1))
             self._accounts = accounts.AccountHashChainTracker(2, heads)
         else:
-            since = self.last_record_time + 1 if self._uses else 0
+            since = self.last_record_time + 1 if self._uses or self.breaks.extent.breaks else 0
             self._accounts = accounts.AccountHashChainTracker(2, {}, since)
         # A restarted module does not know the format level at first, and continues in the format of its last file.
         # Another file in the old format would hide all events so far from lookups, so store the switch right away.
@@ -215,12 +286,9 @@ class AuditTrail:
         if self._has_failed:
             self._start_audit_file()
 
-    def rotate_file_if_started_before(self, moment: int) -> None:
-        """Finish the current audit file if its first record was written before the time ``moment``.
-
-        Raises ``NotWrittenDown`` if the disk write fails.
-        """
-        if self._size and self._first_record_time < moment:
+    def rotate_file_if_old(self, now: int) -> None:
+        """Finish the current audit file if its first record is old; raises ``NotWrittenDown``."""
+        if self._size and _is_old(self._first_record_time, now):
             self._finish_audit_file()
 
     @property
@@ -240,7 +308,16 @@ class AuditTrail:
         """Return a chunk of a finished audit file; raises PartUnavailable, OSError."""
         if part > self.last_finished_file_number:
             raise errors.PartUnavailable(f"audit file {part} is still being written")
-        return self._log.read(part, start, size)
+        return self._read_if_present(part, start, size)
+
+    def _read_if_present(self, part: int, start: int = 0, size: int = -1) -> bytes:
+        """Treat a file that someone has removed as empty, so that readers go on with the next one."""
+        try:
+            return self._log.read(part, start, size)
+        except FileNotFoundError:
+            if part < self.breaks.extent.first:
+                raise
+            return b""
 
     @property
     def newest_file_number(self) -> int:
@@ -253,7 +330,7 @@ class AuditTrail:
         # found them gone would conclude that the audit trail was replaced.
         if part == self._part and (written := self._size or self._finished_size):
             size = min(size, max(written - start, 0))
-        return self._log.read(part, start, size)
+        return self._read_if_present(part, start, size)
 
     def remove_oldest_file(self, part: int, digest: bytes) -> None:
         """Delete the oldest audit file, after checking that it matches its archived copy.
@@ -268,16 +345,39 @@ class AuditTrail:
                 "read at startup"
             )
         # If the archived copy is truncated or altered, deleting the original would destroy evidence.
-        if read_header(self._log.read(part + 1, 0, _HEADER_READ_BYTES)).previous != digest:
+        if not self._is_archived_as(part, digest):
             raise errors.NotArchived(f"audit file {part} differs from its archived copy")
+        self.breaks.set_first(part + 1)
+        self.breaks.save()  # first, or a crash would leave what looks like a break
         with mark_durable_write(DurableWriteKind.AUDIT_REMOVAL):
             self._log.remove(part)
+        self.breaks.save()  # in case the disk was full
+
+    def _is_archived_as(self, part: int, digest: bytes) -> bool:
+        """Return whether a copy with this digest has all that is left of an audit file."""
+        self.breaks.inspect_ends()
+        self.breaks.inspect_file(part + 1)
+        self.breaks.inspect_file(part)
+        if self.breaks.read_previous_digest(part + 1) == digest:
+            return True
+        if not self.breaks.is_broken(part) and not self.breaks.is_broken(part + 1):
+            return False
+        content = self._log.read(part)
+        return not content.strip(b"\0") or compute_file_digest(content) == digest
 
     def _finish_audit_file(self) -> None:
         self.sign()
+        self._remember_end()
         self._finished_size, self._size = self._size or self._finished_size, 0
 
+    def replace_damaged_open_file(self) -> None:
+        """Stop writing to a file that was removed, emptied or replaced; raises ``NotWrittenDown``."""
+        if self._size and not self._has_failed and not self._log.is_open_file_intact(self._digest):
+            self._has_failed = True
+            self.inspect()
+
     def _ensure_open_audit_file(self) -> None:
+        self.replace_damaged_open_file()  # a write to it would succeed, and its records would be lost
         if self._has_failed or not self._size:
             self._start_audit_file()
 
@@ -299,6 +399,8 @@ class AuditTrail:
         if ends is not None or version == 1:
             self._first_needed_part = header.part
             self._accounts.mark_checkpoint_written()
+        self._remember_end()
+        self.breaks.save()
 
     def _append(self, block: blocks.Block) -> None:
         written, digest = blocks.encode_block(block, self._digest, self._mac)
@@ -316,12 +418,11 @@ class MultiProcessAuditTrail(AuditTrail):
     A writer must hold their shared lock and call ``sync_with_other_processes`` first.
     """
 
-    def _resume(self) -> None:
+    def _resume(self, now: int) -> None:
         """Start from an empty state instead of reading the disk, which is safe only while holding the lock.
 
         ``sync_with_other_processes`` reads the audit trail later.
         """
-        self._part, self._uses, self._digest, self._is_signed, self._size = 0, 0, blocks.INITIAL_CHAIN_DIGEST, True, 0
 
     @property
     def last_finished_file_number(self) -> int:
@@ -335,36 +436,37 @@ class MultiProcessAuditTrail(AuditTrail):
         """Return whether an audit file is the newest one, which a service reads when it restarts."""
         return part >= self._log.get_newest_file_number()
 
-    def rotate_file_if_started_before(self, moment: int) -> None:
-        """Start a new audit file if the current file's first record was written before the time ``moment``.
+    def rotate_file_if_old(self, now: int) -> None:
+        """Start a new audit file if the current file's first record is old.
 
         Raises ``NotWrittenDown`` if the disk write fails. Errors from ``sync_with_other_processes`` propagate.
         """
         self.sync_with_other_processes()
         first = next(TrailReader().read(self._log.read(self._part)), None) if self._size else None
-        if first is not None and first.time < moment:
+        if first is not None and _is_old(first.time, now):
             self._start_audit_file()
 
     def sync_with_other_processes(self) -> None:
         """Read the blocks that other processes have appended, and continue in the same audit file.
 
-        Starts a new audit trail if all files were moved away. Raises OperatorError if the files were tampered with or
-        belong to another service. Raises OSError if they cannot be read.
+        Raises OperatorError if the files belong to another service, OSError if they cannot be read, and
+        ``NotWrittenDown`` if no file can be started after a break.
         """
-        newest = self._log.get_newest_file_number()
+        self._remember_end()
+        self.breaks.load()
+        self.breaks.inspect_ends()
+        newest = max(self._log.get_newest_file_number(), self.breaks.extent.end.part)
         if not newest:
-            self._resume()
             return
-        if newest < self._part:
-            raise errors.OperatorError(
-                f"audit file {self._part} has disappeared", "check whether a person or a cleanup job deleted it"
-            )
-        if newest == self._part and self._size:
+        if newest == self._part and self._size and not self.breaks.is_broken(newest):
             is_torn = self._read_appended_blocks()
-        else:
-            end, _ = _read_trail_end(self._log, self.author, self._mac)
+        elif end := self._read_end():
             self._part, self._uses, self._digest, self._size = newest, end.uses, end.digest, end.end
             self._is_signed, is_torn = end.signed == end.uses, bool(end.trailing_bytes)
+        else:
+            self._start_new_chain()
+            return
+        self._remember_end()
         self._log.resume_at_offset(self._part, self._size)
         if is_torn or self._size >= MAX_MULTI_PROCESS_FILE_BYTES:
             self._size = 0  # the next block begins a new audit file
@@ -374,54 +476,17 @@ class MultiProcessAuditTrail(AuditTrail):
         if not self._log.read(self._part, self._size, blocks.LENGTH_PREFIX_BYTES).strip(b"\0"):
             return False
         added, end = memoryview(self._log.read(self._part, self._size)), 0
-        while (found := blocks.read_block(added, end, self._digest, self._mac)) is not None:
-            block, self._digest, end = found
-            self._uses += len(block.uses) if isinstance(block, blocks.RecordBlock) else 0
-            self._is_signed = isinstance(block, blocks.SignatureBlock)
+        try:
+            while (found := blocks.read_block(added, end, self._digest, self._mac)) is not None:
+                block, self._digest, end = found
+                self._uses += len(block.uses) if isinstance(block, blocks.RecordBlock) else 0
+                self._is_signed = isinstance(block, blocks.SignatureBlock)
+        except errors.Refusal:
+            self.breaks.add_breaks((self._part, self._part))
         self._size += end
         return bool(bytes(added[end:]).strip(b"\0"))
 
 
-def _read_trail_end(
-    log: AppendOnlyLog, author: Author, mac: Mac, changes: Collection[str] = ()
-) -> tuple[TrailReader, int]:
-    """Verify the last audit file; return the reader at its end and the number of the first file read.
-
-    Earlier files are read too if they are needed to find where each account's hash chain ends. An incomplete last block
-    is ignored: a power failure interrupted it before its requests got a response. Blocks that are not signed yet are
-    verified by their MACs. Raises OperatorError if a file was tampered with.
-    """
-    reader = TrailReader(own=mac, changes=changes)
-    part = first = log.get_newest_file_number()
-    if not part:
-        return reader, 0
-    is_changed = False
-    try:
-        while not can_verify_file_on_its_own(log.read(part, 0, _HEADER_READ_BYTES)):
-            part -= 1
-        first = part
-        for part in range(first, log.get_newest_file_number() + 1):
-            _read_own_audit_file(reader, log.read(part), author)
-    except (errors.SignatureError, errors.TrailBroken):
-        is_changed = True
-    except (errors.FormatError, FileNotFoundError) as error:
-        raise errors.OperatorError(
-            f"audit file {part} cannot be read: {error}", "move the trail elsewhere to begin a new one"
-        ) from None
-    # Continuing would put the module's signature on an attacker's edits.
-    if is_changed or (reader.trailing_bytes and not reader.is_torn):
-        raise errors.OperatorError(
-            f"audit file {part} was modified after record {reader.uses}",
-            "keep the trail as evidence, find out who changed it, and move it elsewhere to begin a new one",
-        )
-    return reader, first
-
-
-def _read_own_audit_file(reader: TrailReader, part: bytes, author: Author) -> None:
-    """Read the next file of this process's audit trail; raises OperatorError if another process wrote it."""
-    if derive_writer_id(read_header(part)) != author:
-        raise errors.OperatorError(
-            "the audit trail was written by a different module or service", "move it elsewhere to begin a new one"
-        )
-    for _ in reader.read(part):
-        pass
+def _is_old(first_record_time: int, now: int) -> bool:
+    # The record lies in the future if a clock that was ahead has been corrected.
+    return abs(now - first_record_time) > MAX_OPEN_FILE_AGE_MS

@@ -10,11 +10,11 @@ import msgspec
 
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import AuditEntry, TrailReader, read_header
-from keystead.core.common_metrics import Sample
+from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, Sample
 from keystead.core.encoding import StrictCodec
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.core.ports import Disk, Network
-from keystead.errors import FormatError, PeerUnavailable, Refusal, TrailBroken
+from keystead.errors import FormatError, NotArchived, PeerUnavailable, Refusal, TrailBroken
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.archiver.archives import Archive, choose_next_trail_name, filter_valid_trail_names
@@ -92,6 +92,10 @@ class ArchivedTrail:
 
     def _store(self, module: bytes, part: int, content: bytes) -> None:
         """Store the next audit file. If it does not continue the archived trail, start a new trail."""
+        if not content.strip(b"\0"):
+            self._report("trail_damaged", module=module.hex(), reason="files were lost: see keystead audit verify")
+            self.last_archived_part, self._reader = part, None
+            return
         verified, reader = b"", None
         if self._reader is not None:
             with suppress(TrailBroken):
@@ -170,11 +174,11 @@ def _verify_audit_file(reader: TrailReader, part: bytes) -> tuple[bytes, TrailRe
 def _is_same_trail(archived: bytes, on_disk: bytes, *, is_next: bool) -> bool:
     """Return whether an archived audit file and a file on the module's disk belong to the same audit trail.
 
-    If ``is_next`` is false, the two files must be identical. If it is true, the file on disk must continue the archived
-    file's hash chain.
+    If ``is_next`` is false, the file on disk must be the archived one, or what a truncation has left of it. If it is
+    true, the file on disk must continue the archived file's hash chain.
     """
     if not is_next:
-        return _verify_audit_file(TrailReader(), on_disk)[0] == archived
+        return archived.startswith(_verify_audit_file(TrailReader(), on_disk)[0])
     _, reader = _verify_audit_file(TrailReader(), archived)
     with suppress(FormatError):
         return reader is not None and read_header(on_disk).previous == reader.digest
@@ -189,6 +193,8 @@ class AuditFileCleanup:
         self._copies = copies
         self._source = source
         self._key = key
+        self.blocked_part = 0
+        """Number of an expired audit file that must stay, because an archive has no equal copy; otherwise 0."""
 
     async def process_audit_files(self, status: archiving.TrailStatus) -> None:
         """Let the security module delete its expired audit files, after verifying their copies in every archive.
@@ -196,27 +202,30 @@ class AuditFileCleanup:
         The module's own retention settings decide which files have expired.
         """
         while status.due and self._copies and min(copy.last_archived_part for copy in self._copies) >= status.first:
-            part = status.first
-            digests = {(await asyncio.to_thread(_read_archived_file_digest, copy, part)) for copy in self._copies}
-            if len(digests) > 1:
-                raise TrailBroken(f"the archives have different versions of audit file {part}")
-            acknowledgement = archiving.ArchiveAcknowledgement(1, status.module, part, digests.pop())
-            await self._source.remove(archiving.sign_acknowledgement(acknowledgement, self._key))
+            try:
+                await self._remove(status.module, status.first)
+            except (TrailBroken, NotArchived):
+                self.blocked_part = status.first
+                raise
             status = await self._source.fetch_status()
+        self.blocked_part = 0
+
+    async def _remove(self, module: bytes, part: int) -> None:
+        digests = set()
+        for copy in self._copies:
+            archived = await asyncio.to_thread(copy.read, part)
+            if archived is None and (await self._source.read(part)).strip(b"\0"):
+                raise TrailBroken(f"audit file {part} is missing in the archive {copy.name}")
+            digests.add(await asyncio.to_thread(archiving.compute_file_digest, archived or b""))
+        if len(digests) > 1:
+            raise TrailBroken(f"the archives have different versions of audit file {part}")
+        acknowledgement = archiving.ArchiveAcknowledgement(1, module, part, digests.pop())
+        await self._source.remove(archiving.sign_acknowledgement(acknowledgement, self._key))
 
 
 def _count_undelivered_files(status: archiving.TrailStatus, last: int) -> int:
     """Return how many finished audit files a destination has not received yet."""
     return max(status.last - max(last, status.first - 1), 0)
-
-
-def _read_archived_file_digest(copy: ArchivedTrail, part: int) -> bytes:
-    """Read back and verify an archived audit file, and return the digest of its last block; raises TrailBroken."""
-    archived = copy.read(part)
-    _, reader = (b"", None) if archived is None else _verify_audit_file(TrailReader(), archived)
-    if reader is None or reader.part != part:
-        raise TrailBroken(f"audit file {part} is missing or damaged in the archive {copy.name}")
-    return reader.digest
 
 
 class EventDelivery:
@@ -246,12 +255,24 @@ class EventDelivery:
         while missing := _count_undelivered_files(status, position.part):
             self.missing_count = missing
             content = await self._read(position.part + 1, status)
-            if content is None or position.digest not in (b"", read_header(content).previous):
+            if content is None or await self._has_restarted(position, content, status):
                 position = start  # the trail has restarted, or no archive has the file
                 continue
             position = DeliveryPosition(position.part + 1, await asyncio.to_thread(self._send, content))
             self._disk.write(file, _DELIVERY_POSITION_CODEC.encode(position))
         self.missing_count = 0
+
+    async def _has_restarted(self, position: DeliveryPosition, content: bytes, status: archiving.TrailStatus) -> bool:
+        """Return whether the next file continues another file than the one that was sent, which a break does not."""
+        try:
+            previous = read_header(content).previous
+        except FormatError:
+            return False
+        if position.digest in (b"", previous) or position.part < status.first:
+            return False
+        return previous == await asyncio.to_thread(
+            archiving.compute_file_digest, await self._source.read(position.part)
+        )
 
     async def _read(self, part: int, status: archiving.TrailStatus) -> bytes | None:
         """Return an audit file from the module, or else from an archive; None if neither has it."""
@@ -313,9 +334,11 @@ class Archiver:
         self._report = report
         self._destinations: list[ArchivedTrail | EventDelivery] = []
         """One entry for each combination of an audit trail and an archive or log collector."""
+        self._cleanups: list[AuditFileCleanup] = []
 
     def collect_samples(self) -> Iterator[Sample]:
         """Yield the number of undelivered audit files for each archive and log collector."""
+        yield BLOCKED_AUDIT_CLEANUPS_METRIC.sample(sum(bool(cleanup.blocked_part) for cleanup in self._cleanups))
         for name in dict.fromkeys(destination.name for destination in self._destinations):
             yield UNARCHIVED_AUDIT_FILES_METRIC.sample(
                 sum(destination.missing_count for destination in self._destinations if destination.name == name), name
@@ -353,7 +376,9 @@ class Archiver:
         yield from (
             repeat(delivery.process_audit_files, "events_not_delivered", delivery.name) for delivery in deliveries
         )
-        yield repeat(AuditFileCleanup(copies, source, self._key).process_audit_files, "part_not_removed", address)
+        cleanup = AuditFileCleanup(copies, source, self._key)
+        self._cleanups.append(cleanup)
+        yield repeat(cleanup.process_audit_files, "part_not_removed", address)
 
     async def _poll(
         self,

@@ -70,6 +70,7 @@ class IdentityAuditTrail:
         self._lock = lock
         self._clock = clock
         self._log = log
+        self.directory_name: Final = log.name
         self._trail = MultiProcessAuditTrail(log, OperatorKeySigner(key))
         self.operator: Final = derive_operator_id(key.public_key)
 
@@ -123,6 +124,12 @@ class IdentityAuditTrail:
             uses, digest = trail.record_count_and_last_digest
             return AuditTrailPosition(self.operator, uses, digest) if uses else None
 
+    def count_unacknowledged_breaks(self) -> int:
+        """Look for removed and damaged files, and return the number of breaks that nobody has acknowledged."""
+        with suppress(NotWrittenDown), self._lock_and_seek_to_end() as trail:
+            trail.inspect()
+        return self._trail.breaks.unacknowledged_count
+
     @contextmanager
     def _lock_and_seek_to_end(self) -> Iterator[MultiProcessAuditTrail]:
         """Lock the audit trail, and advance to its end, because other processes may have appended records."""
@@ -170,13 +177,19 @@ class ArchivableAuditTrail(MultiProcessAuditTrail):
         usage = super().get_disk_usage()
         return usage if self._is_supported() else usage._replace(oldest=0)
 
-    def rotate_file_if_started_before(self, moment: int) -> None:
-        """Finish the current audit file if its first record was written before the time ``moment``.
+    def rotate_file_if_old(self, now: int) -> None:
+        """Finish the current audit file if its first record is old.
 
         Does nothing while a writer has the audit trail locked. Raises NotWrittenDown if the file cannot be written.
         """
         with suppress(OperatorError), _lock_directory(self._lock(), patient=False):
-            super().rotate_file_if_started_before(moment)
+            super().rotate_file_if_old(now)
+
+    def remove_oldest_file(self, part: int, digest: bytes) -> None:
+        """Delete the oldest audit file under the lock, so that no writer takes its absence for a break."""
+        with _lock_directory(self._lock(), patient=True):
+            self.breaks.load()
+            super().remove_oldest_file(part, digest)
 
 
 class AuditEventQueue:

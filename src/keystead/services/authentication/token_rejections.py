@@ -23,6 +23,7 @@ _MAX_AUDIT_RECORDS_PER_SECOND: Final = {_PER_SUBJECT_QUOTA_NAME: 1 / 60, _PER_IS
 _BURST_ALLOWANCE_SECONDS: Final = {_PER_SUBJECT_QUOTA_NAME: 300.0, _PER_ISSUER_QUOTA_NAME: 600.0}
 """How many seconds of unused quota can accumulate for a burst of audit records."""
 _MAX_DETAIL_CHARACTERS: Final = 256
+_MAX_REQUEST_DELAY_MS: Final = 300_000
 
 
 class TokenRejectionRecorder:
@@ -32,8 +33,9 @@ class TokenRejectionRecorder:
         """Start with the rate limits' full burst allowance."""
         self._trail = trail
         self._latest_ms = 0
+        self._elapsed_ms = 0
         self._limiter = RequestLimiter(
-            _MAX_AUDIT_RECORDS_PER_SECOND, lambda: self._latest_ms // 1000, _BURST_ALLOWANCE_SECONDS
+            _MAX_AUDIT_RECORDS_PER_SECOND, lambda: self._elapsed_ms // 1000, _BURST_ALLOWANCE_SECONDS
         )
 
     async def record(self, event: IdentityAuditEvent, role: str, rejection: RejectedToken, now: int) -> None:
@@ -42,6 +44,9 @@ class TokenRejectionRecorder:
         The event is silently dropped if the rate limit for its subject or issuer is exceeded, or if the audit trail
         cannot be written.
         """
+        if self._latest_ms - now > _MAX_REQUEST_DELAY_MS:  # the clock was set back
+            self._latest_ms = now
+        self._elapsed_ms += max(now - self._latest_ms, 0)
         self._latest_ms = max(self._latest_ms, now)
         principal = f"{rejection.issuer}|{rejection.subject}"
         details = {name: text[:_MAX_DETAIL_CHARACTERS] for name, text in rejection.details.items()}

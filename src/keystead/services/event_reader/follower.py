@@ -86,16 +86,15 @@ class TrailFollower:
             return True
         if not response.first:
             return False
-        if not response.first <= position.part <= response.newest or not response.content.startswith(overlap):
-            self._restart_indexing(response)
-        elif content := response.content[len(overlap) :]:
+        is_unchanged = response.content.startswith(overlap)
+        if position.part > response.newest or (position.part == response.newest and not is_unchanged):
+            self._restart_indexing(response, response.first)
+        elif is_unchanged and (content := response.content[len(overlap) :]):
             self._index_blocks(response, self._incomplete_block + content)
         elif position.part < response.newest:
-            # Skip the rest of the part, which a crash left partially written.
-            self._position, self._incomplete_block = (
-                TrailPosition(position.part + 1, 0, position.digest),
-                b"",
-            )
+            # Skip what a crash or a break has left. The next header shows whether records are missing.
+            self._position = TrailPosition(max(position.part + 1, response.first), 0, position.digest)
+            self._incomplete_block = b""
         else:
             return False
         return True
@@ -111,11 +110,11 @@ class TrailFollower:
         )
         self._is_indexed = True
 
-    def _restart_indexing(self, response: LiveAuditFileChunk) -> None:
-        """Drop the module's indexed events, and start over at its oldest audit file."""
+    def _restart_indexing(self, response: LiveAuditFileChunk, part: int) -> None:
+        """Drop the module's indexed events, and start over at this audit file."""
         if self._position.part:
             self._report("events_indexed_again", module=response.module.hex(), part=self._position.part)
-        self._position, self._incomplete_block = TrailPosition(response.first, 0, b""), b""
+        self._position, self._incomplete_block = TrailPosition(part, 0, b""), b""
         self._accounts = AccountHashChainTracker(2, {})
         self._index.restart_indexing_for_module(response.module, self._position)
         self._is_indexed = True
@@ -131,7 +130,7 @@ class TrailFollower:
             match block:
                 case ModuleAuditFileHeader():
                     if position.digest not in (b"", block.previous):
-                        self._restart_indexing(response)
+                        self._restart_indexing(response, position.part)  # lookups cannot be verified across a gap
                         return
                     has_earlier = block.uses > 0
                 case HashChainCheckpoint():

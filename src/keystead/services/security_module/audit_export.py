@@ -38,6 +38,7 @@ class AuditExportConnection(ArchiverConnection):
 
     def _read_audit_file(self, part: int, start: int) -> archiving.LiveAuditFileChunk:
         module = self._module
+        module.trail.replace_damaged_open_file()  # or the reader would take it for another trail, and drop its index
         first, newest = module.trail.get_disk_usage().oldest, module.trail.newest_file_number
         is_stored = 0 < first <= part <= newest
         content = module.trail.read_unfinished_file(part, start, archiving.MAX_CHUNK_BYTES) if is_stored else b""

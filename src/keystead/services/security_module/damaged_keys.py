@@ -7,6 +7,8 @@ from collections.abc import Container, Iterable
 
 import msgspec
 
+from keystead.core.audit.blocks import DISCARD_DAMAGE_ACTION
+from keystead.core.audit.unstored_changes import UNCONFIRMED_CODE
 from keystead.core.domain.change_request import DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys.imported import remove_material
@@ -20,6 +22,7 @@ from keystead.core.protocols.module_session.messages import (
 )
 from keystead.errors import RecordError, RetiredKey, StateMismatch
 from keystead.primitives.digest import sha256
+from keystead.services.security_module.approved_changes import record_approved_change
 from keystead.services.security_module.module import SecurityModule
 
 
@@ -70,6 +73,7 @@ def discard_damage_in_key_record(module: SecurityModule, request: DiscardDamage,
                 "the key's metadata is damaged, but the operators approved discarding only some key versions: "
                 "create a new request to discard the whole key"
             )
+        _record_discard(module, request, now)
         return RepairedKeyRecordResponse(None, is_lost=True)
     key, damaged = examined.key, examined.damaged
     # Stops the caller from applying the approval for one key to the record of another.
@@ -88,12 +92,18 @@ def discard_damage_in_key_record(module: SecurityModule, request: DiscardDamage,
         key.metadata, **remove_material(key.metadata, damaged, module.vault.newest_domain_key)
     )
     fields = build_material_digest_fields(remaining, examined.rewrapped)
+    _record_discard(module, request, now)
     module.event_log.log(
         "damage discarded", key=key.metadata.key_id, account=key.metadata.account, versions=" ".join(map(str, damaged))
     )
     return RepairedKeyRecordResponse(
         KeyTransaction((build_next_state(module.vault, key, tokens=examined.rewrapped, removed=damaged, **fields),))
     )
+
+
+def _record_discard(module: SecurityModule, request: DiscardDamage, now: int) -> None:
+    # The coordinator does not report whether it has stored this change.
+    record_approved_change(module, DISCARD_DAMAGE_ACTION, request.key, request.approved, now, UNCONFIRMED_CODE)
 
 
 def _examine_record(module: SecurityModule, record: KeyRecord) -> _DamageReport | None:

@@ -112,7 +112,11 @@ class SecurityModule:
             lambda: self.identity, self.vault, trust_anchors.partners
         )
         self.trail = AuditTrail(
-            host.log, self.identity.signing, self.vault.permitted_level, OPERATIONS_THAT_NEED_CONFIRMATION
+            host.log,
+            self.identity.signing,
+            self.vault.permitted_level,
+            OPERATIONS_THAT_NEED_CONFIRMATION,
+            host.clock.now(),
         )
         self.executor = RequestExecutor(
             self.vault,
@@ -210,12 +214,22 @@ class SecurityModule:
             self.event_log.log_throttled("results of changes not recorded", reason=str(refusal))
 
     def sign_audit_trail(self) -> None:
-        """Sign the audit trail. If the disk fails, log it; the next call tries again."""
+        """Sign and inspect the audit trail. If the disk fails, log it; the next call tries again."""
         try:
             self.trail.sign()
             self.trail_signed_at_ms = self.clock.now()
         except NotWrittenDown as refusal:
             self.event_log.log_throttled("audit trail not signed", reason=str(refusal))
+        self.inspect_audit_trail()
+
+    def inspect_audit_trail(self) -> None:
+        """Look for removed and damaged audit files, and log them."""
+        try:
+            self.trail.inspect()
+        except NotWrittenDown as refusal:
+            self.event_log.log_throttled("audit trail not inspected", reason=str(refusal))
+        if self.trail.breaks.unacknowledged_count:
+            self.event_log.log_throttled("audit trail broken", reason="see keystead audit verify")
 
     def close(self) -> None:
         """Sign the audit trail and wipe the domain keys."""

@@ -29,6 +29,9 @@ def _collect_samples(module: SecurityModule) -> Iterator[Sample]:
     for cache, size in executor.cache_sizes_in_bytes.items():
         yield module_metrics.MODULE_CACHE_BYTES_METRIC.sample(size, cache)
     yield module_metrics.PROTECTED_MEMORY_BYTES_METRIC.sample(get_arena().mapped_bytes)
+    module.inspect_audit_trail()
+    breaks = module.trail.breaks
+    yield common_metrics.AUDIT_TRAIL_BREAKS_METRIC.sample(breaks.unacknowledged_count, breaks.directory_name)
     usage = module.trail.get_disk_usage()
     yield common_metrics.AUDIT_TRAIL_BYTES_METRIC.sample(usage.size)
     yield common_metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(usage.free)

@@ -2,23 +2,20 @@
 
 from typing import Final
 
-from keystead.core.audit import blocks
 from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, DeletedKey, UndeleteKeys
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys import undeletion
 from keystead.core.keys.kmip import list_name_and_owner_index_entries
-from keystead.core.keys.metadata import TOMBSTONE_FORMAT_LEVEL, KeyMetadata
+from keystead.core.keys.metadata import TOMBSTONE_FORMAT_LEVEL
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.keys.states import is_deleted_or_shredded
 from keystead.core.operations.table import UNDELETE_KEY_ACTION
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.proof import CallerClaims
 from keystead.errors import StateMismatch
-from keystead.identifiers import OperatorId
+from keystead.services.security_module.approved_changes import record_approved_change
 from keystead.services.security_module.module import SecurityModule
 
-_ID_BYTES: Final = 16
-_NO_FRONT_END: Final = OperatorId(bytes(_ID_BYTES))
+_TICKET_BYTES: Final = 16
 
 
 def inspect_deletion(module: SecurityModule, request: messages.InspectDeletion, now: int) -> messages.DeletionResponse:
@@ -57,7 +54,9 @@ def undelete_key(module: SecurityModule, request: messages.UndeleteKey, now: int
     undeleted = undeletion.build_undeleted_metadata(metadata, tombstone, request.taken, now)
     change = undeletion.build_undeletion_change(module.vault, key, undeleted, tokens)
 
-    ticket = _record_undeletion(module, metadata, now)
+    block = record_approved_change(module, UNDELETE_KEY_ACTION, metadata.arn, request.approved, now)
+    ticket = module.randomness.generate_bytes(_TICKET_BYTES).hex()
+    module.executor.unconfirmed_changes.await_report(ticket, block)
     signers = [signature.operator.hex() for signature in APPROVED_REQUEST_CODEC.decode(request.approved).signatures]
     module.event_log.log("key undeleted", key=metadata.key_id, account=metadata.account, operators=" ".join(signers))
     return messages.UndeletedKeyResponse(change, ticket)
@@ -69,16 +68,3 @@ def _open_current_record(module: SecurityModule, record: KeyRecord, now: int) ->
     # Stops the repository (T6) from presenting the tombstone from before the owner shredded the key (L3).
     module.executor.reject_outdated_key_record(key.metadata, now)
     return key
-
-
-def _record_undeletion(module: SecurityModule, metadata: KeyMetadata, now: int) -> str:
-    """Write the audit record, and return the ticket with which the caller reports whether it stored the change."""
-    claims = CallerClaims(
-        blocks.QUORUM_PRINCIPAL, metadata.account, metadata.region, UNDELETE_KEY_ACTION, _NO_FRONT_END, {}
-    )
-    record = blocks.AuditRecord(module.randomness.generate_bytes(_ID_BYTES), 0, (0,), ({},), "")
-    block = blocks.RecordBlock(now, (blocks.encode_audited_claims(claims),), (metadata.arn,), (record,))
-    module.trail.record(block)
-    ticket = module.randomness.generate_bytes(_ID_BYTES).hex()
-    module.executor.unconfirmed_changes.await_report(ticket, block)
-    return ticket

@@ -81,6 +81,7 @@ def test_a_truncated_trail_is_detected_through_the_identity_store(shell: Shell) 
     (folder / "1.log").write_bytes(whole[: reader.end])
     assert "cut off: the register of users knows its use 2" in shell("audit", "verify", ending=ExitStatus.FAILED)
     rmtree(folder)
+    next(folder.parent.glob(".*.extent.json")).unlink()
     assert "cut off" in shell("audit", "verify", ending=ExitStatus.FAILED)
     shell("principal", "put", "user/joe")  # as after a restore, which begins another trail
     shell("audit", "verify")

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.audit.trails import AuditFilterOptions, StoredTrail, parse_filter
+from keystead.admin.audit.stored_trail import StoredTrail
+from keystead.admin.audit.trails import AuditFilterOptions, parse_filter
 from keystead.bootstrap.archiver import open_archive
 from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import QuorumRules
@@ -186,6 +187,7 @@ def test_an_intact_audit_trail_passes_verification(shell: Shell) -> None:
         "signed": 4,
         "head": first["head"],
         "trouble": "",
+        "breaks": [],
     }
     assert second["last_part"] == 1
     assert shell("verify").splitlines()[:3] == [
@@ -455,3 +457,33 @@ def test_a_search_warns_of_an_empty_archive(data, tmp_path, capsys, command):
     (tmp_path / "empty").mkdir()
     assert run_cli([*command.split(), "--archive", str(tmp_path / "empty"), "--data", str(data)]) == ExitStatus.DONE
     assert "warning: there is no audit trail in the archive" in capsys.readouterr().err
+
+
+def test_a_pruned_archive_passes_only_when_that_is_allowed(shell, archive):
+    (archive / make_module_identity("module-1").id.hex() / format_audit_file_name(1)).unlink()
+    assert "--allow-missing-start" in shell("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
+    assert "were not verified" in shell("verify", "--archive", str(archive), "--allow-missing-start")
+
+
+def test_the_archived_directories_on_both_sides_of_a_break_are_one_trail(shell, data, tmp_path):
+    local, name, archive = data / "module-1/audit", make_module_identity("module-1").id.hex(), tmp_path / "archive"
+    remove_middle_file(local)
+    archive.mkdir()
+    open_archive(str(archive)).store(name, 1, (local / "1.log").read_bytes())
+    open_archive(str(archive)).store(f"{name}-2", 3, (local / "3.log").read_bytes())
+    shell("verify", "--archive", str(archive), "--allow-missing-start", ending=ExitStatus.FAILED)
+    shell("verify", "--archive", str(archive), "--acknowledge")
+    assert shell.list_shown_requests("--archive", str(archive)) == [1, 2, 3, 4, 7]
+
+
+@pytest.mark.parametrize("wrong_hours", [0, 9000, -9000])
+def test_a_search_reads_only_its_period_even_if_the_clock_was_wrong(tmp_path, wrong_hours):
+    def to_time(hours):
+        return FIXED_NOW_MS + hours * 3_600_000
+
+    for hour in range(1, 21):
+        is_wrong = hour in {10, 11}
+        write_audit_file(tmp_path / "audit", make_audit_block(hour, time=to_time(hour + is_wrong * wrong_hours)))
+    numbers = [entry.number for entry in StoredTrail("", tmp_path / "audit").read_entries(to_time(7), to_time(13))]
+    assert {7, 8, 9, 12, 13} <= set(numbers)
+    assert numbers[-1] == 14

@@ -20,7 +20,7 @@ from keystead.core.audit.reading import TrailReader, can_verify_file_on_its_own,
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.protocols.proof import decode_caller_claims
-from keystead.errors import NeedsHigherLevel, OperatorError
+from keystead.errors import NeedsHigherLevel
 from keystead.identifiers import key_arn
 from tests.simulators.audit_trails import (
     ACCOUNT,
@@ -165,7 +165,7 @@ def test_a_long_account_list_is_not_repeated_in_every_audit_file() -> None:
             make_audit_block(number, keys=(), contexts=(), standing=replace(ROOT_CLAIMS, account=f"{number:012}"))
         )
     for number in range(10):
-        trail.rotate_file_if_started_before(2**53)
+        trail.rotate_file_if_old(2**53)
         trail.record(make_audit_block(number))
     lists = [part for part in log.files if can_verify_file_on_its_own(log.read(part, 0, 4096))]
     assert lists == [1, 2]
@@ -178,5 +178,4 @@ def test_a_long_account_list_is_not_repeated_in_every_audit_file() -> None:
     assert again.is_file_needed_for_restart(12) > again.is_file_needed_for_restart(11)
     assert read(log, 5)[0].accounts[ACCOUNT] == again.get_account_chain_head(ACCOUNT)
     del log.files[12], log.files[6]
-    with pytest.raises(OperatorError, match="audit file 6 cannot be read"):
-        start_audit_trail(log)
+    assert start_audit_trail(log).breaks.unacknowledged_count

@@ -65,7 +65,7 @@ def test_reading_continues_when_an_audit_file_grows(log: MemoryLog) -> None:
 def test_a_torn_block_is_ignored(log: MemoryLog, *, is_length_lost: bool) -> None:
     """Whichever of its sectors a crash left."""
     end = len(log.files[1])
-    trail = AuditTrail(log, SIGNING_KEY)
+    trail = AuditTrail(MemoryLog(log.files), SIGNING_KEY)
     trail.record(make_audit_block(3))
     started = log.files.pop(2)
     log.files[1] += bytes(512) + started[512:1000] if is_length_lost else started[:1000]
@@ -98,7 +98,7 @@ def make_trail_with_long_block(place: int) -> tuple[MemoryLog, int]:
     """Return a trail of two blocks, and the start of the second, which is at this offset in a sector."""
     log, start, filling = MemoryLog(), 0, SECTOR_BYTES
     while start % SECTOR_BYTES != place:
-        log.files.clear()
+        log = MemoryLog()
         AuditTrail(log, SIGNING_KEY).record(make_audit_block(1, contexts=({"": "a" * filling},)))
         start, filling = len(log.files[1]), filling + 1
     log.files[1] += encode_block(

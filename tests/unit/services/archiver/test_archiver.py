@@ -13,7 +13,7 @@ from keystead.core.audit import archiving
 from keystead.core.audit.archiving import verify_audit_file
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
-from keystead.errors import TrailBroken
+from keystead.errors import NotArchived, TrailBroken
 from keystead.host.system import HostDisk
 from keystead.services.archiver.archiver import (
     POLL_INTERVAL_SECONDS,
@@ -221,8 +221,9 @@ def test_a_damaged_audit_file_is_archived_and_later_files_begin_a_new_trail(worl
     world.update(*world.copies)
     assert read_record_numbers(world.list_archived_files()["trail-2"]) == [5, 6, 7]
     world.advance_past_retention()
-    with pytest.raises(TrailBroken, match="audit file 2"):
+    with pytest.raises(NotArchived, match="audit file 2"):
         world.update(world.removal)
+    assert world.removal.blocked_part == 2
     assert sorted(world.module.host.log.files) == [2, 3, 4]
 
 
@@ -345,7 +346,7 @@ def test_destinations_do_not_wait_for_each_other(world: World) -> None:
         await asyncio.sleep(20)
         assert read_record_numbers(world.list_archived_files(1)["trail"]) == [1, 2, 3, 4, 5, 6]
         names = [archive.name for archive in world.archives] + [world.collector.name]
-        assert list(archiver.collect_samples()) == [
+        assert list(archiver.collect_samples())[1:] == [
             UNARCHIVED_AUDIT_FILES_METRIC.sample(count, name) for name, count in zip(names, (3, 0, 3), strict=True)
         ]
         world.module.is_down = True
@@ -358,7 +359,7 @@ def test_destinations_do_not_wait_for_each_other(world: World) -> None:
         running.cancel()
 
     simulate(scenario, 1)
-    assert [sample.value for sample in archiver.collect_samples()] == [0, 0, 0]
+    assert [sample.value for sample in archiver.collect_samples()] == [0, 0, 0, 0]
     assert world.list_archived_files(0).keys() == world.list_archived_files(1).keys() == {"trail"}
     assert (
         read_record_numbers(world.list_archived_files()["trail"])
@@ -418,7 +419,7 @@ def test_an_audit_file_in_the_place_of_another_is_not_acknowledged(world: World)
     world.advance_past_retention()
     first, second, _ = world.list_archived_files()["trail"]
     first.write_bytes(second.read_bytes())
-    with pytest.raises(TrailBroken, match="audit file 1 is missing or damaged"):
+    with pytest.raises(TrailBroken, match="different versions of audit file 1"):
         world.update(world.removal)
 
 
@@ -438,3 +439,30 @@ def test_a_trail_of_another_user_is_left_alone(world: World, monkeypatch: pytest
         set_file_user(os.geteuid())
     former.chmod(0o700)
     assert read_record_numbers(world.list_archived_files()["trail-2"]) == [1, 2, 3, 4, 5, 6]
+
+
+@pytest.mark.parametrize("kept_bytes", [None, 0, 20, 2200])
+def test_archiving_delivery_and_cleanup_go_on_after_a_break(world: World, kept_bytes: int | None) -> None:
+    files = world.module.host.log.files
+    if kept_bytes is None:
+        del files[2]
+    else:
+        del files[2][kept_bytes:]
+    world.update()
+    world.restart()
+    world.advance_past_retention()
+    world.update()
+    archived = world.list_archived_files()
+    assert (list(archived), read_record_numbers(archived["trail-2"])) == (["trail", "trail-2"], [5, 6, 7])
+    assert world.collector.numbers == [1, 2, 5, 6, 7]
+    assert (sorted(files), world.module.host.module.trail.breaks.unacknowledged_count) == ([4], 1)
+
+
+def test_archiving_goes_on_after_a_clock_was_ahead(world: World) -> None:
+    for days in (365, -365):
+        world.module.wait(days * ONE_DAY_MS)
+        world.update(world.copies[0])
+        world.module.use()
+    world.module.wait()
+    world.update(world.copies[0])
+    assert read_record_numbers(world.list_archived_files()["trail"])[-1] == world.module.uses

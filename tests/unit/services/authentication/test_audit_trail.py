@@ -129,12 +129,13 @@ def test_nothing_is_changed_without_space_for_the_audit_trail(clients: IdentityC
 
 
 def test_nothing_is_appended_to_a_tampered_audit_trail(clients: IdentityClients) -> None:
-    """It is evidence. No identities are changed until an operator has moved it."""
+    """It is evidence. Later events go to a new file."""
     root = clients.make_client("iam")
     root.create_user(UserName="bob")
     clients.log.files[1][200] ^= 1
-    with pytest.raises(NotWrittenDown, match=r"was modified|cannot be read"):
-        make_memory_trail(clients.log).record(AUDIT_EVENT)
+    evidence, trail = clients.log.read(1), make_memory_trail(clients.log)
+    trail.record(AUDIT_EVENT)
+    assert (clients.log.read(1), trail.count_unacknowledged_breaks()) == (evidence, 1)
 
 
 def test_the_service_and_commands_write_one_trail() -> None:

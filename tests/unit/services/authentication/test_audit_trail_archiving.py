@@ -13,7 +13,6 @@ from keystead.bootstrap.identity_trail import (
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import TrailReader
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
-from keystead.errors import NotWrittenDown
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.authentication.audit_trail import ArchivableAuditTrail, IdentityAuditTrail
@@ -38,7 +37,7 @@ def archivable_trail(tmp_path: Path) -> ArchivableAuditTrail:
 
 def finish(archived: ArchivableAuditTrail) -> int:
     """Finish the current part; return the number of the last finished one."""
-    archived.rotate_file_if_started_before(HostClock().now() + LATER_TIME_MS)
+    archived.rotate_file_if_old(HostClock().now() + 2 * LATER_TIME_MS)
     return archived.last_finished_file_number
 
 
@@ -48,7 +47,7 @@ def test_an_audit_file_is_finished_while_others_write(
     """They go on in the next one. An empty part is never finished."""
     assert finish(archivable_trail) == 0
     trail.record(AUDIT_EVENT)
-    archivable_trail.rotate_file_if_started_before(HostClock().now() - LATER_TIME_MS)
+    archivable_trail.rotate_file_if_old(HostClock().now())
     assert (archivable_trail.last_finished_file_number, archivable_trail.get_disk_usage().oldest) == (0, 1)
     assert [finish(archivable_trail) for _ in range(3)] == [1, 1, 1]
     trail.record(AUDIT_EVENT)
@@ -96,17 +95,11 @@ def test_nothing_is_archived_before_the_upgrade_is_finished(
     assert (finish(archivable_trail), archivable_trail.get_disk_usage().oldest) == (0, 0)
 
 
-def test_a_trail_can_be_moved_as_a_whole(
-    trail: IdentityAuditTrail, archivable_trail: ArchivableAuditTrail, tmp_path: Path
-) -> None:
-    """That is what an operator does with one that was changed. Without its newest part alone, it gets no more."""
-    folder = tmp_path / format_audit_trail_directory_name(SERVICE.operator.id)
+def test_files_after_a_gap_are_offered_to_the_archiver(trail, archivable_trail, tmp_path):
     trail.record(AUDIT_EVENT)
     finish(archivable_trail)
     trail.record(AUDIT_EVENT)
-    (folder / "2.log").rename(tmp_path / "evidence")
-    with pytest.raises(NotWrittenDown, match="audit file 2 has disappeared"):
-        trail.record(AUDIT_EVENT)
-    folder.rename(tmp_path / "moved")
+    (tmp_path / trail.directory_name / "2.log").unlink()
     trail.record(AUDIT_EVENT)
-    assert len(read_host_audit_trail(tmp_path)[1]) == 1
+    finish(archivable_trail)
+    assert (archivable_trail.last_finished_file_number, archivable_trail.read(2, 0, 1)) == (3, b"")

@@ -10,7 +10,8 @@ from keystead import errors
 from keystead.core.audit.corrections import apply_corrections
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.lookup import list_lookup_attributes
-from keystead.core.audit.reading import TrailReader
+from keystead.core.audit.reading import TrailReader, build_block_of_entry, iter_entries
+from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC
 from keystead.core.keys.metadata import BackingKey
 from keystead.core.keys.undeletion import require_reversible_deletion
 from keystead.core.protocols.module_session.messages import UndeleteKey
@@ -85,6 +86,18 @@ def test_a_repeated_request_changes_nothing_and_the_owner_sees_one_event(key):
     assert {("ResourceName", key.arn), ("ReadOnly", "false"), ("Username", "quorum")} <= list_lookup_attributes(entry)
     event = build_cloudtrail_event(entry)
     assert (event.recipient_account_id, event.user_identity.user_name) == (ACCOUNT, "quorum")
+
+
+def test_the_audit_trail_names_the_approvers_but_a_lookup_does_not(key):
+    key.delete()
+    approved = key.approve()
+    key.undelete(approved)
+    (entry,) = read_undeletions(key)
+    signers = [signature.operator for signature in APPROVED_REQUEST_CODEC.decode(approved).signatures]
+    names = {signer.hex(): key.domain.state.find_operator(signer).name for signer in signers}
+    assert build_cloudtrail_event(entry).additional_event_data.approving_operators == names
+    (looked_up,) = iter_entries(entry.module, build_block_of_entry(entry))
+    assert not build_cloudtrail_event(looked_up).additional_event_data.approving_operators
 
 
 def test_the_audit_trail_shows_an_undeletion_that_was_refused_or_withheld(key):

@@ -22,6 +22,7 @@ from tests.simulators.audit_trails import make_user_claims
 from tests.simulators.event_lookup import ACCOUNT, READER_ADDRESS, SECOND_ACCOUNT, EventLookupHost
 from tests.simulators.loop import simulate
 from tests.simulators.modules import REGION
+from tests.simulators.simulated_host import MemoryLog
 
 
 @pytest.fixture
@@ -273,7 +274,7 @@ def test_the_index_is_kept_when_a_module_begins_a_new_audit_file(lookup, tmp_pat
     key = lookup.create_key()
     for count in (1, 2, 3):
         encrypt(lookup, key, module=1)
-        host.module.trail.rotate_file_if_started_before(lookup.domain.clock.time + 1)  # as when the archiver polls
+        host.module.trail.rotate_file_if_old(2**53)  # as when the archiver polls
         assert lookup.list_event_names() == ["Encrypt"] * count + ["CreateKey"]
     host.log.close()
     assert lookup.reports == []
@@ -359,7 +360,7 @@ def test_archived_events_stay_in_the_index(lookup: EventLookupHost) -> None:
     key = lookup.create_key()
     for _ in range(2):
         encrypt(lookup, key)
-        lookup.hosts["module-1"].module.trail.rotate_file_if_started_before(lookup.domain.clock.time + 1)
+        lookup.hosts["module-1"].module.trail.rotate_file_if_old(2**53)
     encrypt(lookup, key)
     assert lookup.list_event_names() == ["Encrypt"] * 3 + ["CreateKey"]
     log, last = lookup.hosts["module-1"].log, lookup.domain.clock.time
@@ -452,3 +453,35 @@ def test_the_oldest_events_are_removed_first(lookup: EventLookupHost) -> None:
     answer = lookup.look_up()
     assert [one["EventName"] for one in answer["Events"]] == [LOOKUP_EVENTS_OPERATION, "Encrypt"]
     assert answer["CompleteSince"] == (before + 1) / 1000
+
+
+@pytest.mark.parametrize("state", ["indexed", "not indexed", "stopped"])
+def test_lookups_go_on_after_a_break_and_admit_lost_events(lookup, tmp_path, monkeypatch, state):
+    host = lookup.hosts["module-2"]
+    monkeypatch.setattr("tests.simulators.modules.MemoryLog", lambda _: HostLog(tmp_path / "trail"))
+    host.start()
+    lookup.front_ends = lookup.make_front_ends()
+    key = lookup.create_key()
+    encrypt(lookup, key, module=1)
+    host.module.trail.rotate_file_if_old(2**53)
+    encrypt(lookup, key, module=1)
+    lost_at = lookup.domain.clock.time
+    if state != "not indexed":
+        lookup.look_up()
+    (tmp_path / "trail/2.log").unlink()
+    if state == "stopped":
+        host.log.close()
+        host.log = MemoryLog()
+        host.start()
+        lookup.front_ends = lookup.make_front_ends()
+
+    lookup.use("DescribeKey", {"KeyId": key}, key, module=1)
+    answer = lookup.look_up()
+    host.log.close()
+    names = [event["EventName"] for event in answer["Events"]]
+    assert "DescribeKey" in names
+    assert not answer["ModulesAway"]
+    if state == "indexed":
+        assert (names.count("Encrypt"), answer.get("CompleteSince")) == (2, None)
+    else:
+        assert answer["CompleteSince"] > lost_at / 1000

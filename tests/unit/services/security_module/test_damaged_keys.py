@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from keystead.core.audit.events import build_cloudtrail_event
+from keystead.core.audit.reading import TrailReader
 from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys, RetireDomainKey
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.record import KeyRecord
@@ -251,3 +253,11 @@ def test_a_key_without_a_lost_version_can_be_suspended(
     damage_scenario.execute(SUSPEND_KEY_OPERATION, PublicKey=base64.b64encode(load_fixed_public_key()).decode())
     damage_scenario.execute(REINSTATE_KEY_OPERATION, PrivateKey=base64.b64encode(load_fixed_private_key()).decode())
     assert damage_scenario.execute("Decrypt", CiphertextBlob=damage_scenario.blobs[1])["Plaintext"] == PLAINTEXT
+
+
+def test_the_audit_trail_names_who_approved_a_discard() -> None:
+    scenario = DamagedKeyScenario()
+    scenario.discard(scenario.make_approved_request(1))
+    *_, entry = TrailReader().read(scenario.domain.hosts[0].log.read(1))
+    approvers = build_cloudtrail_event(entry).additional_event_data.approving_operators
+    assert (entry.keys, list(approvers.values())) == ((scenario.arn,), ["officer"])

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from keystead import errors
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
-from keystead.core.audit.parameters import encode_parameters
+from keystead.core.audit.parameters import encode_parameters, encode_results
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import AuditDataForBatchItems
 from keystead.core.operations.grant_constraints import get_encryption_context
@@ -57,7 +57,8 @@ def build_audit_block(
         if caller_index is None:
             caller_index = len(callers)
             if is_detailed and request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
-                callers.append(_encode_claims_of_change(request, with_keys))  # not shared, as the parameters differ
+                # Not shared, as the parameters differ.
+                callers.append(_encode_claims_of_change(request, with_keys, outcome))
             else:
                 caller_indexes[shared_claims] = caller_index
                 callers.append(_encode_claims(shared_claims, is_detailed))
@@ -71,9 +72,11 @@ def build_audit_block(
     return RecordBlock(now, tuple(callers), tuple(keys.arns), tuple(uses)) if uses else None
 
 
-def _encode_claims_of_change(request: AuthenticatedRequest, opened: RequestWithDecryptedKeys | WorkItemResult) -> bytes:
+def _encode_claims_of_change(
+    request: AuthenticatedRequest, opened: RequestWithDecryptedKeys | WorkItemResult, outcome: WorkItemResult
+) -> bytes:
     parameters = "" if isinstance(opened, WorkItemResult) else encode_parameters(opened.request)
-    return encode_audited_claims(request.claims, parameters)
+    return encode_audited_claims(request.claims, parameters, encode_results(outcome.body))
 
 
 @cache_results("audited_claims", lambda audited, claims, _: 150 + len(audited) + len(claims))

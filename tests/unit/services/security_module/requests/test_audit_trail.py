@@ -7,7 +7,7 @@ import pytest
 from keystead.core.audit import blocks
 from keystead.core.audit import writing as trail
 from keystead.core.audit.blocks import DIGEST_BYTES, INITIAL_CHAIN_DIGEST, ModuleAuditFileHeader, encode_block
-from keystead.core.audit.reading import AuditEntry, TrailReader
+from keystead.core.audit.reading import AuditEntry, TrailReader, read_header
 from keystead.core.ports import Buffer
 from keystead.core.protocols.module_session.messages import AttachResponse, ErrorResponse
 from keystead.core.protocols.module_session.work import encode_request_frame, pack_requests_into_frame
@@ -200,14 +200,19 @@ def test_a_restart_signs_unsigned_blocks(used_module: UsedModule) -> None:
     assert len(list(used_module.read_entries(reader))) == reader.signed == 1
 
 
-def test_a_changed_trail_stops_the_module(used_module: UsedModule) -> None:
+def assert_new_chain_after(used_module: UsedModule, part: int) -> None:
+    used_module.restart()
+    assert read_header(used_module.log.read(part + 1)).previous == INITIAL_CHAIN_DIGEST
+    assert used_module.host.module.trail.breaks.extent.breaks == ((part, part),)
+
+
+def test_a_changed_file_is_not_continued(used_module: UsedModule) -> None:
     """Only an incomplete last block is accepted."""
     for _ in range(3):
         used_module.send_request()
     changed = used_module.log.files[1].index(used_module.ids[1])
     used_module.log.files[1][changed] ^= 1
-    with pytest.raises(OperatorError, match=r"audit file 1 was modified after record 1"):
-        used_module.restart()
+    assert_new_chain_after(used_module, 1)
 
 
 @pytest.mark.parametrize("part", [1, 2])
@@ -222,14 +227,10 @@ def test_blocks_of_others_are_not_signed(used_module: UsedModule, part: int) -> 
     else:
         begun = ModuleAuditFileHeader(1, public.ed25519, public.mldsa65, 2, 1, reader.digest)
         used_module.log.files[2] = bytearray(encode_block(begun, INITIAL_CHAIN_DIGEST, forger)[0])
-    with pytest.raises(OperatorError, match=rf"audit file {part} was modified"):
-        used_module.restart()
+    assert_new_chain_after(used_module, part)
 
 
 def test_a_trail_of_another_module_stops_the_module(used_module: UsedModule) -> None:
-    """So does a file that is not a trail. The message says what to do."""
-    stranger = UsedModule(1).log.files[1]
-    for content, reason in ((stranger, "a different module"), (b"something", "audit file 1 cannot be read")):
-        used_module.log.files[1] = bytearray(content)
-        with pytest.raises(OperatorError, match=reason):
-            used_module.restart()
+    used_module.log.files[1] = UsedModule(1).log.files[1]
+    with pytest.raises(OperatorError, match="a different module"):
+        used_module.restart()

@@ -132,7 +132,7 @@ def test_a_module_that_crashed_corrects_its_unconfirmed_changes_once(
     front_end.report_change_result(create_key(front_end), "")
     create_key(front_end)
     if starts_new_file:
-        host.module.trail.rotate_file_if_started_before(front_end.domain.clock.time + 1)
+        host.module.trail.rotate_file_if_old(2**53)
         front_end.submit_one("ListKeys", b"{}")
     front_end.domain.clock.time += 10 * CORRECTION_WINDOW_MS
     host.start()

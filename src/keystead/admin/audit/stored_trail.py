@@ -1,0 +1,272 @@
+"""Reads one audit trail from a directory and an archive, and goes on after each break."""
+
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from types import MappingProxyType
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from keystead.core.audit import breaks
+from keystead.core.audit.reading import AuditEntry, Author, TrailReader, derive_writer_id, read_header
+from keystead.core.audit.unstored_changes import CORRECTION_WINDOW_MS, UNCONFIRMED_CODE
+from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
+from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, TrailBroken, UnreachableError
+from keystead.host.service_user import act_as_owner
+from keystead.host.system import HostDisk
+
+_AUDIT_FILE_SUFFIX: Final = ".log"
+_BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
+"""How much of an audit file is read to find its first record."""
+_SAMPLE_DISTANCE_FACTOR: Final = 4
+_INCOMPLETE_LAST_BLOCK_MESSAGE: Final = (
+    "what follows was changed, or the module died while it wrote it and has done nothing since"
+)
+
+ReadAuditFile: TypeAlias = Callable[[int], bytes]
+"""Returns up to the given number of bytes from the start of an audit file, or the whole file for -1."""
+AuditFiles: TypeAlias = Mapping[int, ReadAuditFile]
+
+
+class Break(NamedTuple):
+    """Consecutive audit files that are missing or damaged."""
+
+    first: int
+    last: int
+    description: str
+
+
+class StoredTrail:
+    """One audit trail, read one file at a time to limit memory use."""
+
+    def __init__(
+        self,
+        name: str,
+        directory: Path | None,
+        wanted_digests: Collection[bytes] = (),
+        archived: AuditFiles = MappingProxyType({}),
+    ) -> None:
+        """Create a reader for the files in ``directory`` and ``archived``; raises NotFoundError.
+
+        It records which of the block digests in ``wanted_digests`` occur in the trail.
+        """
+        self.name = name
+        self.extent = breaks.TrailExtent()
+        self.acknowledged = breaks.AcknowledgedBreaks()
+        if directory is not None:
+            with self._convert_errors():
+                self.extent = breaks.read_extent(HostDisk(directory.parent), directory.name)
+                self.acknowledged = breaks.read_acknowledged_breaks(HostDisk(directory.parent), directory.name)
+        self.reader = TrailReader({*wanted_digests, self.extent.end.digest}, changes=OPERATIONS_THAT_NEED_CONFIRMATION)
+        self.first_part = 0
+        """Number of the first audit file that was read."""
+        self.lacks_older_files = False
+        """Whether files that may have records of the requested time have been removed."""
+        self.record_count = 0
+        """Number of audit records that were read."""
+        self.first_time = 0
+        """Time of the first audit record that was read."""
+        self.first_use = 0
+        """Sequence number of that record."""
+        self.lost_digests: dict[bytes, str] = {}
+        """The blocks that the identity store knows and the trail lacks, each with a description."""
+        self.directory = directory
+        self.is_archived = bool(archived)
+        self._archived = archived
+        self._breaks: list[Break] = []
+        self._has_wrong_signer = False
+        self._last_part = 0
+        self._first_unsigned_part = 0
+
+    @property
+    def problem(self) -> str:
+        """The first fault that nobody has acknowledged; empty if there is none."""
+        if self._has_wrong_signer:
+            return "signed by another process than the domain lists"
+        known = self.acknowledged
+        faults = [text for digest, text in self.lost_digests.items() if digest not in known.lost_digests]
+        faults += [text for first, last, text in self._breaks if not breaks.is_covered(first, last, known.files)]
+        return faults[0] if faults else ""
+
+    @property
+    def broken_files(self) -> tuple[breaks.FileRange, ...]:
+        """All files that are known to be missing or damaged, acknowledged or not."""
+        found = [(first, last) for first, last, _ in self._breaks]
+        return breaks.merge_ranges((*found, *self.extent.breaks, *self.acknowledged.files))
+
+    def read_entries(self, since: int = 0, until: int | None = None) -> Iterator[AuditEntry]:
+        """Yield the audit records, skipping files that lie outside a period (milliseconds since the Unix epoch).
+
+        Raises NotFoundError if a file cannot be read, and UnreachableError if the archive cannot be reached.
+        """
+        with self._convert_errors():
+            # The archived copy of a file takes precedence, so that the archive gets verified too.
+            files = {**list_audit_files(self.directory), **self._archived}
+            numbers = sorted(files)
+            readers = [files[number] for number in numbers]
+            older = _count_older_files(readers, since)
+            self.lacks_older_files = bool(numbers) and numbers[0] > 1 and not older
+            for index in range(max(older - 1, 0), len(numbers)):
+                yield from self._read_file(numbers[index], readers[index], is_newest=index == len(numbers) - 1)
+                if until is not None and self.reader.time > until + CORRECTION_WINDOW_MS:
+                    times = [self.reader.time, *_sample_times(readers[index + 1 :])]
+                    if len(times) > 1 and times == sorted(times):  # otherwise the clock may have been ahead
+                        return
+        if self.reader.trailing_bytes:
+            reason = _INCOMPLETE_LAST_BLOCK_MESSAGE if self.reader.is_torn else "what follows was changed"
+            self._add_break(self._last_part, self._last_part, reason)
+
+    def read_entries_with_corrections(self, since: int, until: int | None = None) -> Iterator[AuditEntry]:
+        """Yield the audit records as ``read_entries`` does, and then a correction for each unconfirmed change.
+
+        The module writes these corrections too, but only after a timeout or its next start.
+        """
+        yield from self.read_entries(since, until)
+        for entry in self.reader.unconfirmed.values():
+            use = msgspec.structs.replace(entry.use, code=UNCONFIRMED_CODE)
+            yield msgspec.structs.replace(entry, time=max(entry.time, self.reader.time), use=use)
+
+    def check_signer(self, authors: Collection[Author]) -> None:
+        """Set ``problem`` if the audit trail was signed by a module or service that is not in ``authors``."""
+        if self.reader.module is not None and self.reader.module not in authors:
+            self._has_wrong_signer = True
+
+    def compare_with_extent(self) -> None:
+        """After reading the whole trail, add the breaks that only its writer's extent reveals."""
+        end, missing = self.extent.end, list(self.extent.breaks)
+        if self.directory is None or not end.part:
+            return
+        # The writer may have deleted archived files since this command began.
+        first = breaks.read_extent(HostDisk(self.directory.parent), self.directory.name).first
+        missing.append((first, self.first_part - 1))
+        if end.digest not in self.reader.found and end.part >= first:
+            missing.append((min(max(self._last_part + 1, first), end.part), end.part))
+        for low, high in breaks.merge_ranges(missing):
+            self._breaks.append(Break(low, high, f"broken in part {low}: files were removed, truncated or replaced"))
+
+    def acknowledge_breaks(self) -> None:
+        """Store that an operator knows of the breaks that were found; raises OperatorError."""
+        if self.directory is None or not self.problem:
+            return
+        digests = tuple({*self.acknowledged.lost_digests, *self.lost_digests})
+        self.acknowledged = breaks.AcknowledgedBreaks(self.broken_files, digests)
+        name = breaks.format_file_name(self.directory.name, breaks.ACKNOWLEDGED_FILE_SUFFIX)
+        try:
+            with act_as_owner(self.directory.parent):
+                HostDisk(self.directory.parent).write(name, msgspec.json.encode(self.acknowledged))
+        except OSError as error:
+            raise OperatorError(
+                f"cannot write {self.directory.parent / name}: {error.strerror}",
+                "run the command as the owner of the trail, and check the free disk space",
+            ) from None
+
+    def _read_file(self, number: int, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
+        self.first_part = self.first_part or number
+        previous, self._last_part = self._last_part, number
+        if previous and number > previous + 1:
+            first = previous if self.reader.trailing_bytes and not self.reader.is_torn else previous + 1
+            self._add_break(first, number - 1, f"part {number} follows part {previous}: others are missing")
+        try:
+            content = read(-1)
+            self._compare_header(number, content)
+            for entry in self._read_growing_file(content, read) if is_newest else self.reader.read(content):
+                if not self.record_count:
+                    self.first_time, self.first_use = entry.time, entry.number
+                if not self._first_unsigned_part or entry.number == self.reader.signed + 1:
+                    self._first_unsigned_part = number
+                self.record_count += 1
+                yield entry
+        except Refusal as refusal:
+            self._add_break(number, number, str(refusal))
+
+    def _compare_header(self, number: int, content: bytes) -> None:
+        """Raise Refusal if a file is in the wrong place, and add a break if the previous file does not lead to it."""
+        header = read_header(content)
+        if (self.reader.module or self.extent.author) not in (b"", derive_writer_id(header)):
+            raise TrailBroken("the part is of another module's audit trail")
+        if header.part != number:
+            raise TrailBroken(f"the file of part {number} contains part {header.part}")
+        try:
+            self.reader.require_continuation(header)
+        except TrailBroken as error:
+            self._add_break(number - 1, number - 1, str(error))
+
+    def _read_growing_file(self, content: bytes, read: ReadAuditFile) -> Iterator[AuditEntry]:
+        yield from self.reader.read(content)
+        # The module may still be writing the last block, so read again. If the file stops growing, that write was
+        # interrupted.
+        while self.reader.trailing_bytes:
+            before, content = content, read(-1)
+            if content == before:
+                return
+            yield from self.reader.read_appended(content)
+
+    def _add_break(self, first: int, last: int, reason: str) -> None:
+        # No later signature covers the records before a break, so anyone could have written the unsigned ones.
+        if self._first_unsigned_part and self.reader.signed < self.reader.uses:
+            first = min(first, self._first_unsigned_part)
+        place = f"part {self.reader.part or self.first_part} after use {self.reader.uses}"
+        self._breaks.append(Break(first, last, f"broken in {place}: {reason}"))
+        self._first_unsigned_part = 0
+        self.reader.skip_break()
+
+    @contextmanager
+    def _convert_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise NotFoundError(
+                f"cannot read the audit trail of {self.name}: {error.strerror}",
+                "run the command as the owner of the trail",
+            ) from None
+        except PeerUnavailable as error:
+            raise build_archive_error(error) from None
+
+
+def build_archive_error(error: PeerUnavailable) -> UnreachableError:
+    """Return the error for an archive that does not respond."""
+    return UnreachableError(f"cannot read the archive: {error}", "check its address and your credentials")
+
+
+def list_audit_files(directory: Path | None) -> dict[int, ReadAuditFile]:
+    """Map the number of each audit file in a directory to a function that reads the file.
+
+    The result is empty if the directory does not exist.
+    """
+    if directory is None or not directory.is_dir():
+        return {}
+    files = (path for path in directory.iterdir() if path.suffix == _AUDIT_FILE_SUFFIX and path.stem.isdecimal())
+    return {int(path.stem): partial(_read_file, path) for path in files}
+
+
+def _read_file(path: Path, size: int) -> bytes:
+    with path.open("rb") as file:
+        return file.read(size)
+
+
+def _count_older_files(files: Sequence[ReadAuditFile], since: int) -> int:
+    """Return how many files at the start of a trail begin before the time ``since``."""
+    if not since:
+        return 0
+    count = bisect_left(files, 1, key=lambda read: (_read_first_time(read) or since) >= since)
+    times = _sample_times(files[:count][::-1])
+    return count if max(times, default=0) < since else 0  # the clock was set back
+
+
+def _sample_times(files: Sequence[ReadAuditFile]) -> list[int]:
+    """Return the first times of a few files at growing distances, which reveal a clock that has jumped."""
+    indexes = [0] if files else []
+    while indexes and indexes[-1] < len(files) - 1:
+        indexes.append(min(max(indexes[-1], 1) * _SAMPLE_DISTANCE_FACTOR, len(files) - 1))
+    return [time for index in indexes if (time := _read_first_time(files[index]))]
+
+
+def _read_first_time(read: ReadAuditFile) -> int:
+    """Return the time of an audit file's first record; 0 if the file does not begin with one."""
+    with suppress(Refusal):
+        for entry in TrailReader().read(read(_BYTES_TO_READ_FOR_FIRST_RECORD)):
+            return entry.time
+    return 0
