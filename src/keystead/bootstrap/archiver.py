@@ -22,6 +22,7 @@ from keystead.host.config.toml_io import load
 from keystead.host.optional_packages import format_install_command
 from keystead.host.pem_files import load_certificate_chain, open_pem_file
 from keystead.host.system import HostClock, HostDisk
+from keystead.host.volume_monitor import VolumeMonitor
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.tls import create_client_context
 from keystead.services.archiver.archiver import Archiver
@@ -59,11 +60,16 @@ def serve(config: Path) -> int:
 
 
 async def _serve(configuration: AuditConfiguration, archiver: Archiver) -> None:
+    volumes = [VolumeMonitor(Path(path), HostClock()) for path in configuration.destinations if "://" not in path]
+
     async def monitoring_report() -> MonitoringReport:
-        return MonitoringReport("", tuple(archiver.collect_samples()))
+        # Two archives may be on one volume.
+        unique = {(sample.metric, sample.labels): sample for volume in volumes for sample in volume.last_samples}
+        return MonitoringReport("", (*archiver.collect_samples(), *unique.values()))
 
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(MAX_DESTINATION_THREADS))
     archiver_task = asyncio.create_task(archiver.run())
+    polling = [asyncio.create_task(volume.poll_in_thread()) for volume in volumes]
     stopped = asyncio.create_task(wait_for_stop_signal())
     group = configuration.group_may_connect
     async with serve_monitoring(
@@ -72,7 +78,8 @@ async def _serve(configuration: AuditConfiguration, archiver: Archiver) -> None:
         await asyncio.wait((archiver_task, stopped), return_when=asyncio.FIRST_COMPLETED)
     if archiver_task.done():
         archiver_task.result()
-    archiver_task.cancel()
+    for task in (archiver_task, *polling):
+        task.cancel()
 
 
 def open_destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archive], Sequence[SyslogCollector]]:

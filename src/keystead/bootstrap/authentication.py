@@ -26,6 +26,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import cores, service_names, system
 from keystead.host.config import other_hosts, schema
+from keystead.host.volume_monitor import VolumeMonitor
 from keystead.identifiers import Region
 from keystead.persistence.domain.domain_directory import (
     DomainDirectory,
@@ -132,6 +133,7 @@ class _AuthenticationProcess:
         self._vouching = CachingMacKeyProvider(self._sessions)
 
         directory = Path(configuration.directory)
+        self._volume = VolumeMonitor(directory, self._clock, self._measure_expiring_trail)
         self._file_cache, self._snapshots = StoreFileCache(directory), IdentityStoreCache()
         disk = DiskWithIdentityStoreCache(self._file_cache)
         self._credentials = CredentialStore(disk, self._randomness, self._snapshots, self._file_cache.read_file_version)
@@ -195,6 +197,7 @@ class _AuthenticationProcess:
                     number=process_number,
                 ),
             ):
+                self._volume.poll()
                 await wait_for_stop_signal()
             await listener.close()
             for task in running:
@@ -305,6 +308,9 @@ class _AuthenticationProcess:
             peers = _create_peer_clients(self._config_path, self._identity, self._first_domain)
             yield run_on_own_thread(partial(self._sharing.run, self._configuration.register, peers))
 
+    def _measure_expiring_trail(self) -> int:
+        return self._archived_trail.get_disk_usage().size if self._configuration.limits_audit_trail else 0
+
     async def _build_monitoring_report(self) -> MonitoringReport:
         unserved = [region for region, session in self._sessions.items() if session.current_session is None]
         problem = f"no module of {', '.join(unserved)} has granted a session" if unserved else ""
@@ -319,6 +325,7 @@ class _AuthenticationProcess:
             common_metrics.AUDIT_TRAIL_BREAKS_METRIC.sample(breaks, self._trail.directory_name),
             common_metrics.AUDIT_TRAIL_BYTES_METRIC.sample(trail_usage.size),
             common_metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(trail_usage.free),
+            *self._volume.collect_samples(),
             metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(self._credentials.has_rotatable_keys),
             metrics.IDENTITY_STORE_ROLLBACKS_METRIC.sample(self._sharing.rollback_count),
             metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(self._sharing.lacks_key),

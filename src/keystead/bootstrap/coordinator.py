@@ -27,6 +27,7 @@ from keystead.host.config.other_hosts import load_config_with_peer_addresses
 from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
+from keystead.host.volume_monitor import VolumeMonitor
 from keystead.identifiers import DomainId
 from keystead.persistence import schema
 from keystead.persistence.database import Database
@@ -185,8 +186,15 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         )
     )
     stopped = asyncio.create_task(wait_for_stop_signal())
+    volume = VolumeMonitor(Path(configuration.domain_directory), HostClock())
+    volume.poll()
     monitored = MonitoredComponents(
-        sample_sources=[journal.collect_samples, rollbacks.collect_samples, backup.collect_samples]
+        sample_sources=[
+            journal.collect_samples,
+            rollbacks.collect_samples,
+            backup.collect_samples,
+            volume.collect_samples,
+        ]
     )
 
     def get_leader_address() -> str | None:

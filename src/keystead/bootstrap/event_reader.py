@@ -3,6 +3,7 @@
 import asyncio
 import os
 import sqlite3
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -18,6 +19,7 @@ from keystead.host.config.schema import EventsConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
+from keystead.host.volume_monitor import VolumeMonitor
 from keystead.persistence.domain.domain_directory import DomainDirectory, poll_for_new_domain_tokens
 from keystead.persistence.events.event_index import EventIndex
 from keystead.primitives.process_hardening import harden_process
@@ -63,11 +65,19 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
         partial(log.log_throttled, "warning"),
     )
 
+    def measure_index() -> int:
+        with suppress(sqlite3.Error):  # the reader reports a failing index
+            return index.get_disk_usage().size
+        return 0
+
+    volume = VolumeMonitor(Path(configuration.directory), clock, measure_index)
+    volume.poll()
+
     def log_rejection(error: Exception) -> None:
         log.log_throttled("warning", "lookup_refused", kind=type(error).__name__)
 
     async def monitoring_report() -> MonitoringReport:
-        return MonitoringReport("", tuple(reader.collect_samples()))
+        return MonitoringReport("", (*reader.collect_samples(), *volume.collect_samples()))
 
     group, port = configuration.group_may_connect, configuration.metrics_port
     async with (

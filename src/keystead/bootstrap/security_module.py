@@ -37,6 +37,7 @@ from keystead.host.config.module_schema import (
 from keystead.host.config.toml_io import load
 from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostClock, HostDisk, HostLog
+from keystead.host.volume_monitor import VolumeMonitor
 from keystead.identifiers import DomainId
 from keystead.primitives import process_hardening, self_test
 from keystead.primitives.randomness import SystemRandomness
@@ -100,10 +101,16 @@ async def _serve(
     )
     module: SecurityModule | None = None
 
+    def measure_expiring_trail() -> int:
+        return module.trail.get_disk_usage().size if module and configuration.limits_audit_trail else 0
+
+    volume = VolumeMonitor(Path(configuration.directory), clock, measure_expiring_trail)
+
     async def monitoring_report() -> MonitoringReport:
         if module is None:
             return MonitoringReport("the module waits for its root secret", ())
-        return monitoring.build_report(module)
+        report = monitoring.build_report(module)
+        return MonitoringReport(report.problem, (*report.samples, *volume.collect_samples()))
 
     group = configuration.group_may_connect
     async with (
@@ -116,6 +123,7 @@ async def _serve(
         rsa_keys = RsaKeyPool(KeyGenerationThread(), KeyGenerationThread(ON_DEMAND_THREAD_NICENESS))
         module = SecurityModule(state_store, pin, host, event_log, rsa_keys, trust_anchors)
         module.resume()
+        volume.poll()
         started = partial(
             event_log.log,
             "module started",

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from keystead.core import common_metrics, module_metrics
+from keystead.core import common_metrics, disk_growth, module_metrics
 from keystead.core.common_metrics import (
     Metric,
     Sample,
@@ -131,6 +131,9 @@ TAMPERED_KEY_RECORDS_METRIC: Final = _define_coordinator_metric(
     "keystead_records_altered",
     "Requests that this member has rejected since it started because a key record was tampered with",
     "member",
+)
+TAMPER_ALARM_AGE_METRIC: Final = _define_coordinator_metric(
+    "gauge", "keystead_records_altered_age_seconds", "Time since that number last rose; absent while it is 0", "member"
 )
 
 
@@ -317,7 +320,12 @@ HOST_TIME_METRIC: Final = _define_link_metric("gauge", "keystead_host_time_secon
 
 METRICS: Final[dict[str, Metric]] = {
     metric.name: metric
-    for metric in (*vars(common_metrics).values(), *vars(module_metrics).values(), *globals().values())
+    for metric in (
+        *vars(common_metrics).values(),
+        *vars(disk_growth).values(),
+        *vars(module_metrics).values(),
+        *globals().values(),
+    )
     if isinstance(metric, Metric)
 }
 """Every metric by its name, in the order of the reference page. Define new ones above this list."""

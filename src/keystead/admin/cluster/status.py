@@ -14,7 +14,7 @@ from keystead.admin.cluster.endpoints import Server, build_endpoint, read_server
 from keystead.admin.cluster.kubectl import Cluster, Pod
 from keystead.admin.cluster.pipe import Message
 from keystead.admin.cluster.pod_facts import FactsRequest, PodFacts
-from keystead.admin.status import facts, judging
+from keystead.admin.status import facts, judging, volumes
 from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import StatusReport
 from keystead.backup.full.create import require_installation
@@ -106,8 +106,14 @@ def _merge_services(request: StatusRequest) -> facts.ServiceFacts:
         identity_components=checks.get(service_names.IDENTITY_SERVICE, {}),
         processes=processes,
         unarchived_files=request.unarchived_files,
+        volumes=[volume for pod, found in request.pods for volume in _list_pod_volumes(pod, found)],
         broken_trails=dict(_find_broken_trails(request)),
     )
+
+
+def _list_pod_volumes(pod: Pod, found: PodFacts) -> list[volumes.VolumeReport]:
+    samples = {service: report.samples for service, report in found.reports.items() if report is not None}
+    return [replace(volume, name=pod.name) for volume in volumes.list_volumes(samples)]
 
 
 def _find_broken_trails(request: StatusRequest) -> Iterator[tuple[str, str]]:

@@ -1,7 +1,7 @@
 """Collects what ``keystead status`` needs from the services, the database and the files of a host."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import chdir, suppress
 from pathlib import Path
 from typing import Final
@@ -21,9 +21,10 @@ from keystead.admin.status.differing_hosts import compare_with_hosts
 from keystead.admin.status.erasures import ErasuresReport, check_erasures
 from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import HostReport
+from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, list_volumes
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
-from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC
+from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC, Sample
 from keystead.core.domain.state import DomainState
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
@@ -39,6 +40,7 @@ from keystead.host.endpoint import (
 )
 from keystead.host.setup_record import read_setup_record
 from keystead.host.system import HostClock
+from keystead.host.volume_monitor import VolumeMonitor
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_command, format_time
 from keystead.persistence import emergency_switch
@@ -96,6 +98,7 @@ class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The number of audit files that each lagging archive or log collector lacks."""
     broken_trails: Mapping[str, str] = {}
     """For each service or pod whose audit trail has an unacknowledged break, the command that verifies the trail."""
+    volumes: list[VolumeReport] = []
 
     @property
     def is_serving(self) -> bool:
@@ -260,9 +263,28 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
         format_levels=await query_format_levels(),
         slow=_find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0),
         silent=[name for name in first if first[name] is None and is_listening(_find_monitoring_address(name))],
+        volumes=await _query_volumes(first),
         broken_trails={name: verify_command for name in first if list_broken_trails(first[name])},
         unarchived_files=await _count_unarchived_files(first[service_names.AUDIT_ARCHIVER_SERVICE]),
     )
+
+
+async def _query_volumes(reports: Mapping[str, MonitoringReport | None]) -> list[VolumeReport]:
+    """Return the volumes of the whole host, given the reports of the working directory's region."""
+    here = Path.cwd()
+    main = data_directory.find_shared_services_directory(here)
+    # This reading needs no service, and none may be able to start on a full disk.
+    samples: dict[str, Iterable[Sample]] = {str(main): VolumeMonitor(main, HostClock()).collect_samples()}
+    further = data_directory.DataDirectory(main).list_additional_regions()
+    for directory in (main, *(main / data_directory.REGIONS_DIRECTORY / region for region in further)):
+        with chdir(directory):
+            names = (*service_names.read_module_list(Path()), *_QUERIED_SERVICES)
+            found = reports if directory == here else {name: await _query_first_process(name) for name in names}
+        for name, report in found.items():
+            label = ARCHIVE_VOLUME_NAME if name == service_names.AUDIT_ARCHIVER_SERVICE else str(directory / name)
+            if report is not None:
+                samples[label] = report.samples
+    return list_volumes(samples)
 
 
 async def _query_components(endpoint: Endpoint, service_url: str) -> Mapping[str, bool]:

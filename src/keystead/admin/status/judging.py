@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from keystead.admin.backup.status import automatic_status, other_hosts
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository import clock
-from keystead.admin.status import database_servers, differing_hosts, next_steps, service_warnings
+from keystead.admin.status import database_servers, differing_hosts, next_steps, service_warnings, volumes
 from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
 from keystead.admin.status.next_steps import Problem
@@ -52,6 +52,7 @@ def build_report(facts: HostFacts) -> StatusReport:
         not_backed_up=facts.backups.uncovered,
         lacks_own_backups=_lacks_own_backups(facts),
         erasures=facts.erasures,
+        volumes=services.volumes,
     )
 
 
@@ -110,6 +111,9 @@ def _find_problems(facts: HostFacts) -> Iterator[Problem]:
     if facts.emergency_mode_until:  # the missing primary is reported with the mode
         components.pop("primary", None)
     disconnected = [host.name for host in services.hosts if not host.connected]
+    yield from volumes.find_space_problems(services.volumes)
+    if any(volume.is_full and volume.name != volumes.ARCHIVE_VOLUME_NAME for volume in services.volumes):
+        components.pop("modules", None)  # they answer, but cannot write their audit trails
     yield from facts.unit_problems
     yield from next_steps.find_problems(
         components, services.domain, facts.data, facts.endpoint.isolation, disconnected, services.slow

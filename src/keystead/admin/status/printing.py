@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.status import automatic_status, continuous_status, full_status
-from keystead.admin.status import database_servers, journal_reach
+from keystead.admin.status import database_servers, journal_reach, volumes
 from keystead.admin.status.erasures import describe_erasures
 from keystead.admin.status.report import StatusReport
 from keystead.host import data_directory, manual, terminal
@@ -40,6 +40,7 @@ def print_status(report: StatusReport, data: Path) -> None:
     if report.database:
         console.print(f"database   {database_servers.format_summary(report.database_servers) or report.database}")
     _print_keys_and_backups(report)
+    _print_volumes(report)
     if report.domain is None:
         console.print("domain     unknown: the coordinator does not respond")
         _print_advice(report)
@@ -102,6 +103,11 @@ def _print_keys_and_backups(report: StatusReport) -> None:
         console.print(f"           {automatic_status.describe_recipients(report.automatic_backup)}")
     if report.backup is not None or report.automatic_backup is not None:
         console.print(f"           not in these backups: {', '.join(report.not_backed_up)}")
+
+
+def _print_volumes(report: StatusReport) -> None:
+    for volume in report.volumes:
+        create_console().print(f"space      {volume.name}: {volumes.describe_space(volume)}")
 
 
 def _print_advice(report: StatusReport) -> None:

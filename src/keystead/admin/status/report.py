@@ -8,6 +8,7 @@ from keystead.admin.status import journal_reach, readiness
 from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.erasures import ErasuresReport
 from keystead.admin.status.next_steps import Problem
+from keystead.admin.status.volumes import VolumeReport
 
 
 class DomainReport(msgspec.Struct, frozen=True):
@@ -82,5 +83,6 @@ class StatusReport(msgspec.Struct, frozen=True):
     """Whether ``backup`` is that of another host, and this one takes none."""
     erasures: ErasuresReport | None = None
     """None while keys cannot be used."""
+    volumes: list[VolumeReport] = []
     failed_checks: list[str] | None = None
     """Every reason why ``--check`` fails; None without that option."""

@@ -3,8 +3,9 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from keystead.admin.backup.status.automatic_status import MAX_BACKUP_AGE_MS
 from keystead.admin.kmip import status as kmip_status
-from keystead.admin.status.facts import HostFacts
+from keystead.admin.status.facts import HostFacts, read_values
 from keystead.core import metrics
 from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC
@@ -25,6 +26,7 @@ _SECONDS_PER_DAY: Final = 86_400
 _CERTIFICATE_WARNING_SECONDS: Final = 14 * _SECONDS_PER_DAY
 """Warn this long before a certificate expires, as the Prometheus rules do."""
 _MAX_EVENT_LAG_SECONDS: Final = 600
+_TAMPER_ALARM_SECONDS: Final = 600
 
 
 def find_faults(facts: HostFacts) -> Iterator[str]:
@@ -42,6 +44,7 @@ def find_faults(facts: HostFacts) -> Iterator[str]:
         yield from kmip_status.find_service_warnings(report, now)
     for report in services.list_reports(service_names.STORAGE_SERVICE):
         yield from _find_storage_warnings(report)
+    yield from _find_coordinator_warnings(facts)
     for reports in services.processes.values():
         if any(reports.values()):  # there is none if this user may not connect
             yield from find_process_warnings(reports)
@@ -75,6 +78,26 @@ def find_blind_spots(facts: HostFacts) -> Iterator[str]:
                 "this host may not notice lost changes: "
                 "look for journal_not_copied or keys_not_compared in the coordinator's log"
             )
+
+
+def _find_coordinator_warnings(facts: HostFacts) -> Iterator[str]:
+    """Yield the critical alerts that only the coordinator's metrics show."""
+    report = facts.services.get_report(service_names.COORDINATOR_SERVICE)
+    if report is None:
+        return
+    for member, age in read_values(report, metrics.TAMPER_ALARM_AGE_METRIC.name).items():
+        if age < _TAMPER_ALARM_SECONDS:
+            yield (
+                f"{member} has refused an altered or rolled-back key record within the last ten minutes: "
+                "find out who wrote to the database (docs/how-to/health-and-metrics.md)"
+            )
+    if facts.backups.problems:  # these are more specific
+        return
+    tested = report.get_timestamp(metrics.BACKUP_TEST_TIME_METRIC)
+    if metrics.FULL_BACKUP_FAILING_METRIC.sample(1) in report.samples:
+        yield "automatic full backups are failing: read the coordinator's log"
+    elif tested is not None and facts.now - tested * 1000 > MAX_BACKUP_AGE_MS:
+        yield f"no backup has passed its test within two days; next: {facts.backups.next_step}"
 
 
 def _find_audit_warnings(facts: HostFacts) -> Iterator[str]:

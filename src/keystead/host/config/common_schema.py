@@ -39,3 +39,8 @@ class AuditTrailConfiguration(CachingServiceConfiguration, frozen=True, forbid_u
     """Days for which archived audit files stay on this disk."""
     audit_share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.5
     """Maximum size of the trail, as a fraction of its size plus free space; above it, archived files expire earlier."""
+
+    @property
+    def limits_audit_trail(self) -> bool:
+        """Whether audit files are deleted before they fill the disk."""
+        return bool(self.archiver) and self.audit_share < 1

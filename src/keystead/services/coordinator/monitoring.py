@@ -132,11 +132,13 @@ def log_and_post_to_webhooks(
 class DomainMetrics:
     """The metrics of the domain and its members. Owned by the event loop."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Clock) -> None:
         """Start without samples."""
+        self._clock = clock
         self._status: DomainStatus | None = None
         self._delayed = False
         self._altered: dict[str, int] = {}
+        self._altered_at: dict[str, float] = {}
 
     def observe(self, status: DomainStatus, delayed: OverdueDomainChangeNotice | None) -> None:
         """Update the metrics of the domain and its members."""
@@ -144,6 +146,8 @@ class DomainMetrics:
 
     def set_rejected_request_count(self, member: str, refused: int) -> None:
         """Set how many requests a member has rejected because of altered records."""
+        if refused != self._altered.get(member):
+            self._altered_at[member] = self._clock.monotonic()
         self._altered[member] = refused
 
     def collect_samples(self) -> Iterator[Sample]:
@@ -159,6 +163,9 @@ class DomainMetrics:
                 yield metrics.MODULE_DELAYS_DOMAIN_CHANGE_METRIC.sample(module.waited_for, module.name)
                 yield metrics.SECURITY_MODULE_REACHABLE_METRIC.sample(module.reachable, module.name)
                 yield metrics.TAMPERED_KEY_RECORDS_METRIC.sample(self._altered.get(module.name, 0), module.name)
+                if self._altered.get(module.name):
+                    age = self._clock.monotonic() - self._altered_at[module.name]
+                    yield metrics.TAMPER_ALARM_AGE_METRIC.sample(age, module.name)
 
 
 class DomainMonitor:
@@ -175,7 +182,7 @@ class DomainMonitor:
     ) -> None:
         """An installation counts as delayed after ``delay_threshold_ms``."""
         self._webhooks = webhooks
-        self._metrics = DomainMetrics()
+        self._metrics = DomainMetrics(clock)
         self.samples = self._metrics.collect_samples
         """Returns the metrics of the domain."""
         notify = partial(log_and_post_to_webhooks, report=report, webhooks=webhooks)

@@ -1,5 +1,6 @@
 """What fails ``keystead status --check`` on a host that still serves keys."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from keystead.admin.status.judging import build_report, list_failed_checks
 from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.readiness import MissingItem
 from keystead.admin.status.report import HostReport
+from keystead.admin.status.volumes import VolumeReport
 from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.stream_reports import StreamReport
@@ -67,6 +69,14 @@ DECAYED = {
     "KMIP service has expired": with_report("kmip", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
     "may not notice lost changes": with_report("coordinator", metrics.JOURNAL_COPY_FAILING_METRIC.sample(1)),
     "newest events": with_report("events", metrics.EVENT_INDEX_LAG_METRIC.sample(601)),
+    "refused an altered": with_report("coordinator", metrics.TAMPER_ALARM_AGE_METRIC.sample(599, "module-1")),
+    "full backups are failing": with_report("coordinator", metrics.FULL_BACKUP_FAILING_METRIC.sample(1)),
+    "passed its test": replace(
+        with_report("coordinator", metrics.BACKUP_TEST_TIME_METRIC.sample(0, "proved")),
+        now=3 * DAY_MS,
+        database=DatabaseFacts(keys=1, last_backup=BackupReport(3 * DAY_MS, restorable=True, has_root_secrets=True)),
+    ),
+    "low on space": replace(SOUND, services=replace(SOUND.services, volumes=[VolumeReport("data", 10**9, 10**8)])),
     "host grow": replace(SOUND, is_growing=True),
     "too full": replace(SOUND, full_object_store=Path("objects")),
 }
@@ -77,6 +87,20 @@ def test_decay_fails_the_check_although_keys_can_be_used(reason: str) -> None:
     (failure,) = list_failed_checks(DECAYED[reason])
     assert reason in failure
     assert build_report(DECAYED[reason]).healthy
+
+
+def test_a_full_disk_is_named_instead_of_the_modules():
+    components = {"modules": False, "repository": True}
+    services = replace(SOUND.services, components=components, volumes=[VolumeReport("data", 10**9, 4096)])
+    (problem,) = build_report(replace(SOUND, services=services)).problems
+    assert "the disk of data is full" in problem.what
+
+
+def test_the_reference_says_how_the_check_covers_each_critical_alert():
+    root = Path(__file__).parents[4]
+    alerts = (root / "deploy/prometheus/keystead.rules.yml").read_text().split("- alert: ")[1:]
+    critical = {alert.split()[0] for alert in alerts if "severity: critical" in alert}
+    assert critical == set(re.findall(r"`(Keystead\w+)`", (root / "docs/reference/status-check.md").read_text()))
 
 
 def test_recommendations_and_pending_erasures_pass_the_check() -> None:

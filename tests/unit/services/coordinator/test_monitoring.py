@@ -17,6 +17,7 @@ from keystead.services.coordinator.monitoring import (
     create_webhooks,
     log_and_post_to_webhooks,
 )
+from tests.simulators.simulated_host import SettableClock
 
 MEMBERS = (
     ModuleStatus(ModuleId(bytes(16)), "module-1", reachable=True),
@@ -28,11 +29,15 @@ STATUS = DomainStatus(DomainId(bytes(32)), 3, bytes(32), 4, "accepted", MEMBERS,
 
 def test_metrics_show_the_installed_version_and_pending_members() -> None:
     """Members alone have samples, as long as they are members."""
-    metrics = DomainMetrics()
+    clock = SettableClock()
+    metrics = DomainMetrics(clock)
     assert not read_samples(metrics)
     metrics.observe(STATUS, detect_overdue_domain_change(STATUS, 1, 0))
     metrics.set_rejected_request_count("module-1", 2)
+    clock.time += 5000
+    metrics.set_rejected_request_count("module-1", 2)
     assert read_samples(metrics) == {
+        ("keystead_records_altered_age_seconds", "module-1"): 5,
         ("keystead_domain_version",): 3,
         ("keystead_installation_version",): 4,
         ("keystead_installation_delayed",): 1,
@@ -45,6 +50,7 @@ def test_metrics_show_the_installed_version_and_pending_members() -> None:
     }
     metrics.observe(msgspec.structs.replace(STATUS, in_flight=None, modules=MEMBERS[:1]), None)
     assert read_samples(metrics) == {
+        ("keystead_records_altered_age_seconds", "module-1"): 5,
         ("keystead_domain_version",): 3,
         ("keystead_installation_version",): 0,
         ("keystead_installation_delayed",): 0,
