@@ -56,7 +56,7 @@ def test_nothing_is_destroyed_until_the_operator_confirms_the_clock(tmp_path):
         needed, blob = create_key_with_rule(service)
         unneeded, _ = create_key_with_rule(service)
         run(data, "backup", "setup", "--to", target, "--recovery-key", tmp_path / "recovery.key", "--keep", 1)
-    backups, audit_files = list(target.glob("*/*.age")), list(data.glob("module-*/audit/1.log"))
+    backups = list(target.glob("*/*.age"))
 
     with running_ahead(data, 365, *options) as service:
         assert get_outcome(service.create_client().encrypt, KeyId=needed, Plaintext=b"x") == "NotFoundException"
@@ -78,7 +78,8 @@ def test_nothing_is_destroyed_until_the_operator_confirms_the_clock(tmp_path):
         assert result.returncode == ExitStatus.DONE, result.stderr
         wait_until(lambda: f"held: {unneeded};" in find_hold(data))
         run(data, "backup", "now")
-        assert all(file.exists() for file in backups + audit_files)
+        assert all(file.exists() for file in backups)
+        assert "archived part removed" not in service.read_logs()
         assert "keys_ended" not in service.read_logs()
 
         assert run_keystead_command(*confirm, "--yes").returncode == ExitStatus.DONE
@@ -89,7 +90,7 @@ def test_nothing_is_destroyed_until_the_operator_confirms_the_clock(tmp_path):
         assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"
         run(data, "backup", "now")
         wait_until(lambda: not any(file.exists() for file in backups))
-        wait_until(lambda: not all(file.exists() for file in audit_files))
+        wait_until(lambda: "archived part removed" in service.read_logs())
 
         restored = tmp_path / "restored"
         run(restored, "restore", "--from", target, "--recovery-key", tmp_path / "recovery.key")

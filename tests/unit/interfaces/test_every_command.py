@@ -180,6 +180,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "shred receipt": (("00000000-0000-4000-8000-000000000000", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "shred verify": (("none.receipt", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "repository move": (("postgresql://localhost/keys", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "repository confirm-clock": (("--yes", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "repository losses": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "repository recover": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "repository accept-loss": (("--yes", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),

@@ -11,6 +11,8 @@ from keystead.core.domain import change_request
 from keystead.core.keys.attachments import KeyGrant, encode_grants
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction
 from keystead.errors import ChangesStopped, ConflictError, InstallationDenied, KeyRolledBack, RepositoryUnavailable
+from keystead.host.retention_clock import RetentionClock
+from keystead.host.system import HostDisk
 from keystead.persistence.engines import engine
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
@@ -488,5 +490,19 @@ def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(clu
         entries = [entry async for entry in cluster.journal.read_newest_first()]
         assert all(entry.hash == journal.hash_entry(entry) for entry in entries)
         assert [entry.previous for entry in entries] == [*(entry.hash for entry in entries[1:]), b""]
+
+    cluster_runner(script)
+
+
+def test_a_jump_of_the_clock_prunes_nothing(cluster_runner, tmp_path):
+    async def script(cluster):
+        retention = RetentionClock(HostDisk(tmp_path), cluster.clock, cluster.clock.now())
+        for key_id in (KEY, OTHER):
+            await cluster.create(key_id)
+            await cluster.catch_up()
+        cluster.clock.time += 2 * journal.RETENTION_MS
+        assert not await cluster.journal.prune(cluster.clock.now(), measure_age=retention.measure_age)
+        retention.confirm()
+        assert await cluster.journal.prune(cluster.clock.now(), measure_age=retention.measure_age)
 
     cluster_runner(script)

@@ -9,6 +9,7 @@ from keystead.core.domain.change_request import AddDomainKey, DomainChange, Rein
 from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import RetiredKey
 from keystead.identifiers import DomainKeyId
+from tests.simulators.deleted_keys import OwnedKey
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
 
@@ -73,3 +74,13 @@ def _reconnect_front_end(front_end: FrontEnd) -> FrontEnd:
     renewed = FrontEnd(front_end.domain)
     renewed.records = front_end.records
     return renewed
+
+
+def test_a_retirement_by_a_clock_that_was_ahead_starts_again_with_the_next_token() -> None:
+    key = OwnedKey()
+    key.pass_days(365)
+    old = key.retire_domain_key()
+    key.pass_days(-365)
+    key.domain.change(AddDomainKey())
+    key.drop_domain_key(old)
+    assert key.domain.state.find_domain_key(old) is None
