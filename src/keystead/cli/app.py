@@ -297,6 +297,14 @@ def _arrange_help(root: TyperGroup) -> None:
             root.commands[name] = command
 
 
+def _suggest_missing_group(root: TyperGroup, word: str = "") -> None:
+    """Raise UsageError for a subcommand without its group, for which the parser would suggest a similar word."""
+    groups = [name for name, group in root.commands.items() if word in getattr(group, "commands", ())]
+    if groups and word not in root.commands:
+        meant = " or ".join(f"'{group} {word}'" for group in groups)
+        raise UsageError(f"there is no command '{word}'", f"did you mean {meant}?")
+
+
 def run_cli(arguments: list[str]) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
     cluster, arguments = split_cluster_options(arguments)
@@ -310,6 +318,7 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
     selection = Selection()
     try:
         commands = build_cli(*arguments[:1])
+        _suggest_missing_group(commands, *arguments[:1])
         warn_about_ignored_options(commands, arguments)
         if cluster:
             from keystead.cli.cluster import run_on_cluster

@@ -83,21 +83,30 @@ def create(
 @add_connection_options
 def import_(  # noqa: PLR0913 - one for each option
     name: Annotated[str, typer.Argument(help="Name of the new key, or an existing key that is pending import.")],
-    file: Annotated[Path, typer.Argument(help="A private key in PEM or DER, or a symmetric or HMAC key.")],
+    file: Annotated[
+        Path, typer.Argument(help="A private key (PEM, DER, OpenSSH, PKCS #12), or a symmetric or HMAC key.")
+    ],
     *,
     description: DescriptionOption = None,
     tag: TagOption = None,
     spec: Annotated[str | None, typer.Option(metavar="NAME", help="Key spec. Only needed for HMAC keys.")] = None,
     usage: UsageOption = None,
-    encoding: Annotated[MaterialEncoding | None, typer.Option(help="Only needed for HMAC keys in text files.")] = None,
+    encoding: Annotated[MaterialEncoding | None, typer.Option(help="Only needed if a text file is ambiguous.")] = None,
+    rotate: Annotated[
+        bool, typer.Option("--rotate", help="Rotate an imported symmetric key to this material.")
+    ] = False,
     policy: PolicyOption = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Import your own key material, which is wrapped on this computer, and print the key's ARN."""
     from keystead.client.key_changes import CreateKeyOptions, read_policy_file
-    from keystead.client.key_import import import_key
+    from keystead.client.key_import import import_key, rotate_to_material
 
+    if rotate:
+        if any((description, tag, spec, usage, policy)):
+            raise UsageError("with --rotate, the options for a new key do not apply", "omit them")
+        raise typer.Exit(rotate_to_material(connection, name, file, encoding, as_json=as_json))
     tags = parse_unique_pairs(tag, "--tag")
     text = None if policy is None else read_policy_file(policy)
     key = CreateKeyOptions(name=name, description=description, spec=spec, usage=usage, tags=tags, policy=text)
@@ -154,11 +163,25 @@ def show_who_used_key(
 
 @app.command()
 @add_connection_options
-def rotate(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
+def rotate(
+    key: KeyArgument,
+    *,
+    every: Annotated[
+        int | None,
+        typer.Option(metavar="DAYS", min=90, max=2560, help="Instead of now, rotate automatically with this period."),
+    ] = None,
+    never: Annotated[bool, typer.Option("--never", help="Instead, turn automatic rotation off.")] = False,
+    connection: ConnectionOptions,
+    as_json: JsonOption = False,
+) -> None:
     """Give a key new key material. Data that was encrypted earlier can still be decrypted."""
-    from keystead.client.key_changes import run_key_operation
+    from keystead.client.key_rotation import rotate_key, schedule_rotation
 
-    raise typer.Exit(run_key_operation(connection, key, "RotateKeyOnDemand", "rotated", as_json=as_json))
+    if every and never:
+        raise UsageError("--every and --never contradict each other", "omit one of them")
+    if every or never:
+        raise typer.Exit(schedule_rotation(connection, key, every, as_json=as_json))
+    raise typer.Exit(rotate_key(connection, key, as_json=as_json))
 
 
 @app.command()

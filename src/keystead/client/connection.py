@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from keystead import errors
-from keystead.client.state_advice import suggest_way_out
+from keystead.client.state_advice import suggest_explanation, suggest_way_out
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
@@ -42,6 +42,8 @@ def explain_service_errors(client: "KmsClient") -> Iterator[None]:
         kind, next_step = _explain_error_code(error.code)
         if error.code in {"DisabledException", "KMSInvalidStateException"}:
             kind, next_step = errors.ForbiddenError, suggest_way_out(client, error.message or "")
+        elif error.code == "AccessDeniedException":
+            kind, next_step = errors.ForbiddenError, suggest_explanation(error.message or "")
         raise kind(f"the service rejected the request: {error}".rstrip("."), next_step) from None
 
 
@@ -60,10 +62,6 @@ def _explain_error_code(code: str) -> tuple[type[errors.OperatorError], str]:
         ),
     )
     by_code: Mapping[str, tuple[type[errors.OperatorError], str]] = {
-        "AccessDeniedException": (
-            errors.ForbiddenError,
-            "ask your administrator for that permission; see docs/how-to/users-and-roles.md",
-        ),
         "NotFoundException": (
             errors.NotFoundError,
             (

@@ -14,6 +14,7 @@ from keystead.client.connection import connect
 from keystead.client.key_names import build_new_alias, resolve_key
 from keystead.client.key_reports import build_report
 from keystead.client.output_file import create_output_file, require_unused_path
+from keystead.client.state_advice import suggest_explanation
 from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
 from keystead.core.keys import specs
@@ -310,6 +311,7 @@ def _build_permission_error(key: str, action: str, reason: str | None) -> errors
     command = format_command("key", "allow", key, action)
     return errors.ForbiddenError(
         f"nothing was changed: {reason}",
+        f"{suggest_explanation(reason or '')}; "
         f"kms:* does not include {permissions}; if you may change the key's policy, run: {command}",
     )
 

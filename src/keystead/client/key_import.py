@@ -18,6 +18,7 @@ from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
 from keystead.core.keys import specs
 from keystead.core.text import decode_text
+from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
@@ -29,6 +30,8 @@ _SECRET_SIZES: Final[Mapping[str, range]] = {
     specs.SYMMETRIC_DEFAULT: range(32, 33),
     **{f"HMAC_{bits}": range(bits // 8, 129) for bits in (224, 256, 384, 512)},
 }
+_MAX_BYTES_WITHOUT_PRIVATE_KEY: Final = 47
+"""The shortest private key, Ed25519 in DER, has one more."""
 _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
     "hex": bytes.fromhex,
     "base64": lambda text: b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True),
@@ -45,13 +48,7 @@ def import_key(
         if existing is not None:
             _require_waiting_for_material(existing, key)
             key = replace(key, spec=existing["KeySpec"])
-        try:
-            spec, material = parse_material(content, key.spec, encoding, partial(key_changes.ask_passphrase, file))
-        except errors.FormatError as error:
-            raise errors.ForbiddenError(
-                f"cannot import {file}: {error}",
-                "use an RSA or elliptic curve private key, a symmetric key of 32 bytes, or an HMAC key with --spec",
-            ) from None
+        spec, material = _parse_file(file, content, key.spec, encoding)
         if existing is None:
             send = partial(_send_material, client, material)
             key = key_changes.complete_key_options(replace(key, spec=spec))
@@ -66,7 +63,50 @@ def import_key(
     return ExitStatus.DONE
 
 
+def rotate_to_material(options: ConnectionOptions, key: str, file: Path, encoding: str | None, *, as_json: bool) -> int:
+    """Import the next material of an imported key, and rotate the key to it."""
+    _, material = _parse_file(file, read_file(file), specs.SYMMETRIC_DEFAULT, encoding)
+    finish = f"to rotate to material that waits, run {format_command('key', 'rotate', key)}"
+    with connect(options) as client:
+        metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
+        arn, regions = metadata["Arn"], metadata.get("MultiRegionConfiguration", {})
+        is_replica = regions.get("MultiRegionKeyType") == "REPLICA"
+        try:
+            _send_material(client, material, arn, None if is_replica else "NEW_KEY_MATERIAL")
+        except errors.ServiceError as error:
+            if error.code != "IncorrectKeyMaterialException" or is_replica:
+                raise
+            raise errors.ForbiddenError(f"{file} is not new: {error}", f"use other material; {finish}") from None
+        if regions.get("ReplicaKeys"):
+            message = "the material waits: repeat this for each replica, and then rotate the primary key"
+            return key_changes.print_result(arn, "imported", message, as_json=as_json)
+        try:
+            client.request("RotateKeyOnDemand", KeyId=arn)
+        except errors.KeysteadError:
+            print_message("the material is imported, but the rotation failed", finish)
+            raise
+    return key_changes.print_result(arn, "rotated", f"{key} is rotated to the material in {file}", as_json=as_json)
+
+
+def _parse_file(file: Path, content: bytes, spec: str | None, encoding: str | None) -> tuple[str, bytes]:
+    try:
+        return parse_material(content, spec, encoding, partial(key_changes.ask_passphrase, file))
+    except errors.FormatError as error:
+        raise errors.ForbiddenError(
+            f"cannot import {file}: {error}",
+            "use an RSA or elliptic curve private key, a symmetric key of 32 bytes, or an HMAC key with --spec",
+        ) from None
+
+
 def _require_waiting_for_material(metadata: Mapping[str, Any], key: key_changes.CreateKeyOptions) -> None:
+    if (metadata["Origin"], metadata["KeySpec"], metadata["KeyState"]) == (
+        "EXTERNAL",
+        specs.SYMMETRIC_DEFAULT,
+        "Enabled",
+    ):
+        raise errors.ForbiddenError(
+            f"a key named {key.name} already exists", "choose another name, or add --rotate to give it this material"
+        )
     if metadata["KeyState"] != "PendingImport":
         raise key_changes.build_name_taken_error(key.name, metadata["KeyState"])
     is_same_kind = key.spec in {None, metadata["KeySpec"]} and key.usage in {None, metadata["KeyUsage"]}
@@ -82,21 +122,62 @@ def parse_material(
     content: bytes, spec: str | None, encoding: str | None, read_passphrase: Callable[[], bytes]
 ) -> tuple[str, bytes]:
     """Return the key spec, and the material as ImportKeyMaterial expects it; raises FormatError."""
-    secret_spec = spec or specs.SYMMETRIC_DEFAULT
-    sizes = _SECRET_SIZES.get(secret_spec, range(0))
-    readings = {name: value for name, value in _list_readings(content).items() if encoding in {None, name}}
-    fitting = [value for value in readings.values() if len(value) in sizes]
-    # An HMAC key has no fixed size, so a wrong guess, or a line end, would silently give other MACs.
-    if len(sizes) > 1 and encoding is None and (content.isascii() or len(readings) > 1):
-        raise errors.FormatError("it is text: add --encoding hex or base64, or raw if each byte belongs to the key")
-    if fitting:
-        return secret_spec, fitting[0]
-    if spec in _SECRET_SIZES or encoding is not None:
-        raise errors.FormatError(f"its {len(content)} bytes are not {encoding or 'the'} material for {secret_spec}")
-    found, material = owner_keys.convert_private_key_to_der(normalize_key(content), read_passphrase)
+    if not content:
+        raise errors.FormatError("it is empty")
+    readings = _list_readings(content)
+    is_short = min(map(len, readings.values())) <= _MAX_BYTES_WITHOUT_PRIVATE_KEY
+    if spec in _SECRET_SIZES or encoding is not None or (spec is None and is_short):
+        spec = spec or specs.SYMMETRIC_DEFAULT
+        return spec, _choose_secret(readings, spec, encoding)
+    try:
+        found, material = owner_keys.convert_private_key_to_der(normalize_key(content), read_passphrase)
+    except errors.FormatError as error:
+        raise errors.FormatError(f"{error} (it has {_describe_size(readings)})") from None
     if found not in specs.ALGORITHMS or spec not in {None, found}:
         raise errors.FormatError(f"it has the spec {found}, which is not {spec or 'supported'}")
     return found, material
+
+
+def _choose_secret(readings: Mapping[str, bytes], spec: str, encoding: str | None) -> bytes:
+    """Return the reading that is a symmetric or HMAC key; raises FormatError."""
+    if spec not in _SECRET_SIZES:
+        raise errors.FormatError(f"--encoding does not apply to {spec}, which needs a private key file")
+    sizes, content = _SECRET_SIZES[spec], readings["raw"]
+    if encoding is not None:
+        if encoding not in readings:
+            raise errors.FormatError(f"it is not in {encoding}")
+        readings = {encoding: readings[encoding]}
+    # An HMAC key has no fixed size, so a wrong guess, or a line end, would silently give other MACs.
+    elif len(sizes) > 1 and (content.isascii() or _is_text(content)):
+        raise errors.FormatError("it is text: add --encoding hex or base64, or raw if each byte belongs to the key")
+    elif len(content) in sizes and _is_text(content):  # a password, or a shorter key in hex
+        raise errors.FormatError(
+            f"it is text with {_describe_size(readings)}, but {spec} needs {sizes[0]} random bytes; "
+            "add --encoding raw only if the characters themselves are the key"
+        )
+    for value in readings.values():
+        if len(value) in sizes:
+            return value
+    needed = f"{sizes[0]} to {sizes[-1]}" if len(sizes) > 1 else sizes[0]
+    raise errors.FormatError(f"it has {_describe_size(readings)}, but {spec} needs {needed}")
+
+
+def _is_text(content: bytes) -> bool:
+    try:
+        text = decode_text(content)
+    except errors.FormatError:
+        return False
+    is_utf8 = content.endswith(text.encode())
+    # Random bytes are often valid UTF-16, so that counts only if its characters are ASCII.
+    return (is_utf8 or text.isascii()) and "".join(text.split()).isprintable()
+
+
+def _describe_size(readings: Mapping[str, bytes]) -> str:
+    for encoding in _DECODERS:
+        if encoding in readings:
+            return f"{len(readings[encoding])} bytes in {encoding}"
+    content = readings["raw"]
+    return f"{len(content)} bytes" + (" including a line end" if content.endswith(b"\n") else "")
 
 
 def _list_readings(content: bytes) -> dict[str, bytes]:
@@ -107,7 +188,7 @@ def _list_readings(content: bytes) -> dict[str, bytes]:
     return readings
 
 
-def _send_material(client: "KmsClient", material: bytes, arn: str) -> None:
+def _send_material(client: "KmsClient", material: bytes, arn: str, import_type: str | None = None) -> None:
     parameters = client.request(
         "GetParametersForImport", KeyId=arn, WrappingAlgorithm="RSA_AES_KEY_WRAP_SHA_256", WrappingKeySpec="RSA_3072"
     )
@@ -117,5 +198,6 @@ def _send_material(client: "KmsClient", material: bytes, arn: str) -> None:
         KeyId=arn,
         ImportToken=parameters["ImportToken"],
         EncryptedKeyMaterial=wrapped,
+        ImportType=import_type,
         ExpirationModel="KEY_MATERIAL_DOES_NOT_EXPIRE",
     )

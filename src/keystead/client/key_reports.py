@@ -61,6 +61,10 @@ class KeyDetails(KeyReport, frozen=True):
     """When the key was rotated."""
     deletion: str
     """When the key will be deleted; empty unless that is scheduled."""
+    rotation_days: int | None
+    """The period of automatic rotation; 0 if that is off."""
+    next_rotation: str | None
+    """Empty if automatic rotation is off."""
 
 
 def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) -> int:
@@ -144,6 +148,9 @@ def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
         print_json(details)
         return ExitStatus.DONE
     hidden = ["(you may not read this)"]
+    schedule = (
+        f"every {details.rotation_days} days, next at {details.next_rotation}" if details.rotation_days else "off"
+    )
     formatting.print_fields(
         {
             "name": hidden if details.names is None else details.names,
@@ -157,6 +164,7 @@ def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
             "description": [details.description],
             "created": [details.created],
             "rotated": hidden if details.rotations is None else details.rotations,
+            "automatic rotation": hidden if details.rotation_days is None else [schedule],
             "tags": hidden if details.tags is None else [f"{name}={value}" for name, value in details.tags.items()],
         }
     )
@@ -209,6 +217,7 @@ def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
         suspension = None
     names = None if aliases is None else [alias["AliasName"] for alias in aliases]
     report = build_report(metadata, names, tags, is_suspended=suspension not in {None, "NONE"})
+    rotation_days, next_rotation = _fetch_rotation_schedule(client, arn)
     return KeyDetails(
         **msgspec.structs.asdict(report),
         suspension=suspension,
@@ -216,7 +225,23 @@ def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
         if rotations is None
         else [format_timestamp(entry["RotationDate"]) for entry in rotations if "RotationDate" in entry],
         deletion=format_timestamp(metadata["DeletionDate"]) if "DeletionDate" in metadata else "",
+        rotation_days=rotation_days,
+        next_rotation=next_rotation,
     )
+
+
+def _fetch_rotation_schedule(client: "KmsClient", arn: str) -> tuple[int | None, str | None]:
+    try:
+        status = client.request("GetKeyRotationStatus", KeyId=arn)
+    except ServiceError as error:
+        if error.code == "UnsupportedOperationException":
+            return 0, ""
+        if error.code in {"AccessDeniedException", "KMSInvalidStateException"}:
+            return None, None
+        raise
+    if not status["KeyRotationEnabled"]:
+        return 0, ""
+    return status["RotationPeriodInDays"], format_timestamp(status["NextRotationDate"])
 
 
 def _list_items_unless_access_denied(

@@ -1,10 +1,9 @@
 """Signs requests and sends them to a front end."""
 
 import json
+import re
 import time
-import weakref
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -14,9 +13,8 @@ from botocore import exceptions
 from botocore.auth import AUTH_TYPE_MAPS
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from botocore.httpsession import URLLib3Session
-from botocore.utils import get_environ_proxies
 
+from keystead.client.http_session import HttpSession
 from keystead.client.login.http_requests import HttpResponse, require_secure_url
 from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import get_local_name, parse_document
@@ -24,10 +22,9 @@ from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, KMS_T
 from keystead.core.protocols.aws_query import decoding
 from keystead.errors import ForbiddenError, OperatorError, ServiceError, UnreachableError
 from keystead.host.advice import format_command
-from keystead.host.pem_files import open_pem_file
 from keystead.primitives.randomness import SystemRandomness
 
-_RESPONSE_TIMEOUT_SECONDS: Final = 30
+_HEADER_WORD_PATTERN: Final = re.compile(r"[!-~]+")
 _MAX_THROTTLED_ATTEMPTS: Final = 8
 _INITIAL_RETRY_DELAY_SECONDS: Final = 0.2
 _MAX_RETRY_DELAY_SECONDS: Final = 2.0
@@ -69,15 +66,7 @@ class KmsClient:
         self.endpoint, self.region = require_secure_url(endpoint), region
         self._credentials, self._user_agent = credentials, user_agent
         self._signer = AUTH_TYPE_MAPS[signature_version]
-        # Use no proxy for plain HTTP, which is allowed only to this computer. A proxy would see data keys, and would
-        # connect to its own loopback address instead of ours.
-        proxies = get_environ_proxies(endpoint) if endpoint.startswith("https:") else {}
-        if ca_bundle and endpoint.startswith("https:"):
-            files = ExitStack()
-            weakref.finalize(self, files.close)  # each new connection reads the bundle again
-            with suppress(OSError):  # the first request reports it
-                ca_bundle = files.enter_context(open_pem_file(ca_bundle))
-        self._http = URLLib3Session(verify=ca_bundle or True, proxies=proxies, timeout=_RESPONSE_TIMEOUT_SECONDS)
+        self._http = HttpSession(endpoint, ca_bundle)
 
     def call(self, operation: str, body: bytes) -> HttpResponse:
         """Send one KMS request and return the response; raises OperatorError."""
@@ -152,16 +141,17 @@ class KmsClient:
         request = AWSRequest("POST", self.endpoint, headers | {"User-Agent": self._user_agent}, body)
         if self._post is not None:
             request.headers["Host"] = urlsplit(self.endpoint).netloc
-        self._signer(self._get_current_credentials(), service, self.region).add_auth(request)
+        credentials = self._get_current_credentials()
+        if setting := _find_unusable_setting(credentials, self.region):
+            raise ForbiddenError(
+                f"the {setting} is empty, or has a space or another invalid character",
+                "correct it in the AWS profile, or in the option or variable that overrides it",
+            )
+        self._signer(credentials, service, self.region).add_auth(request)
         if self._post is not None:
             return HttpResponse(*self._post(dict(request.headers.items()), body))
         try:
             response = self._http.send(request.prepare())
-        except exceptions.SSLError as error:
-            advice = "set AWS_CA_BUNDLE or the profile's ca_bundle to the service's certificate authority"
-            if "WRONG_VERSION_NUMBER" in str(error):
-                advice = f"the service at {self.endpoint} does not use TLS: turn it on there, or correct the address"
-            raise UnreachableError(str(error), advice) from None
         except (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError):
             advice = (
                 f"check the address, and run {format_command('status')} on the host; "
@@ -182,3 +172,14 @@ class KmsClient:
             raise ForbiddenError(
                 "the profile provides no credentials", "run aws sts get-caller-identity to see why"
             ) from None
+
+
+def _find_unusable_setting(credentials: Any, region: str) -> str | None:  # noqa: ANN401 - botocore has no types
+    values = {
+        "region": region,
+        "aws_access_key_id": credentials.access_key,
+        "aws_secret_access_key": credentials.secret_key,
+    }
+    if credentials.token:
+        values["aws_session_token"] = credentials.token
+    return next((name for name, value in values.items() if not _HEADER_WORD_PATTERN.fullmatch(str(value))), None)

@@ -17,6 +17,7 @@ from aws_encryption_sdk.key_providers.base import MasterKeyProvider, MasterKeyPr
 from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyInfo
 
 from keystead.client.kms_client import KmsClient
+from keystead.client.state_advice import suggest_explanation
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFoundError, ServiceError
 from keystead.host.advice import format_command
@@ -162,7 +163,8 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
             )
         if is_unknown:
             advice = (
-                f"check --region and --profile; if the file comes from another installation: {move}; "
+                f"check --region and --profile; {suggest_explanation(error.message or '')}; "
+                f"if the file comes from another installation: {move}; "
                 f"if the key was deleted here and not shredded: {format_command('key', 'undelete', arn)}"
             )
             if (key := parse_arn(arn)) is not None and key.region != self._client.region:

@@ -5,6 +5,8 @@ It never contacts a metadata service, and contacts AWS only for a profile that t
 
 import os
 import re
+from collections.abc import Iterator, Mapping
+from contextlib import closing, suppress
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -13,7 +15,8 @@ from botocore.auth import AUTH_TYPE_MAPS
 from botocore.config import Config
 from botocore.session import Session
 
-from keystead.client.login.http_requests import require_secure_url
+from keystead.client.http_session import HttpSession
+from keystead.client.login.http_requests import is_valid_url, require_secure_url
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host.advice import format_command
 
@@ -37,6 +40,9 @@ CREDENTIAL_SETTINGS: Final = frozenset(
     }
 )
 """The environment variables and profile settings that configure credentials."""
+_NUMERIC_SETTINGS: Final = ("max_attempts", "metadata_service_timeout", "metadata_service_num_attempts")
+_TEXT_SETTINGS: Final = CREDENTIAL_SETTINGS | {"ca_bundle", "region", "services"}
+_NESTED_SETTINGS: Final = ("kms", "s3", "sts")
 _PLACEHOLDER_REGION: Final = "us-east-1"
 """Configured endpoints do not depend on the region, but botocore needs one to report them."""
 
@@ -51,7 +57,7 @@ class AwsProfile:
         try:
             # The mode "auto" would ask the instance metadata service for its region.
             session.set_config_variable("defaults_mode", "legacy")
-            session.register("before-send", self._block_requests_to_aws)
+            session.register("before-send", self._send_request)
             for provider in _INSTANCE_CREDENTIAL_PROVIDERS:
                 # Disabled rather than removed, because a profile's credential_source refers to the same objects.
                 session.get_component("credential_provider").get_provider(provider).load = lambda: None
@@ -60,9 +66,14 @@ class AwsProfile:
                     session.get_component("credential_provider").remove(provider)
             self.endpoint = self._find_endpoint("kms")
             """None if requests would go to AWS."""
+            if "role_arn" in session.get_scoped_config():
+                self._find_endpoint("sts")  # reports a malformed one now, while its setting can still be named
             self.credentials = session.get_credentials()
             """None if there are none. botocore renews them before they expire."""
-        except (exceptions.BotoCoreError, OSError, ValueError) as error:
+        # botocore checks few settings, and fails in many ways on the others.
+        except (exceptions.BotoCoreError, OSError, ValueError, AttributeError, TypeError) as error:
+            if names := ", ".join(self._list_malformed_settings()):
+                raise NotFoundError(f"cannot use the AWS profile: {error}", f"correct the setting {names}") from None
             raise NotFoundError(f"cannot use the AWS profile: {error}", suggest_setup()) from None
         self.is_named: bool = session.profile is not None
         """Whether the user chose a profile, with an option or an environment variable."""
@@ -101,10 +112,27 @@ class AwsProfile:
             ).meta.endpoint_url
             for options in ({}, {"ignore_configured_endpoint_urls": True})
         )
+        if not is_valid_url(configured):
+            raise ValueError(f"{configured} has no valid port")
         is_aws = configured == default or _AWS_HOST_PATTERN.search(urlsplit(configured).hostname or "")
         return None if is_aws else str(configured)
 
-    def _block_requests_to_aws(self, request: Any, event_name: str, **_: object) -> None:  # noqa: ANN401 - untyped
+    def _list_malformed_settings(self) -> Iterator[str]:
+        yield from _find_malformed({name: url for name, url in os.environ.items() if "AWS_ENDPOINT_URL" in name})
+        with suppress(exceptions.BotoCoreError):
+            settings = self._session.get_scoped_config()
+            yield from _find_malformed(settings)
+            yield from _find_malformed(
+                self._session.full_config.get("services", {}).get(str(settings.get("services")), {})
+            )
+
+    def _send_request(self, request: Any, event_name: str, **_: object) -> object:  # noqa: ANN401 - untyped
+        """Fetch credentials with the same trust and advice as other requests have."""
+        self._block_requests_to_aws(request, event_name)
+        with closing(HttpSession(request.url, self._session.get_config_variable("ca_bundle"))) as http:
+            return http.send(request)
+
+    def _block_requests_to_aws(self, request: Any, event_name: str) -> None:  # noqa: ANN401 - untyped
         """Raise ForbiddenError if botocore is about to fetch credentials from AWS.
 
         Only STS requests to a configured endpoint outside AWS are allowed, so that a profile can assume a role in
@@ -117,6 +145,22 @@ class AwsProfile:
                 "to assume a role in Keystead, set AWS_ENDPOINT_URL_STS; see docs/how-to/assume-a-role.md",
             )
         require_secure_url(request.url)
+
+
+def _find_malformed(settings: Mapping[str, Any]) -> Iterator[str]:
+    """Yield only names, because a value can be secret."""
+    for name, value in settings.items():
+        if "endpoint_url" in name.lower():
+            is_valid = bool(re.fullmatch(r"https?://[!-~]+", str(value))) and is_valid_url(value)
+        elif name in _NUMERIC_SETTINGS:
+            is_valid = str(value).isdecimal()
+        elif isinstance(value, dict):
+            is_valid = name not in _TEXT_SETTINGS
+            yield from (f"{inner} of {name}" for inner in _find_malformed(value))
+        else:
+            is_valid = name not in _NESTED_SETTINGS
+        if not is_valid:
+            yield name
 
 
 def suggest_setup() -> str:

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.client.login.http_requests import is_valid_url
 from keystead.errors import FormatError
 
 PROFILE_NAME_PATTERN: Final = re.compile(r"[\w+=,.@-]{1,64}", re.ASCII)
@@ -78,23 +79,33 @@ def parse_profile_file(text: str) -> Profile:
         (section,) = (name for name in parser.sections() if name.startswith("profile "))
         settings = parser[section]
         services = parser[f"services {settings['services']}"] if "services" in settings else {}
-        return Profile(
-            name=_match(PROFILE_NAME_PATTERN, section.removeprefix("profile "))[0],
-            region=_match(_VALUE_PATTERN, settings["region"])[0],
-            endpoint=_match(_VALUE_PATTERN, settings["endpoint_url"])[0],
-            services={
-                name: _match(_SERVICE_PATTERN, services[name])[1] for name in ("sts", "iam", "s3") if name in services
-            },
-            certificates=b64decode(settings.get(_CERTIFICATES_SETTING, ""), validate=True),
-            access_key_id=_match(_VALUE_PATTERN, settings["aws_access_key_id"])[0],
-            secret_access_key=_match(_VALUE_PATTERN, settings["aws_secret_access_key"])[0],
-        )
     except (configparser.Error, KeyError, ValueError):  # their messages can quote the secret
         raise FormatError("it does not contain exactly one complete profile") from None
+    try:
+        certificates = b64decode(settings.get(_CERTIFICATES_SETTING, ""), validate=True)
+    except ValueError:
+        raise FormatError(f"its {_CERTIFICATES_SETTING} is not in Base64") from None
+    return Profile(
+        name=_read_field("name", section.removeprefix("profile "), PROFILE_NAME_PATTERN),
+        region=_read_field("region", settings.get("region")),
+        endpoint=_read_field("endpoint_url", settings.get("endpoint_url")),
+        services={
+            name: _read_field(f"endpoint_url of {name}", services[name], _SERVICE_PATTERN)
+            for name in ("sts", "iam", "s3")
+            if name in services
+        },
+        certificates=certificates,
+        access_key_id=_read_field("aws_access_key_id", settings.get("aws_access_key_id")),
+        secret_access_key=_read_field("aws_secret_access_key", settings.get("aws_secret_access_key")),
+    )
 
 
-def _match(pattern: re.Pattern[str], text: str) -> re.Match[str]:
-    match = pattern.fullmatch(text)
+def _read_field(name: str, text: str | None, pattern: re.Pattern[str] = _VALUE_PATTERN) -> str:
+    """Return the pattern's group, or else the whole text; raises FormatError, which does not quote the text."""
+    match = pattern.fullmatch(text or "")
     if match is None:
-        raise ValueError
-    return match
+        raise FormatError(f"its {name} is missing or malformed")
+    value = match[pattern.groups]
+    if name.startswith("endpoint_url") and not is_valid_url(value):
+        raise FormatError(f"its {name} has no valid host and port")
+    return value

@@ -1,4 +1,4 @@
-"""Names the way out when the service refuses a request because of a key's state.
+"""Names the way out when the service refuses a request because of a key's state or a policy.
 
 The service's own messages cannot do that, because clients such as Terraform expect the wording of AWS KMS.
 """
@@ -14,6 +14,17 @@ if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
 
 _REFUSAL_PATTERN: Final = re.compile(r"(arn:[\w:/-]+) is ([a-z ]+)\.")
+_DENIAL_PATTERN: Final = re.compile(r"User: (\S+) is not authorized to perform: (\S+)(?: on resource: (\S+))?")
+
+
+def suggest_explanation(message: str) -> str:
+    """Return the advice for the message of an AccessDeniedException."""
+    match = _DENIAL_PATTERN.match(message)
+    principal, action, resource = match.groups("") if match else ("NAME", "ACTION", "")
+    words = ["--principal", principal, "--action", action]
+    if not resource.endswith("*"):
+        words += ["--key", resource if ":key/" in resource else "KEY"]
+    return f"your administrator can see the reason on the host: {format_command('policy', 'explain', *words)}"
 
 
 def suggest_way_out(client: "KmsClient", message: str) -> str:

@@ -2,13 +2,16 @@
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
+from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.keywrap import aes_key_wrap_with_padding
+from cryptography.hazmat.primitives.serialization import pkcs12
 
 from keystead.errors import FormatError, SealError
 from keystead.primitives.customer_algorithms import get_oaep_padding
@@ -16,6 +19,9 @@ from keystead.primitives.public_keys import encrypt
 from keystead.primitives.randomness import SystemRandomness
 
 _PEM_MARKER: Final = b"-----BEGIN "
+_OPENSSH_MARKER: Final = b"BEGIN OPENSSH PRIVATE KEY"
+_PKCS12_PATTERN: Final = re.compile(rb"\x30.{1,5}\x02\x01\x03\x30", re.DOTALL)
+"""A sequence that starts with the version 3 (RFC 7292, section 4)."""
 _RSA_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 _AES_KEY_BYTES: Final = 32
 _SPECS_BY_CURVE: Final = {
@@ -53,7 +59,7 @@ def decrypt_suspension_key(private_key: bytes, wrapped_key: bytes, read_passphra
 
 
 def convert_private_key_to_der(encoded: bytes, read_passphrase: Callable[[], bytes]) -> tuple[str, bytes]:
-    """Return the spec of a private key in PEM or DER, and the key as PKCS #8 in DER; raises FormatError."""
+    """Return the spec of a private key, and the key as PKCS #8 in DER; raises FormatError."""
     if len(re.findall(rb"BEGIN [A-Z ]{0,16}PRIVATE KEY", encoded)) > 1:
         raise FormatError("the file contains several private keys")
     key = _load_private_key(encoded, read_passphrase)
@@ -64,7 +70,7 @@ def convert_private_key_to_der(encoded: bytes, read_passphrase: Callable[[], byt
     elif isinstance(key, ed25519.Ed25519PrivateKey):
         spec = "ECC_NIST_EDWARDS25519"
     else:
-        raise FormatError("this kind of private key cannot be imported")
+        raise FormatError(f"it has a key of the type {type(key).__name__}, which cannot be imported")
     unencrypted = serialization.NoEncryption()
     return spec, key.private_bytes(serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, unencrypted)
 
@@ -76,13 +82,48 @@ def wrap_for_import(material: bytes, public_key: bytes) -> bytes:
 
 
 def _load_private_key(encoded: bytes, read_passphrase: Callable[[], bytes]) -> PrivateKeyTypes:
-    load = serialization.load_pem_private_key if _PEM_MARKER in encoded else serialization.load_der_private_key
     try:
-        try:
-            return load(encoded, None)
-        except TypeError:  # the library's error for a missing passphrase
-            return load(encoded, read_passphrase())
-    except (TypeError, ValueError, UnsupportedAlgorithm):
-        raise FormatError(
-            "the file does not contain a private key in PEM or DER format, or the passphrase is wrong"
-        ) from None
+        return _parse_private_key(encoded, None)
+    except TypeError:  # the library's error for a missing passphrase
+        pass
+    except ValueError:
+        if not _PKCS12_PATTERN.match(encoded):  # for which the library has only this error
+            raise FormatError(_describe_unreadable_file(encoded)) from None
+    try:
+        return _parse_private_key(encoded, read_passphrase())
+    except (TypeError, ValueError):
+        raise FormatError("the key is encrypted, and the passphrase is wrong or the file is damaged") from None
+
+
+def _parse_private_key(encoded: bytes, passphrase: bytes | None) -> PrivateKeyTypes:
+    try:
+        if _OPENSSH_MARKER in encoded:
+            return serialization.load_ssh_private_key(encoded, passphrase)
+        if _PEM_MARKER in encoded:
+            return serialization.load_pem_private_key(encoded, passphrase)
+        if not _PKCS12_PATTERN.match(encoded):
+            return serialization.load_der_private_key(encoded, passphrase)
+        key, _, _ = pkcs12.load_key_and_certificates(encoded, passphrase)
+    except UnsupportedAlgorithm as error:
+        if "bcrypt" in str(error):
+            raise FormatError(
+                "an encrypted OpenSSH key needs the Python package bcrypt, or a copy that ssh-keygen -p has decrypted"
+            ) from None
+        raise FormatError(f"its algorithm is not supported: {error}") from None
+    if key is None:
+        raise FormatError("it is a PKCS #12 file without a private key")
+    return key
+
+
+def _describe_unreadable_file(encoded: bytes) -> str:
+    if labels := re.findall(r"-----BEGIN ([A-Z0-9 ]{1,64})-----", encoded.decode("latin-1")):
+        return f"it has a PEM block of the type {', '.join(dict.fromkeys(labels))}, but no readable private key"
+    for kind, load in (
+        ("a public key", serialization.load_der_public_key),
+        ("an OpenSSH public key", serialization.load_ssh_public_key),
+        ("a certificate", x509.load_der_x509_certificate),
+    ):
+        with suppress(ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+            load(encoded)
+            return f"it is {kind}, and not a private key"
+    return "it is not a private key in the formats PEM, DER, OpenSSH or PKCS #12"

@@ -354,3 +354,27 @@ def test_the_job_create_leads_to_no_other_key(run, key: str, user: str) -> None:
         with pytest.raises(ServiceError, match="AccessDenied"):
             client.request(operation, **members)
     assert "keys that it created" in run(f"access revoke {user}")
+
+
+def test_a_denial_names_the_command_that_explains_it(run, key: str, user: str) -> None:
+    run(f"access grant {user} --key {key} --job encrypt")
+    run(f"access import {user}.profile")
+    run(f"encrypt --key {key} plain -o message")
+    for command in ("decrypt message", f"key disable {key}", "key list", "key create new", f"key shred {key}"):
+        said = run(f"{command} --profile {user}", ExitStatus.REFUSED)
+        advised = said.partition("on the host: keystead ")[2].splitlines()[0].partition(";")[0]
+        assert "denied" in run(advised, ExitStatus.REFUSED)
+
+
+def test_a_role_is_not_called_denied_if_the_tags_of_a_session_decide(run, key: str, user: str) -> None:
+    condition = {"StringEquals": {"aws:PrincipalTag/team": "red"}}
+    statement = {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*", "Condition": condition}
+    Path("policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": statement}))
+    explain = f"policy explain --principal role/{user} --key {key} --action"
+    for tags in ("", "--tag team=blue"):
+        run(f"principal put role/{user} --policy policy {tags}")
+        assert "undecided" in run(f"{explain} Decrypt", ExitStatus.WAITING)
+    run(f"{explain} Decrypt --condition aws:PrincipalTag/team=red")
+    run(f"{explain} Decrypt --condition aws:PrincipalTag/team=blue", ExitStatus.REFUSED)
+    run(f"{explain} Encrypt", ExitStatus.REFUSED)
+    assert "not listed: who can assume" in run(f"access who {key}")

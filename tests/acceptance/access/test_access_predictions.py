@@ -144,6 +144,8 @@ def compare_with_requests(run, key: str, callers: list[Caller]) -> None:
         assert explained["verdict"] == "undecided" or explained["allowed"] == succeeds, (case, explained)
         if explained["verdict"] == "undecided":
             unknown = ("SourceIp", "SecureTransport", "GrantOperations", "EncryptionAlgorithm", "no broader")
+            if caller.arn.endswith("/plain"):  # the command cannot know that this session has no tags
+                unknown += ("PrincipalTag",)
             assert any(word in str(explained["depends_on"]) for word in unknown), (case, explained)
 
 

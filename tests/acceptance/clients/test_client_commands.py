@@ -511,3 +511,31 @@ def test_a_file_of_another_region_leads_to_that_region(shell: Shell, tmp_path: P
         decrypt = ("decrypt", "encrypted", "--output", "decrypted")
         shell.run(*decrypt, *shell.run(*decrypt, status=ExitStatus.NOT_FOUND).split()[-2:])
     assert Path("decrypted").read_bytes() == b"payroll"
+
+
+def test_an_imported_key_rotates_as_advised(shell: Shell, client) -> None:
+    name = f"key-{uuid.uuid4().hex}"
+    Path("first").write_bytes(PLAINTEXT[:32])
+    Path("FILE").write_bytes(PLAINTEXT[32:64])
+    shell.run("key", "import", name, "first")
+    message = encrypt(client, name, b"kept")
+    assert "--rotate" in shell.run("key", "import", name, "FILE", status=ExitStatus.REFUSED)
+    assert "--rotate" in shell.run("key", "rotate", name, "--every", "90", status=ExitStatus.REFUSED)
+    shell.run("key", "rotate", name, status=ExitStatus.REFUSED)
+    shell.follow_advice()
+    assert "not new" in shell.run("key", "import", name, "FILE", "--rotate", status=ExitStatus.REFUSED)
+    assert len(shell.read_json("key", "show", name)["rotations"]) == 1
+    assert decrypt(client, message) == b"kept"
+
+
+def test_automatic_rotation_is_set_shown_and_turned_off(shell: Shell, name: str) -> None:
+    shell.run("key", "rotate", name, "--every", "90")
+    assert "every 90 days, next at" in shell.run("key", "show", name)
+    shell.run("key", "rotate", name, "--never")
+    shown = shell.read_json("key", "show", name)
+    assert (shown["rotation_days"], shown["next_rotation"], shown["rotations"]) == (0, "", [])
+
+
+def test_a_subcommand_without_its_group_leads_to_that_group(shell: Shell) -> None:
+    assert "did you mean 'key rotate'?" in shell.run("rotate", "orders", status=ExitStatus.USAGE)
+    assert "'access grant'" in shell.run("grant", status=ExitStatus.USAGE)

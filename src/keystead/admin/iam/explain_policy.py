@@ -136,6 +136,8 @@ def _build_report(options: ExplainOptions, caller: Caller, key: KeyFacts) -> Aut
         asked, on_key if has_key else None, tuple(on_caller), grants, names if is_live else None
     )
     known = prediction.OPTIONAL_CONDITION_KEYS.union(values)
+    if verdict != ALLOWED_VERDICT:
+        known -= _list_session_choices(options, caller, known)
     unknown = prediction.list_open_questions(asked, known, key_policy, attached, grants)
     if is_live and has_key:
         if key.policy is None or (key.grants is None and verdict != ALLOWED_VERDICT):
@@ -147,6 +149,17 @@ def _build_report(options: ExplainOptions, caller: Caller, key: KeyFacts) -> Aut
     if is_live and unknown:
         verdict = _UNDECIDED_VERDICT
     return AuthorizationReport(verdict == ALLOWED_VERDICT, verdict, reasons, unknown)
+
+
+def _list_session_choices(options: ExplainOptions, caller: Caller, known: frozenset[str]) -> set[str]:
+    """Return the condition keys that whoever assumes the caller's role can choose, unless the options set them."""
+    if ":assumed-role/" not in caller.principal.arn:
+        return set()
+    # A session's tags also replace those of its role.
+    choices = {name for name in known if name.startswith(("aws:principaltag/", "aws:sourceidentity"))}
+    if not _SESSION_PATTERN.fullmatch(options.principal):
+        choices.add("aws:userid")  # which ends in the session's name
+    return choices.difference(map(condition_keys.fold_case, parse_pairs(options.conditions)))
 
 
 def _has_key(options: ExplainOptions) -> bool:

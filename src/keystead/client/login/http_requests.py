@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import Final, NamedTuple
 from urllib.parse import SplitResult, urlencode, urlsplit
 
+from keystead.client.tls_advice import diagnose_closed_connection, suggest_tls_cure
 from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
 from keystead.host.pem_files import load_ca_bundle
 from keystead.primitives.tls import create_client_context
@@ -36,11 +37,18 @@ def _is_local_http(url: str) -> bool:
     return parts.scheme == "http" and parts.hostname in _LOOPBACK_HOSTS
 
 
-def _split_url(url: str) -> SplitResult:
+def is_valid_url(url: str) -> bool:
+    """Return whether a URL can be split, and has no port or one from 1 to 65535."""
     try:
-        return urlsplit(url)
+        return urlsplit(url).port != 0
     except ValueError:
-        raise ForbiddenError(f"{url} is not a valid URL", "write it as https://HOST:PORT/PATH") from None
+        return False
+
+
+def _split_url(url: str) -> SplitResult:
+    if not is_valid_url(url):
+        raise ForbiddenError(f"{url} is not a valid URL", "write it as https://HOST:PORT/PATH, with a port up to 65535")
+    return urlsplit(url)
 
 
 def send_form_request(url: str, form: Mapping[str, str] | None, ca_bundle: str) -> HttpResponse:
@@ -77,10 +85,11 @@ def send_request(
     except ssl.SSLCertVerificationError as error:
         raise UnreachableError(
             f"the certificate of {url} is not trusted: {error.verify_message}",
-            "if it is from a private certificate authority, name that authority's PEM file in AWS_CA_BUNDLE",
+            suggest_tls_cure(error),
         ) from None
     except REQUEST_ERRORS as error:
-        raise UnreachableError(f"{url} did not respond: {error}", next_step) from None
+        advice = suggest_tls_cure(error) if isinstance(error, ssl.SSLError) else next_step
+        raise diagnose_closed_connection(url) or UnreachableError(f"{url} did not respond: {error}", advice) from None
 
 
 def _create_tls_context(ca_bundle: str) -> ssl.SSLContext:

@@ -1,0 +1,62 @@
+"""A key file is imported as what it is, or refused with what was found."""
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ed25519, x25519
+from cryptography.hazmat.primitives.serialization import (
+    BestAvailableEncryption,
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+    pkcs12,
+)
+
+from keystead.client.key_import import parse_material
+from keystead.errors import FormatError
+
+SECRET = bytes(range(200, 232))
+KEY = ed25519.Ed25519PrivateKey.from_private_bytes(SECRET)
+DER = KEY.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+OPENSSH = KEY.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+REFUSED_FILES = {
+    "empty": b"",
+    "16 bytes, but SYMMETRIC_DEFAULT needs 32": SECRET[:16],
+    "has 16 bytes in hex": SECRET[:16].hex().encode() + b"\n",
+    "text with 16 bytes in hex": SECRET[:16].hex().encode(),
+    "text with 32 bytes": "pässword, pässword, pässword!".encode(),
+    "33 bytes including a line end": SECRET + b"\n",
+    "64 bytes": SECRET * 2,
+    "type PUBLIC KEY": KEY.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo),
+    "OpenSSH public key": KEY.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) + b" a@b\n",
+    "no readable private key": OPENSSH[:200],
+    "X25519": x25519.X25519PrivateKey.generate().private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
+}
+
+
+def test_a_private_key_is_read_in_each_format_without_a_question():
+    for content in (DER, OPENSSH, pkcs12.serialize_key_and_certificates(None, KEY, None, None, NoEncryption())):
+        assert parse_material(content, None, None, pytest.fail) == ("ECC_NIST_EDWARDS25519", DER)
+
+
+def test_only_an_encrypted_key_has_a_wrong_passphrase():
+    encryption = BestAvailableEncryption(b"right")
+    for content in (
+        KEY.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, encryption),
+        pkcs12.serialize_key_and_certificates(None, KEY, None, None, encryption),
+    ):
+        assert parse_material(content, None, None, lambda: b"right")[1] == DER
+        with pytest.raises(FormatError, match="passphrase"):
+            parse_material(content, None, None, lambda: b"wrong")
+
+
+@pytest.mark.parametrize("found", REFUSED_FILES)
+def test_a_refusal_says_what_was_found(found):
+    with pytest.raises(FormatError, match=found):
+        parse_material(REFUSED_FILES[found], None, None, pytest.fail)
+
+
+@pytest.mark.parametrize(
+    ("content", "encoding"), [(b"a" * 32, "raw"), (bytes(32), None), (b"\xff\xfe" + b"N" * 30, None)]
+)
+def test_binary_files_and_declared_text_are_raw_material(content, encoding):
+    assert parse_material(content, None, encoding, pytest.fail)[1] == content
