@@ -237,7 +237,7 @@ def remove(
     name: PrincipalNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
 ) -> None:
     """Remove a user, a role or an account's root user, with all access keys and sessions."""
-    from keystead.admin.iam.principals import remove_principal
+    from keystead.admin.iam.removal import remove_principal
 
     raise typer.Exit(remove_principal(data, name, as_json=as_json))
 
@@ -291,13 +291,28 @@ def replace_encryption_keys(
 
 
 @app.command("reinstate")
-def restore_principals_from_backup(
-    source: Annotated[Path, typer.Argument(help="Data directory with older principals, such as a restored backup.")],
+def reinstate_principals(
+    source: Annotated[
+        Path,
+        typer.Argument(help="A removed user/NAME or role/NAME. Or a data directory, such as a restored backup."),
+    ],
     *,
+    unique_id: Annotated[
+        str | None,
+        typer.Option(metavar="ID", help="The former unique ID.", show_default="from this host's audit trail"),
+    ] = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Restore all principals from an older data directory, on all hosts. Access keys revoked since then work again."""
+    """Bring back a removed user or role, without its credentials and policies, so that key policies apply again.
+
+    With an older data directory, restore all principals, on all hosts. Access keys revoked since then work again.
+    """
+    from keystead.admin.iam.removal import reinstate_principal
     from keystead.admin.iam.sealing_keys import restore_identity_store
 
+    name = str(source)
+    is_name = name.startswith(("arn:", "user/", "role/")) or "/" not in name
+    if unique_id is not None or (is_name and not source.is_dir()):
+        raise typer.Exit(reinstate_principal(data, name, unique_id, as_json=as_json))
     raise typer.Exit(restore_identity_store(data, source, as_json=as_json))

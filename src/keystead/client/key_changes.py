@@ -110,6 +110,9 @@ def create_named_key(
         _discard_key_without_alias(client, metadata["Arn"], error)
         if error.code == "AlreadyExistsException":
             raise build_name_taken_error(key.name) from None
+        if f"kms:CreateAlias on resource: {metadata['Arn']}" in str(error):
+            # The service's message suggests an identity policy, which would let the caller name every key.
+            print_message("with the job create, pass a --policy that allows you kms:CreateAlias and kms:PutKeyPolicy")
         raise
     except errors.OperatorError:
         print_message(f"{metadata['Arn']} was created, but may have no name")

@@ -132,6 +132,8 @@ def parse_material(
     try:
         found, material = owner_keys.convert_private_key_to_der(normalize_key(content), read_passphrase)
     except errors.FormatError as error:
+        if b"-----BEGIN" in content:
+            raise
         raise errors.FormatError(f"{error} (it has {_describe_size(readings)})") from None
     if found not in specs.ALGORITHMS or spec not in {None, found}:
         raise errors.FormatError(f"it has the spec {found}, which is not {spec or 'supported'}")

@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.iam import stored_policies
 from keystead.cli.app import run_cli
 from keystead.client.connection import create_client
+from keystead.client.kms_client import KmsClient, build_credentials
 from keystead.errors import ServiceError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus
@@ -339,8 +341,10 @@ def test_the_job_create_leads_to_no_other_key(run, key: str, user: str) -> None:
     client = create_client(ConnectionOptions(profile=user), user_agent="test")
     principal = {"AWS": f"arn:aws:iam::000000000000:user/{user}"}
     policy = json.dumps({"Statement": {"Effect": "Allow", "Principal": principal, "Action": "kms:*", "Resource": "*"}})
-    own = client.request("CreateKey", Policy=policy)["KeyMetadata"]["Arn"]
-    client.request("CreateAlias", AliasName=f"alias/{user}/own", TargetKeyId=own)
+    create = f"key create {user}/own --profile {user}"
+    assert "pass a --policy" in run(create, ExitStatus.REFUSED)
+    Path("policy").write_text(policy)
+    own = run(f"{create} --policy policy").strip()
     other = json.loads(run(f"key show {key} --json"))["arn"]
     for operation, members in (
         ("CreateAlias", {"AliasName": f"alias/{user}/other", "TargetKeyId": other}),
@@ -378,3 +382,50 @@ def test_a_role_is_not_called_denied_if_the_tags_of_a_session_decide(run, key: s
     run(f"{explain} Decrypt --condition aws:PrincipalTag/team=blue", ExitStatus.REFUSED)
     run(f"{explain} Encrypt", ExitStatus.REFUSED)
     assert "not listed: who can assume" in run(f"access who {key}")
+
+
+def connect_session(run, host, command: str) -> KmsClient:
+    service, certificate = host
+    issued = json.loads(run(f"{command} --json"))
+    credentials = build_credentials(issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"])
+    return KmsClient(
+        service.endpoint, "us-east-1", credentials, signature_version="v4", ca_bundle=certificate, user_agent="test"
+    )
+
+
+def read_last_advice(printed: str) -> str:
+    return printed.rpartition(": keystead ")[2].splitlines()[0]
+
+
+@pytest.mark.parametrize("kind", ["user", "role"])
+def test_the_advice_unlocks_a_key_whose_last_administrator_was_removed(run, host, key, user, kind, monkeypatch) -> None:
+    monkeypatch.setattr(stored_policies, "_PAGE_KEYS", 1)
+    first, last = (run(f"principal put {kind}/{user}{end}").split()[0] for end in "12")
+    root = connect_session(run, host, "principal session root")
+    arn = json.loads(run(f"key show {key} --json"))["arn"]
+    default = root.request("GetKeyPolicy", KeyId=arn)["Policy"]
+    grant = root.request("CreateGrant", KeyId=arn, GranteePrincipal=last, Operations=["Decrypt"])["GrantId"]
+    statement = {"Effect": "Allow", "Principal": {"AWS": [first, last]}, "Action": "kms:*", "Resource": "*"}
+    change = {"KeyId": arn, "BypassPolicyLockoutSafetyCheck": True}
+    root.request("PutKeyPolicy", Policy=json.dumps({"Statement": statement}), **change)
+    assert "warning" not in run(f"principal remove {first}")
+    wait_until(lambda: f"lets {last} change it" in run(f"access who {key}", None))
+
+    warning = run(f"principal remove {last}")
+    assert f"{key} ({arn})" in warning
+    report = run(read_last_advice(warning))
+    assert f"the key policy of {key}" in report
+    assert grant in report
+
+    run(f"principal remove {last}")
+    report = run(read_last_advice(run(f"access who {key}", ExitStatus.WAITING)))
+    connect_session(run, host, read_last_advice(report)).request("PutKeyPolicy", Policy=default, **change)
+    assert "warning" not in run(f"principal remove {kind}/NAME")
+
+
+@pytest.mark.parametrize("limit", ["_TIMEOUT_SECONDS_PER_REGION", "_MAX_FINDINGS"])
+def test_a_removal_succeeds_although_its_search_reaches_a_limit(run, key, user, limit, monkeypatch) -> None:
+    monkeypatch.setattr(stored_policies, limit, 0)
+    run(f"principal put user/{user}")
+    assert "is incomplete" in run(f"principal remove {user}")
+    assert user not in run("principal list --json")

@@ -9,6 +9,7 @@ from keystead.admin.iam.key_facts import fetch_key_facts
 from keystead.admin.iam.key_lookup import LookupOptions, open_lookup
 from keystead.admin.iam.principal_names import format_principal
 from keystead.admin.iam.principals import read_identity_store
+from keystead.admin.iam.removal import print_way_to_key
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
 from keystead.core.access.permissions import PrincipalAccess, list_key_access
@@ -47,6 +48,9 @@ def show_key_access(name: str, options: LookupOptions, *, as_json: bool) -> int:
     )
     if prefix is None:
         warn_of_unread_parts(key)
+        has_administrator = key.policy and any("kms:PutKeyPolicy" in access.delegates_with for access in found)
+        if key.metadata is not None and not has_administrator:
+            print_way_to_key(options.data, stored, key.arn)
     else:
         print_message(f"this is the access that all keys named {name} share; name one key for a complete answer")
     return ExitStatus.WAITING if key.unread else ExitStatus.DONE

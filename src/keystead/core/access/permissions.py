@@ -21,13 +21,13 @@ from keystead.core.policy.request import EvaluationRequest, get_principal_condit
 
 DELEGATING_ACTIONS: Final[tuple[str, ...]] = ("kms:PutKeyPolicy", "kms:CreateGrant")
 SMALLEST_GRANT: Final = NewGrant(frozenset())
-_KNOWN_OF_ROLES: Final = frozenset(
+KNOWN_OF_ROLES: Final = frozenset(
     {
         *("aws:principalarn", "aws:principalaccount", "aws:principaltype", "aws:principalisawsservice"),
         *("aws:username", "kms:calleraccount"),
     }
 )
-_KNOWN_OF_USERS: Final = _KNOWN_OF_ROLES | {"aws:userid", "aws:principaltag/"}
+KNOWN_OF_USERS: Final = KNOWN_OF_ROLES | {"aws:userid", "aws:principaltag/"}
 """For a role, these also depend on the name and the tags of the session."""
 
 
@@ -54,7 +54,7 @@ def list_key_access(key: KeyFacts, directory: CallerDirectory, only: str | None 
     """Return everyone who may do anything with a key, or ``only`` the identity with that ARN and its sessions."""
     named = find_policy_principals(key.assumed_policy)
     named = named.union(*(parse_grant_principal(grant.grantee).identities for grant in key.grants or ()))
-    for_roles, for_users = _Analyzer(key, _KNOWN_OF_ROLES), _Analyzer(key, _KNOWN_OF_USERS)
+    for_roles, for_users = _Analyzer(key, KNOWN_OF_ROLES), _Analyzer(key, KNOWN_OF_USERS)
     found = []
     for identity in directory.list_identities(named):
         if only not in {None, identity.arn}:

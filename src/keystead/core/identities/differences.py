@@ -19,6 +19,7 @@ from keystead.core.identities.store import IdentityStore
 
 AUDIT_FIELD_FOR_CHANGES: Final = "change"
 """The field in an audit event's details that says what happened to a resource."""
+AUDIT_FIELD_FOR_UNIQUE_ID: Final = "uniqueId"
 AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
     {
         IdentityStore: {
@@ -87,7 +88,9 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
     for unique_id in {**before, **after}:
         old, new = before.get(unique_id), after.get(unique_id)
         if new is None and old is not None:
-            yield old.arn, {AUDIT_FIELD_FOR_CHANGES: "deleted"}
+            yield old.arn, {AUDIT_FIELD_FOR_CHANGES: "deleted", AUDIT_FIELD_FOR_UNIQUE_ID: unique_id}
+        elif new is not None and old is None:
+            yield new.arn, _describe_change(old, new) | {AUDIT_FIELD_FOR_UNIQUE_ID: unique_id}
         elif new is not None and new != old:
             former_arn = {} if old is None or old.arn == new.arn else {"formerArn": old.arn}
             yield new.arn, _describe_change(old, new) | former_arn

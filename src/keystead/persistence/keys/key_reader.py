@@ -10,6 +10,7 @@ from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
     GRANTS_ATTACHMENT,
     KMIP_ATTRIBUTES_ATTACHMENT,
+    POLICY_ATTACHMENT,
     ROLLED_BACK_ATTACHMENT,
     TAGS_ATTACHMENT,
     KeyOwner,
@@ -25,7 +26,7 @@ from keystead.core.keys.repository import (
     SealedMetadataReader,
 )
 from keystead.errors import KeyRolledBack, RecordError
-from keystead.identifiers import AccountId, AliasName, KeyId, Region
+from keystead.identifiers import AccountId, AliasName, KeyId, Region, key_arn
 from keystead.persistence.database import Queries, Rows
 from keystead.persistence.value_lists import build_placeholders, flatten_rows, round_up_row_count
 
@@ -70,6 +71,13 @@ SELECT key_id, head,
 (SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{TAGS_ATTACHMENT}'),
 (SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{ROLLED_BACK_ATTACHMENT}')
 FROM keys WHERE account = ? AND region = ? AND key_id > ? ORDER BY key_id LIMIT ?
+"""  # noqa: S608 - constants of ours
+SELECT_ACCESS_RULES_PAGE: Final = f"""
+SELECT region, account, key_id,
+(SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{POLICY_ATTACHMENT}'),
+(SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{GRANTS_ATTACHMENT}'),
+(SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{ALIASES_ATTACHMENT}')
+FROM keys WHERE key_id > ? ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
 SELECT_METADATA_PAGE: Final = "SELECT key_id, head FROM keys WHERE key_id > ? ORDER BY key_id LIMIT ?"
 SELECT_KEYS_AWAITING_REPLICATION: Final = (
@@ -219,6 +227,15 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
             )
             for key_id, head, aliases, tags, mark in rows
         ]
+
+    async def list_access_rules(self, after: KeyId, limit: int) -> list[tuple[str, dict[str, bytes]]]:
+        """Return a page of key ARNs with their policy, grants and aliases; raises RecordError for a malformed row."""
+        rows = await self._database.fetch(SELECT_ACCESS_RULES_PAGE, (after, limit))
+        page: list[tuple[str, dict[str, bytes]]] = []
+        for region, account, key_id, policy, grants, aliases in rows:
+            stored = {POLICY_ATTACHMENT: policy, GRANTS_ATTACHMENT: grants, ALIASES_ATTACHMENT: aliases}
+            page.append((key_arn(region, account, key_id), _build_record_with_attachments(b"", stored).attachments))
+        return page
 
     async def list_keys_with_retirable_grants(
         self, region: Region, principal: str, start: KeyId, limit: int

@@ -36,7 +36,9 @@ def test_changed_access_keys_and_policies_are_listed_individually() -> None:
             "managedPolicies": f"{POLICY.arn} created",
         }
     }
-    assert describe_differences(BEFORE, replace(BEFORE, identities=())) == {ADA.arn: {"change": "deleted"}}
+    assert describe_differences(BEFORE, replace(BEFORE, identities=())) == {
+        ADA.arn: {"change": "deleted", "uniqueId": ADA.unique_id}
+    }
 
 
 def test_other_changes_are_listed_by_field_name() -> None:

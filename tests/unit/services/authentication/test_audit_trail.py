@@ -52,7 +52,7 @@ def test_a_change_is_recorded_with_its_caller_and_target(clients: IdentityClient
     assert (made.standing.principal, made.standing.action) == (f"{IAM}root", "iam:CreateUser")
     assert made.standing.context["aws:sourceip"] == "192.0.2.7"
     assert made.keys == ("register", f"{IAM}user/ci/bob")
-    assert made.use.contexts[1] == {"change": "created"}
+    assert made.use.contexts[1]["change"] == "created"
     assert moved.use.contexts[1] == {"change": "ARN", "formerArn": f"{IAM}user/ci/bob"}
     assert moved.use.contexts[0]["sha256"] == sha256(clients.disk.read("credentials.sealed") or b"").hex()
 
