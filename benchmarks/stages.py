@@ -216,6 +216,9 @@ class HttpClient(asyncio.Transport):
         else:
             self._answer.set_exception(RuntimeError(f"request failed: {head!r} {body!r}"))
 
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Do nothing: no data is buffered."""
+
     def is_closing(self) -> bool:
         """Return False."""
         return False

@@ -1,8 +1,8 @@
 """HTTP parsing: requests do not depend on how the network splits them, and survive a round trip."""
 
-from keystead.transport.http.parsing import HttpLimits, RequestMemoryCounter, RequestReader, RequestRejected
+from keystead.transport.http.parsing import HttpLimits, RequestReader, RequestRejected
 
-LIMITS = HttpLimits(max_head_bytes=600, max_headers=10, max_body_bytes=256, max_buffered_bytes=100_000)
+LIMITS = HttpLimits(max_head_bytes=600, max_headers=10, max_body_bytes=256)
 """Small enough to be reached."""
 _FRAMING_HEADERS = (b"content-length", b"transfer-encoding", b"connection", b"upgrade", b"expect")
 _HEAD = b"POST / HTTP/1.1\r\nHost: kms.example\r\nX-Amz-Target: TrentService.Encrypt\r\n"
@@ -30,8 +30,7 @@ def check(data):
 
 def _read(*pieces):
     """Return the requests, and why the client is rejected."""
-    held = RequestMemoryCounter()
-    reader = RequestReader(LIMITS, held, "192.0.2.7", secure=True)
+    reader = RequestReader(LIMITS, "192.0.2.7", secure=True)
     rejection = None
     try:
         for piece in pieces:
@@ -39,9 +38,9 @@ def _read(*pieces):
     except RequestRejected as rejected:
         rejection = rejected.reason
     requests = list(reader.requests)
-    assert held.size <= LIMITS.max_buffered_bytes + len(b"".join(pieces))
+    assert reader.memory_bytes >= sum(request.size for request in requests)
     reader.close()
-    assert held.size == 0
+    assert reader.memory_bytes == 0
     return requests, rejection
 
 

@@ -38,7 +38,7 @@ from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.handlers.deletions import parse_deletions
 from keystead.services.storage.handlers.uploads import parse_listed_parts
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
-from keystead.transport.http.parsing import HttpLimits, RequestMemoryCounter, RequestReader
+from keystead.transport.http.parsing import HttpLimits, RequestReader
 from keystead.transport.proxy_protocol import parse_header
 from tests.fuzzing import formats, kmip_requests, signatures
 from tests.simulators.web_tokens import make_key_set, make_signed_token
@@ -131,7 +131,7 @@ _HTTP = {
 
 
 def _read_http(data):
-    RequestReader(HttpLimits(), RequestMemoryCounter(), "", secure=False).feed(data)
+    RequestReader(HttpLimits(), "", secure=False).feed(data)
 
 
 def _read_http_response(data):

@@ -17,7 +17,7 @@ from keystead.transport.http.parsing import HttpLimits
 from keystead.transport.http.server import Connection, SharedServerState
 from tests.simulators.simulated_host import SettableClock
 
-LIMITS = HttpLimits(max_head_bytes=400, max_headers=8, max_body_bytes=64, max_buffered_bytes=1600)
+LIMITS = HttpLimits(max_head_bytes=400, max_headers=8, max_body_bytes=64)
 """Small enough for examples to reach them."""
 
 
@@ -68,6 +68,9 @@ class FakeTransport(asyncio.Transport):
 
     abort = close
 
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Do nothing: no data is buffered."""
+
     def is_closing(self) -> bool:
         """Whether it was closed."""
         return self.closed
@@ -106,7 +109,7 @@ async def serve_pieces(pieces: Sequence[bytes], limits: HttpLimits = LIMITS) -> 
     await run_loop(SETTLE_LOOP_ITERATIONS)
     connection.connection_lost(None)
     assert not common.connections
-    assert common.buffered.size == 0
+    assert common.budget.strangers.used_bytes == 0
     return bodies, bytes(transport.written)
 
 
@@ -226,7 +229,6 @@ REQUEST_ENDINGS = (
 @pytest.mark.parametrize("seed", range(12))
 def test_answers_do_not_depend_on_how_the_stream_is_split(seed: int) -> None:
     chance = Random(seed)
-    limits = replace(LIMITS, max_buffered_bytes=100_000)
 
     async def script() -> None:
         stream = b"".join(
@@ -234,7 +236,7 @@ def test_answers_do_not_depend_on_how_the_stream_is_split(seed: int) -> None:
         )
 
         async def outcome(*places: int) -> tuple[list[bytes], bytes]:
-            bodies, written = await serve_pieces(cut(stream, list(places)), limits)
+            bodies, written = await serve_pieces(cut(stream, list(places)))
             return bodies, written.replace(b"HTTP/1.1 100 Continue\r\n\r\n", b"")  # said only if the body lets wait
 
         whole = await outcome()

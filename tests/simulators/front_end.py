@@ -55,6 +55,10 @@ class ResponseWaiter(Responder):
     def __init__(self) -> None:
         self.answered: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
 
+    def reserve_memory(self, size: int) -> bool:
+        """Grant any amount."""
+        return size >= 0
+
     def respond(self, response: HttpResponse) -> None:
         """Receive the response."""
         if not self.answered.done():

@@ -29,7 +29,13 @@ REGION, ACCOUNT = Region("us-east-1"), AccountId("1" * 12)
 
 
 _CONNECTION: Any = SimpleNamespace(
-    ssl_context=None, peername=("192.0.2.1", 1), sockname=("192.0.2.2", 80), transport=None
+    ssl_context=None,
+    peername=("192.0.2.1", 1),
+    sockname=("192.0.2.2", 80),
+    transport=None,
+    charge_transfer=lambda: None,
+    reserve_memory=lambda _size: None,
+    receive_document=lambda reading, _max_bytes: reading,
 )
 
 

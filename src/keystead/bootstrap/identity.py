@@ -23,10 +23,13 @@ from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, Id
 from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.http.parsing import HttpLimits
 from keystead.transport.http.server import HttpServer
+from keystead.transport.memory_budget import MIB
 from keystead.transport.proxy_protocol import TrustedProxies
 from keystead.transport.unix import UnixNetwork
 
-_HTTP_LIMITS: Final = HttpLimits(max_connections=1_024, max_body_bytes=decoding.MAX_BODY_BYTES)
+_HTTP_LIMITS: Final = HttpLimits(
+    max_body_bytes=decoding.MAX_BODY_BYTES, max_stranger_bytes=48 * MIB, max_caller_bytes=64 * MIB
+)
 _METRICS_OPERATION_LABEL: Final = "identity"
 """The ``operation`` label of all request metrics. The real operation is in the body, which is not parsed here."""
 

@@ -39,11 +39,12 @@ from keystead.services.link.server import LinkServer
 from keystead.services.link.trust import PeerHostAuthenticator
 from keystead.transport.http.parsing import HttpLimits
 from keystead.transport.http.server import HttpServer
+from keystead.transport.memory_budget import MIB
 from keystead.transport.unix import BoundSocket, UnixNetwork, parse_socket_path
 
 _ROOT_SECRET_SOCKET_NAME: Final = "keeper"  # noqa: S105 - not a secret
 """Name of the socket on which a module holds copies of other modules' root secrets."""
-_PROBE_LIMITS: Final = HttpLimits(max_connections=256, max_body_bytes=0)
+_PROBE_LIMITS: Final = HttpLimits(max_body_bytes=0, max_stranger_bytes=4 * MIB)
 
 
 def serve(config: Path) -> int:

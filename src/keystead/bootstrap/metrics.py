@@ -34,11 +34,11 @@ async def _serve(config: Path, configuration: MetricsConfiguration) -> None:
     async def monitoring_report() -> MonitoringReport:
         return MonitoringReport("", ())
 
-    stop = prometheus.serve_metrics(configuration.port, read_reports, resolve_listen_address(configuration.host))
-    try:
-        async with serve_monitoring(
-            monitoring_report, HostClock(), configuration.monitoring, group_may_connect=configuration.group_may_connect
-        ):
-            await wait_for_stop_signal()
-    finally:
-        stop()
+    clock = HostClock()
+    async with (
+        prometheus.serve_metrics(configuration.port, read_reports, clock, resolve_listen_address(configuration.host)),
+        serve_monitoring(
+            monitoring_report, clock, configuration.monitoring, group_may_connect=configuration.group_may_connect
+        ),
+    ):
+        await wait_for_stop_signal()

@@ -1,6 +1,8 @@
 """Entry point of the storage service."""
 
 import asyncio
+import socket
+import ssl
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
@@ -35,6 +37,7 @@ from keystead.persistence.locking.locks import FileLockTable
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
+from keystead.services.storage import connections
 from keystead.services.storage.application import StorageApplication
 from keystead.services.storage.encryption.key_writer import KeyCreationWaiter
 from keystead.services.storage.encryption.module_key_service import SecurityModuleKmsClient
@@ -49,11 +52,10 @@ from keystead.transport import unix
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.clients.authentication_client import AuthenticationClient
 from keystead.transport.clients.record_renewal_client import reencrypt_bucket_records
+from keystead.transport.memory_budget import MemoryBudget
 from keystead.transport.proxy_protocol import TrustedProxies
 
 _BackgroundTask: TypeAlias = Coroutine[object, object, None]
-_MAX_HTTP_LINE_BYTES: Final = 32_768
-"""Limit for a request line or header. It is high because presigned URLs contain session tokens."""
 _LOCK_FILE: Final = "objects.lock"
 """It is beside the operator key, because the service may not write to the directory of a SQLite repository."""
 _LISTEN_BACKLOG: Final = 1024
@@ -150,8 +152,8 @@ def serve(config: Path) -> int:
         )
         tls = None if certificate is None else certificate.context
         listener.listen(_LISTEN_BACKLOG)
-        accept = partial(Acceptor, listener, close_idle=lambda: False, tls=tls, proxies=proxies)
-        create_server = partial(_create_http_server, application, log)
+        accept = partial(_accept_clients, listener, tls, proxies, log)
+        create_server = partial(Server, lambda http: connections.get_connection(http).serve(application, http))
         run_event_loop(_serve_until_stopped(create_server, store, background_tasks, regions, monitoring, accept))
     return 0
 
@@ -206,14 +208,13 @@ async def _read_lowest_format_level_of_regions(repositories: Sequence[SqlDataFor
     return min([await repository.read_data_format_level() for repository in repositories])
 
 
-def _create_http_server(application: StorageApplication, log: ServiceLog) -> Server:
-    return Server(
-        application,
-        max_line_size=_MAX_HTTP_LINE_BYTES,
-        max_field_size=_MAX_HTTP_LINE_BYTES,
-        access_log=None,
-        auto_decompress=False,
-        logger=_create_server_logger(log.log_internal_error),
+def _accept_clients(
+    listener: socket.socket, tls: ssl.SSLContext | None, proxies: TrustedProxies, log: ServiceLog, server: Server
+) -> Acceptor:
+    budget = MemoryBudget(stranger_bytes=connections.MAX_STRANGER_BYTES, caller_bytes=connections.MAX_CALLER_BYTES)
+    connect = partial(connections.StorageConnection, server, budget, _create_server_logger(log.log_internal_error))
+    return Acceptor(
+        listener, connect, lambda: False, tls, proxies=proxies, budget=budget, tls_read_bytes=connections.READ_BYTES
     )
 
 

@@ -11,7 +11,7 @@ import ssl
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final, NoReturn, cast
+from typing import Final, NoReturn
 
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.pem_files import load_certificate_chain
@@ -170,38 +170,9 @@ def _stat_certificate_files(files: Sequence[str]) -> list[tuple[int, int, int]]:
     return [(status.st_ino, status.st_size, status.st_mtime_ns) for status in statuses]
 
 
-class _TlsConnection(ssl.SSLObject):
-    """A TLS connection that does not call OpenSSL when there is nothing to read.
-
-    The event loop reads until a read fails, so every request ends with one failing read. That read, and building
-    OpenSSL's error for it, take a seventh of a request's TLS time.
-    """
-
-    incoming: ssl.MemoryBIO
-
-    def read(self, len: int = 1024, buffer: Any = None) -> bytes:  # noqa: A002, ANN401 - as in the base class
-        """Return decrypted data; raises SSLWantReadError if more must be received first."""
-        if not self.incoming.pending and not self.pending():
-            raise ssl.SSLWantReadError
-        return ssl.SSLObject.read(self, len, buffer)
-
-
-class _TlsContext(ssl.SSLContext):
-    """Creates ``_TlsConnection`` objects."""
-
-    sslobject_class = _TlsConnection
-
-    def wrap_bio(self, incoming: ssl.MemoryBIO, *arguments: Any, **options: Any) -> ssl.SSLObject:  # noqa: ANN401
-        """Return a TLS connection that keeps a reference to ``incoming``, the buffer of received ciphertext."""
-        connection = cast(_TlsConnection, super().wrap_bio(incoming, *arguments, **options))
-        connection.incoming = incoming
-        return connection
-
-
 def load_tls_context(certificate: str, key: str) -> ssl.SSLContext:
     """Return a server's TLS context, for TLS 1.2 or newer."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    context.__class__ = _TlsContext  # Python offers its default settings only through that function
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
 

@@ -16,11 +16,15 @@ from functools import partial
 from typing import Final, Protocol
 
 from keystead.errors import FormatError
+from keystead.transport.memory_budget import MIB, MemoryBudget
 from keystead.transport.proxy_protocol import ProxiedProtocol, TrustedProxies
+from keystead.transport.tls_server import TlsServerProtocol
 
 RESERVED_FILE_DESCRIPTORS: Final = 64
 """File descriptors that connections must leave free for the process's files, database and outgoing connections."""
 _ACCEPT_RETRY_DELAY_SECONDS: Final = 0.05
+_TLS_READ_BYTES: Final = 16 * 1024
+_DEFAULT_HANDSHAKE_BUDGET_BYTES: Final = 64 * MIB
 
 
 class SiblingProcesses(Protocol):
@@ -52,6 +56,8 @@ class Acceptor:
         select_tls: Callable[[], Awaitable[ssl.SSLContext | None]] | None = None,
         on_tls_error: Callable[[str, ssl.SSLError], None] | None = None,
         proxies: TrustedProxies | None = None,
+        budget: MemoryBudget | None = None,
+        tls_read_bytes: int = _TLS_READ_BYTES,
     ) -> None:
         """Start accepting; ``protocol`` creates the handler of each connection.
 
@@ -62,6 +68,7 @@ class Acceptor:
         ``select_tls`` replaces ``tls``. It returns the context for each connection, or None to close the connection.
         ``on_tls_error`` gets the client's IP address and the error of each handshake that fails. Connections from
         ``proxies`` must begin with a PROXY header, and their handlers see the address in it as the peer's.
+        Handshakes are charged to ``budget``, or else to a budget of their own.
         """
         self._listener = listener
         self._protocol = protocol
@@ -70,6 +77,8 @@ class Acceptor:
         self._select_tls = select_tls
         self._on_tls_error = on_tls_error
         self._proxies = proxies
+        self._budget = budget or MemoryBudget(stranger_bytes=_DEFAULT_HANDSHAKE_BUDGET_BYTES)
+        self._tls_read_bytes = tls_read_bytes
         self._uses_tls = tls is not None or select_tls is not None
         self._handshake_timeout_seconds = handshake_timeout_seconds
         self._max_handshakes = max_handshakes
@@ -180,13 +189,19 @@ class Acceptor:
                     connection.close()
             if tls is None:
                 return
-        try:
-            await self._loop.connect_accepted_socket(
-                protocol, connection, ssl=tls, ssl_handshake_timeout=self._handshake_timeout_seconds
-            )
-        except OSError as error:  # the client has disconnected, or its handshake has failed
-            if self._on_tls_error is not None and isinstance(error, ssl.SSLError):
-                self._on_tls_error(address, error)
+        with suppress(OSError):  # the client has disconnected
+            if tls is None:
+                await self._loop.connect_accepted_socket(protocol, connection)
+            else:
+                await self._open_tls(connection, protocol(), tls, address)
+
+    async def _open_tls(
+        self, connection: socket.socket, handler: asyncio.Protocol, tls: ssl.SSLContext, address: str
+    ) -> None:
+        protocol = TlsServerProtocol(handler, tls, self._handshake_timeout_seconds, self._tls_read_bytes, self._budget)
+        error = await protocol.accept(connection)
+        if self._on_tls_error is not None and isinstance(error, ssl.SSLError):
+            self._on_tls_error(address, error)
 
     async def _identify_proxied_client(self, connection: socket.socket) -> str | None:
         """Return the client's address if a proxy names one, or else an empty string.

@@ -23,10 +23,13 @@ import msgspec
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Listener
 from keystead.errors import OperatorError, PeerUnavailable, UsageError
 from keystead.transport.acceptor import Acceptor
+from keystead.transport.memory_budget import ConnectionMemory, MemoryBudget
 
 MAX_MESSAGE_BYTES: Final = 16 * 1024 * 1024
 MAX_WRITE_BUFFER_BYTES: Final = 2 * MAX_MESSAGE_BYTES
 """A peer that leaves more than this unread is disconnected."""
+MAX_LISTENER_BUFFER_BYTES: Final = 4 * MAX_MESSAGE_BYTES
+"""Limit for the incomplete and the unread messages of all channels of a listener."""
 UNIX_ADDRESS_SCHEME: Final = "unix:"
 _LENGTH_PREFIX_BYTES: Final = 4
 _LISTEN_BACKLOG: Final = 256
@@ -56,6 +59,7 @@ class UnixChannel(asyncio.Protocol, Channel):
         on_closed: Callable[["UnixChannel"], None] | None = None,
         *,
         own_user_only: bool = False,
+        budget: MemoryBudget | None = None,
     ) -> None:
         """``on_closed`` is called after the channel closes; ``own_user_only`` disconnects other users' processes."""
         self._handler = handler
@@ -68,6 +72,7 @@ class UnixChannel(asyncio.Protocol, Channel):
         self._transport: asyncio.Transport | None = None
         self._received = bytearray()
         self._is_closing = False
+        self._memory = None if budget is None else ConnectionMemory(budget, self.abort)
 
     @property
     def is_open(self) -> bool:
@@ -98,8 +103,11 @@ class UnixChannel(asyncio.Protocol, Channel):
         if len(message) > MAX_MESSAGE_BYTES:
             raise ValueError(f"the message is longer than a channel's limit of {MAX_MESSAGE_BYTES} bytes")
         self._transport.write(b"".join((len(message).to_bytes(_LENGTH_PREFIX_BYTES, "big"), message)))
-        if self._transport.get_write_buffer_size() > MAX_WRITE_BUFFER_BYTES:
+        unsent_bytes = self._transport.get_write_buffer_size()
+        if unsent_bytes > MAX_WRITE_BUFFER_BYTES:
             self.abort()
+        elif unsent_bytes:
+            self._update_charge()
 
     def close(self) -> None:
         """Close once all queued messages are written, or after LINGER_SECONDS if the peer does not read them."""
@@ -112,8 +120,13 @@ class UnixChannel(asyncio.Protocol, Channel):
 
     def abort(self) -> None:
         """Close at once and drop queued messages."""
+        self._release_memory()
         if self._transport is not None:
             self._transport.abort()
+
+    def resume_writing(self) -> None:
+        """Release the charge for the queued messages, which are all sent."""
+        self._update_charge()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Open the channel, unless the peer is not allowed."""
@@ -133,21 +146,32 @@ class UnixChannel(asyncio.Protocol, Channel):
         """Pass complete messages to the handler; buffer the rest."""
         if self._received:
             self._received += data
-            if len(self._received) < self._count_needed_bytes(self._received):
-                return
-            whole, self._received = self._received, bytearray()
-            self._dispatch_messages(memoryview(whole))
+            if len(self._received) >= self._count_needed_bytes(self._received):
+                whole, self._received = self._received, bytearray()
+                self._dispatch_messages(memoryview(whole))
+            self._update_charge()
         else:
             self._dispatch_messages(memoryview(data))
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio names it
         """Tell the channel's message handler that the connection has closed."""
         self._transport = None
-        self._received.clear()
+        self._release_memory()
         if not self.is_other_user:
             self._handler.on_channel_close()
         if self._on_closed is not None:
             self._on_closed(self)
+
+    def _update_charge(self) -> None:
+        if self._memory is not None and self._transport is not None:
+            if not self._memory.size:
+                self._memory.finish_request()  # so that the time without buffers does not count against the channel
+            self._memory.resize(len(self._received) + self._transport.get_write_buffer_size())
+
+    def _release_memory(self) -> None:
+        self._received = bytearray()
+        if self._memory is not None:
+            self._memory.close()
 
     def _dispatch_messages(self, data: memoryview) -> None:
         while data and self._transport is not None and not self._transport.is_closing():
@@ -157,6 +181,7 @@ class UnixChannel(asyncio.Protocol, Channel):
                 return
             if len(data) < needed:
                 self._received += data
+                self._update_charge()
                 return
             self._last_message = self._loop.time()
             self._handler.on_channel_message(data[_LENGTH_PREFIX_BYTES:needed])
@@ -177,6 +202,7 @@ class UnixListener(Listener):
         """Accept connections; ``accept`` creates the handler of a channel."""
         self._bound = bound
         self._accept = accept
+        self._budget = MemoryBudget(stranger_bytes=MAX_LISTENER_BUFFER_BYTES)
         self._channels: dict[UnixChannel, None] = {}
         """Accepted channels, oldest first."""
         self._acceptor: Acceptor | None = Acceptor(bound.socket, self._create_channel, self._close_idlest_channel)
@@ -197,7 +223,7 @@ class UnixListener(Listener):
         self._bound.release()
 
     def _create_channel(self) -> UnixChannel:
-        channel = UnixChannel(self._accept(), self._remove_channel)
+        channel = UnixChannel(self._accept(), self._remove_channel, budget=self._budget)
         self._channels[channel] = None
         return channel
 

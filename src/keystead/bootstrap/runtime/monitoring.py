@@ -1,8 +1,8 @@
 """Exposes a service's health and metrics on its monitoring socket, and over HTTP for Prometheus."""
 
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from mmap import PAGESIZE
 from pathlib import Path
 from typing import Final
@@ -46,18 +46,16 @@ async def serve_monitoring(
         network = UnixNetwork(group_may_connect=group_may_connect)
         listener = await network.listen(make_worker_address(monitoring, number), lambda: ReportSender(report))
     try:
-        stop = None if port is None or number > 1 else _serve_http(port, report, monitoring)
-        try:
+        async with nullcontext() if port is None or number > 1 else _serve_http(port, report, monitoring, clock):
             yield
-        finally:
-            if stop is not None:
-                stop()
     finally:
         if listener is not None:
             await listener.close()
 
 
-def _serve_http(port: int, report: ReadReport, monitoring: str | None) -> Callable[[], None]:
+def _serve_http(
+    port: int, report: ReadReport, monitoring: str | None, clock: Clock
+) -> AbstractAsyncContextManager[None]:
     from keystead.transport.http import prometheus  # noqa: PLC0415 - a service without a port starts sooner
 
     async def reports() -> prometheus.Reports:
@@ -68,7 +66,7 @@ def _serve_http(port: int, report: ReadReport, monitoring: str | None) -> Callab
             UnixNetwork(), {str(number): address for number, address in enumerate(addresses, start=1)}
         )
 
-    return prometheus.serve_metrics(port, reports)
+    return prometheus.serve_metrics(port, reports, clock)
 
 
 def _read_process_samples(started: float) -> Iterator[Sample]:

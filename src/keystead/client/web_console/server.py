@@ -1,12 +1,16 @@
 """The console's HTTP server: serves the page, and forwards its requests if the operation is on the allowlist."""
 
+import socket
 import sys
+import threading
 from collections.abc import Mapping
+from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from importlib.resources import files
+from io import BufferedReader
 from socketserver import ThreadingTCPServer
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -42,6 +46,8 @@ ALLOWED_OPERATIONS: Final = frozenset(
 None of them uses a key for cryptography, returns a secret, creates a grant or changes a policy.
 """
 MAX_BODY_BYTES: Final = 64 * 1024
+MAX_CONNECTIONS: Final = 64
+_MAX_HEAD_BYTES: Final = 128 * 1024
 _LOOPBACK: Final = "127.0.0.1"
 _JSON_CONTENT_TYPE: Final = "application/json"
 _CONTENT_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
@@ -93,6 +99,25 @@ class ConsoleServer(ThreadingTCPServer):
         self.host: Final = f"{_LOOPBACK}:{self.server_address[1]}"
         self.origin: Final = f"http://{self.host}"
         self.files: Final = _load_page_files()
+        self.strangers: Final[dict[socket.socket, None]] = {}
+        """The connections that have shown no session token, oldest first."""
+        self._free_threads = threading.Semaphore(MAX_CONNECTIONS)
+
+    def process_request(self, request: Any, client_address: Any) -> None:  # noqa: ANN401 - as in the base class
+        """Serve a connection in a thread. At the limit, it replaces the oldest stranger, or else waits."""
+        if not self._free_threads.acquire(blocking=False):
+            for oldest in list(self.strangers)[:1]:
+                with suppress(OSError):  # it has just ended
+                    oldest.shutdown(socket.SHUT_RDWR)
+            self._free_threads.acquire()
+        self.strangers[request] = None
+        super().process_request(request, client_address)
+
+    def close_request(self, request: Any) -> None:  # noqa: ANN401 - as above
+        """Close a connection, and make room for the next."""
+        super().close_request(request)
+        self.strangers.pop(request, None)
+        self._free_threads.release()
 
     def handle_error(self, request: object, client_address: object) -> None:
         """Print the type of an unexpected error, but no request data. Dropped connections are normal, and ignored."""
@@ -111,11 +136,29 @@ def _load_page_files() -> Mapping[str, tuple[str, bytes]]:
     return by_path | {"/": by_path["/index.html"]}
 
 
+class _HeadLimitedReader(BufferedReader):
+    """Limits the lines of a request together. The standard library would accept 6 MiB of headers."""
+
+    _remaining_bytes = _MAX_HEAD_BYTES
+
+    def readline(self, size: int | None = -1, /) -> bytes:
+        line = super().readline(size)
+        self._remaining_bytes -= len(line)
+        if self._remaining_bytes < 0:
+            raise ConnectionAbortedError
+        return line
+
+
 class _RequestHandler(BaseHTTPRequestHandler):
     """Handles one request and closes the connection, so unread input cannot be mistaken for another request."""
 
     server: ConsoleServer
     timeout = 10
+
+    def setup(self) -> None:
+        """Limit the size of the headers."""
+        super().setup()
+        self.rfile = _HeadLimitedReader(self.rfile.detach())
 
     def do_GET(self) -> None:
         """Serve a static file. No session is required, because the files are the same for everyone."""
@@ -154,6 +197,7 @@ class _RequestHandler(BaseHTTPRequestHandler):
                 HTTPStatus.OK, msgspec.json.encode({"Token": self.server.sessions.open_session(secret)})
             )
         self.server.sessions.require_session(secret)
+        self.server.strangers.pop(self.request, None)
         if self.path == "/caller":
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(self.server.service.get_caller_identity()))
         prefix, _, operation = self.path.rpartition("/")

@@ -166,8 +166,8 @@ class StorageAuthorizer:
             verdict = RequestFailure("InternalError", "The record of the bucket is damaged.")
         except Exception:  # noqa: BLE001 - one request must not fail the others in its batch
             verdict = RequestFailure("InternalError", "We encountered an internal error. Please try again.")
-        # NoSuchBucket is also the answer to a storage service that only asks whether a signature is valid.
-        if isinstance(verdict, RequestFailure) and verdict.code != "NoSuchBucket":
+        # These two are also the answers to a storage service that only asks whether a signature is valid.
+        if isinstance(verdict, RequestFailure) and verdict.code not in {"NoSuchBucket", "MalformedXML"}:
             self.verdict_counts[verdict.code] += 1
         else:
             self.verdict_counts[AUTHENTIC_VERDICT] += 1

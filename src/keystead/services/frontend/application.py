@@ -12,7 +12,7 @@ from keystead.errors import PeerUnavailable, ServiceError
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController, AdmittedRequest
 from keystead.key_requests.execution import ExecutedRequest, RequestExecutor
-from keystead.services.frontend import caller_identity
+from keystead.services.frontend import caller_identity, request_memory
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.frontend.ports import Authenticator, PostAuthorizationStage
 from keystead.services.frontend.request_meter import CALLER_IDENTITY_OPERATION, UNKNOWN_LABEL, RequestMetrics
@@ -91,9 +91,12 @@ class KmsApplication:
             operation, signed = received_request.operation.name, received_request.signed
             authenticated = await self._authentication.authenticate(signed)
             request_id = authenticated.request_id
+            request_memory.reserve_for_request(request.body, client)
             admitted = self._admission.admit(
                 received_request.operation, received_request.body, authenticated, signed.body_digest
             )
+            if operation in request_memory.RESPONSE_BYTES_PER_ITEM:
+                request_memory.reserve_for_response(admitted, client)
             if received_request.operation.has_extra_stages:
                 signed, admitted = await resolve_named_principals(signed, admitted, self._authentication)
                 request_id = admitted.authenticated.request_id
@@ -128,6 +131,7 @@ class KmsApplication:
 
         An unhealthy front end also closes the connection, so that a load balancer can route the retry elsewhere.
         """
+        error.__traceback__ = None  # a reference cycle through it would keep the request's body, uncharged
         client_error = to_client_error(error)
         if client_error is KMS_INTERNAL_ERROR:
             self._report(format_request_id(request_id).decode(), type(error).__name__)

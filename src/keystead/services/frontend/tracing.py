@@ -106,6 +106,10 @@ class _TracingResponder(Responder):
         self._client = client
         self._span = span
 
+    def reserve_memory(self, size: int) -> bool:
+        """Charge the client's connection."""
+        return self._client.reserve_memory(size)
+
     def respond(self, response: HttpResponse) -> None:
         """Send the response to the client."""
         self._client.respond(response)

@@ -112,6 +112,8 @@ class IdentityApplication:
         except PeerUnavailable:
             self._send_error(client, "ServiceUnavailable", "The authentication service cannot be reached.")
         else:
+            if response.status == HTTPStatus.OK:  # only a success tells this service that the client is no stranger
+                client.reserve_memory(0)
             self._send_response(client, response.status, response.request_id, response.body)
 
     async def _serve_health(self, client: Responder) -> None:

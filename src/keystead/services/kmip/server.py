@@ -13,12 +13,20 @@ import msgspec
 from keystead.core import metrics
 from keystead.core.common_metrics import Sample
 from keystead.core.kmip import messages, ttlv
+from keystead.core.kmip.constants import Reason
 from keystead.errors import KmipError, ServiceError
 from keystead.primitives.digest import sha256
 from keystead.services.kmip.client_trust import TrustedClientCertificates
 from keystead.services.kmip.object_store import KmipCaller
 from keystead.services.kmip.refusal_log import RefusalLog
 from keystead.transport.acceptor import Acceptor
+from keystead.transport.memory_budget import (
+    MAX_UNSENT_BYTES,
+    MIB,
+    TLS_COPIES_OF_RESPONSE,
+    ConnectionMemory,
+    MemoryBudget,
+)
 from keystead.transport.proxy_protocol import TrustedProxies
 
 _DRAIN_TIMEOUT_SECONDS: Final = 15.0
@@ -26,6 +34,11 @@ _DRAIN_TIMEOUT_SECONDS: Final = 15.0
 _CLOSE_TIMEOUT_SECONDS: Final = 2.0
 """Time for a client to acknowledge the TLS shutdown. Idle clients do not read, so they never acknowledge it."""
 _IDENTIFY_TIMEOUT_SECONDS: Final = 1.0
+_READ_BUFFER_BYTES: Final = 4096
+_CONNECTION_BYTES: Final = 96 * 1024
+_MEMORY_BYTES_PER_REQUEST_BYTE: Final = 256
+"""A batch item of 100 bytes can fetch an object of 24 KiB."""
+_MAX_REQUEST_MEMORY_BYTES: Final = 2 * messages.MAX_RESPONSE_BYTES
 
 
 class ConnectionLimits(msgspec.Struct, frozen=True):
@@ -37,6 +50,10 @@ class ConnectionLimits(msgspec.Struct, frozen=True):
     """At this limit, a new connection replaces one of the same client's idle connections."""
     max_handshakes: int = 256
     """At this limit, a new handshake aborts the oldest one in progress."""
+    max_stranger_bytes: int = 64 * MIB
+    """Memory for handshakes."""
+    max_caller_bytes: int = 192 * MIB
+    """Memory for the connections and requests of registered clients."""
     handshake_timeout_seconds: float = 10.0
     idle_timeout_seconds: float = 600.0
     transfer_timeout_seconds: float = 30.0
@@ -67,12 +84,13 @@ class Application(Protocol):
         """Return the response to a complete message."""
 
     def reject(self, caller: KmipCaller, error: KmipError) -> bytes:
-        """Return the response to a message whose header is invalid, and whose body is therefore not read."""
+        """Return the response to a message that is refused without being decoded."""
 
 
 class _Connection(msgspec.Struct, eq=False):
     caller: KmipCaller
     writer: asyncio.StreamWriter
+    memory: ConnectionMemory
     is_idle: bool = True
     """Whether no request is being executed or answered, so that closing loses nothing."""
 
@@ -91,6 +109,7 @@ class KmipServer:
         self._trust = trust
         self._refusals = refusals
         self._limits = limits
+        self._budget = MemoryBudget(stranger_bytes=limits.max_stranger_bytes, caller_bytes=limits.max_caller_bytes)
         self._connections: dict[_Connection, asyncio.Task[object] | None] = {}
         """The open connections, least recently used first."""
         self._stopping = asyncio.Event()
@@ -113,13 +132,14 @@ class KmipServer:
         """Serve KMIP clients on a listening socket until the server is stopped, then close the socket."""
         acceptor = Acceptor(
             listener,
-            lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._serve_connection),
+            lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(_READ_BUFFER_BYTES), self._serve_connection),
             self._close_idle_connection,
             handshake_timeout_seconds=self._limits.handshake_timeout_seconds,
             max_handshakes=self._limits.max_handshakes,
             select_tls=self._trust.get_tls_context,
             on_tls_error=self._report_tls_error,
             proxies=proxies,
+            budget=self._budget,
         )
         await self._stopping.wait()
         await acceptor.close()
@@ -148,7 +168,15 @@ class KmipServer:
         if caller is None or self._stopping.is_set() or not self._make_room(caller):
             writer.transport.abort()
             return
-        connection = _Connection(caller, writer)
+
+        def give_up_memory() -> None:
+            memory.close()
+            writer.transport.abort()
+
+        memory = ConnectionMemory(self._budget, give_up_memory)
+        memory.reserve(0)  # TLS has authenticated the client
+        writer.transport.set_write_buffer_limits(MAX_UNSENT_BYTES)
+        connection = _Connection(caller, writer, memory)
         self._connections[connection] = asyncio.current_task()
         try:
             with suppress(OSError, asyncio.IncompleteReadError):  # the client has gone, or a timeout has passed
@@ -157,7 +185,7 @@ class KmipServer:
                 async with asyncio.timeout(_CLOSE_TIMEOUT_SECONDS):
                     await writer.wait_closed()
         finally:
-            writer.transport.abort()
+            give_up_memory()
             del self._connections[connection]
 
     async def _identify(self, writer: asyncio.StreamWriter) -> KmipCaller | None:
@@ -196,6 +224,8 @@ class KmipServer:
 
     async def _serve_requests(self, connection: _Connection, reader: asyncio.StreamReader) -> None:
         """Serve a connection's requests one at a time, until the connection must be closed."""
+        idle_bytes = _CONNECTION_BYTES
+        connection.memory.resize(idle_bytes)
         while not self._stopping.is_set() and connection.caller.fingerprint in self._trust.fingerprints:
             connection.is_idle = True
             async with asyncio.timeout(self._limits.idle_timeout_seconds):
@@ -205,16 +235,30 @@ class KmipServer:
             except KmipError as error:  # nothing tells where the next message starts
                 connection.writer.write(self._application.reject(connection.caller, error))
                 return
+            connection.memory.resize(idle_bytes + 2 * length)
             async with asyncio.timeout(self._limits.transfer_timeout_seconds):
                 data = header + await reader.readexactly(length)
             if connection.writer.is_closing():  # the client could not learn the result
                 return
             connection.is_idle = False
             self._connections[connection] = self._connections.pop(connection)
-            response = await self._application.respond(connection.caller, data)
+            response = await self._respond(connection, data)
+            idle_bytes = max(idle_bytes, _CONNECTION_BYTES + length + (1 + TLS_COPIES_OF_RESPONSE) * len(response))
+            connection.memory.resize(idle_bytes)
             if connection.writer.is_closing():
                 return
             connection.writer.write(response)
             async with asyncio.timeout(self._limits.transfer_timeout_seconds):
                 await connection.writer.drain()
             await asyncio.sleep(0)  # a client that sends invalid messages without a pause must not starve the others
+
+    async def _respond(self, connection: _Connection, data: bytes) -> bytes:
+        """Return the response to a message, or an error if there is no memory to execute it."""
+        connection.memory.is_busy = True
+        try:
+            if connection.memory.reserve(min(_MEMORY_BYTES_PER_REQUEST_BYTE * len(data), _MAX_REQUEST_MEMORY_BYTES)):
+                return await self._application.respond(connection.caller, data)
+            error = KmipError(Reason.GENERAL_FAILURE, "The server's memory for requests is in use. Try again.")
+            return self._application.reject(connection.caller, error)
+        finally:
+            connection.memory.finish_request()

@@ -170,12 +170,14 @@ class StorageApplication:
             operation = received.parsed.operation.name
             response = await self._authorize_and_run(received, http)
             self.request_counts[operation, ""] += 1
-        except ConnectionError:  # the client has disconnected and never sees this response
+        except ConnectionError as error:  # the client has disconnected and never sees this response
+            error.__traceback__ = None  # a reference cycle through it would keep the request's buffers, uncharged
             self.request_counts[operation, "ClientClosedRequest"] += 1
             response = Response(status=_CLIENT_CLOSED_STATUS)
             response.force_close()
             return response
         except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
+            error.__traceback__ = None  # as above
             self.request_counts[operation, to_client_error(error).code] += 1
             if not isinstance(error, ServiceError | PeerUnavailable):
                 self._report_failure(format_request_id(request_id).decode(), type(error).__name__)

@@ -12,15 +12,18 @@ from keystead.core.objects.access import UPLOAD_PART_OPERATIONS
 from keystead.core.objects.bucket_settings import SETTING_UPDATER_BY_OPERATION
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.document_schemas import SCHEMA_BY_OPERATION, rebuild_document
+from keystead.core.objects.documents import MAX_ELEMENTS
 from keystead.core.objects.requests import ObjectRequest
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.checksums import CHECKSUM_HEADER_PREFIX
+from keystead.services.storage.connections import get_connection
 from keystead.services.storage.encryption.data_key_provider import DataKeyProvider
 from keystead.services.storage.handlers.deletions import parse_deletions
 from keystead.services.storage.handlers.uploads import MultipartUploadHandler
 from keystead.services.storage.records.bucket_records import BucketRecordStore
 from keystead.services.storage.requests import AuthorizedRequest, ReceivedRequest
+from keystead.transport.memory_budget import MIB
 
 _BUCKET_RECORD_OPERATIONS: Final = frozenset(
     ("CreateBucket", "PutBucketPolicy", "DeleteBucketPolicy", *SETTING_UPDATER_BY_OPERATION)
@@ -32,6 +35,11 @@ _MAX_CORS_BYTES: Final = 65_536
 """As in Amazon S3. Unsigned requests make the service parse these rules."""
 _MAX_LIST_BYTES: Final = 2 * 1024 * 1024
 """Limit for a list of parts, or of objects to delete."""
+_COPIES_OF_DOCUMENT: Final = 6
+_BYTES_PER_XML_TAG: Final = 100
+_LISTING_BYTES: Final = 2 * MIB
+"""Memory for a page of the object store's listing, and for the response."""
+_MALFORMED_DOCUMENT: Final = b"<"
 
 
 class RequestAuthorizer:
@@ -52,9 +60,11 @@ class RequestAuthorizer:
         document = b""
         if needs_document:
             await self._authenticate(received)
+            get_connection(http).reserve_memory(0)
             document = await _read_document(parsed, http)
         inputs = await self._collect_inputs(parsed, document)
         decision = await self._key_provider.authorize_request(received, **inputs)
+        get_connection(http).reserve_memory(_LISTING_BYTES if parsed.operation.name.startswith("List") else 0)
         if not needs_document:
             document = await _read_document(parsed, http)
             if parsed.operation.name in SCHEMA_BY_OPERATION:
@@ -72,14 +82,12 @@ class RequestAuthorizer:
         """Have the signature verified before the body is read; raises ServiceError or PeerUnavailable.
 
         Without a bucket record, the authentication service stops with NoSuchBucket right after a valid signature.
-        CreateBucket needs no record, so its body is passed on, and that service parses it after the signature.
+        CreateBucket needs no record, so a malformed document stops it at the same point.
         """
-        if received.parsed.operation.name == "CreateBucket":
-            return
         try:
-            await self._key_provider.authorize_request(received, record=b"")
+            await self._key_provider.authorize_request(received, record=b"", body=_MALFORMED_DOCUMENT)
         except ServiceError as error:
-            if error.code != "NoSuchBucket":
+            if error.code not in {"NoSuchBucket", "MalformedXML"}:
                 raise
 
     async def _collect_inputs(self, parsed: ObjectRequest, document: bytes) -> dict[str, object]:
@@ -125,4 +133,8 @@ async def _read_document(parsed: ObjectRequest, http: BaseRequest) -> bytes:
         max_bytes = _MAX_OBJECT_SETTING_BYTES if parsed.target.key else _MAX_BUCKET_SETTING_BYTES
     else:
         return b""
-    return await RequestBody(http, headers).read(max_bytes)
+    connection = get_connection(http)
+    document = await connection.receive_document(RequestBody(http, headers).read(max_bytes), max_bytes)
+    tag_count = min(document.count(b"<"), 2 * MAX_ELEMENTS)
+    connection.reserve_memory(_COPIES_OF_DOCUMENT * len(document) + _BYTES_PER_XML_TAG * tag_count)
+    return document

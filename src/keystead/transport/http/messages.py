@@ -75,6 +75,9 @@ class HttpResponse(msgspec.Struct, frozen=True, gc=False):
 class Responder(Protocol):
     """Sends the response to the client that made a request."""
 
+    def reserve_memory(self, size: int) -> bool:
+        """Charge an authenticated request until its response; return False if it must be throttled."""
+
     def respond(self, response: HttpResponse) -> None:
         """Send the response; call this once per request. Does nothing if the client has disconnected."""
 

@@ -7,6 +7,7 @@ not on how the network splits them. The *head* of a request is its request line 
 import re
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from enum import Enum, auto
 from http import HTTPStatus
 from types import MappingProxyType
@@ -19,6 +20,7 @@ from keystead.core.protocols.aws_json.constraints import MAX_REQUEST_BODY_BYTES
 from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE, encode_error_body
 from keystead.transport.http import health
 from keystead.transport.http.messages import HeaderNames, HttpRequest, encode_response_head, parse_header_names
+from keystead.transport.memory_budget import MIB
 
 _HEADER_DELIMITER_BYTES: Final = 4
 """Colon, space and CRLF."""
@@ -45,8 +47,10 @@ class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
     max_headers: int = 100
     max_body_bytes: int = MAX_REQUEST_BODY_BYTES
     """Each operation has its own limit too."""
-    max_buffered_bytes: int = 64 * 1024 * 1024
-    """Memory for the unanswered requests of all connections."""
+    max_stranger_bytes: int = 96 * MIB
+    """Memory for all connections on which no request has been authenticated yet."""
+    max_caller_bytes: int = 160 * MIB
+    """Memory for all other connections, and for their requests."""
     first_byte_timeout_seconds: float = 10.0
     """From accepting the connection to the first byte of its first request."""
     head_timeout_seconds: float = 10.0
@@ -129,16 +133,6 @@ class RequestRejected(Exception):
         self.reason = reason
 
 
-class RequestMemoryCounter:
-    """Total memory used by the requests of all connections. Owned by one event loop."""
-
-    __slots__ = ("size",)
-
-    def __init__(self) -> None:
-        """Start at zero."""
-        self.size = 0
-
-
 class RequestReader:
     """Parses the requests of one connection.
 
@@ -146,7 +140,7 @@ class RequestReader:
     I/O and has no clock: the server sets a new deadline whenever ``steps`` changes.
     """
 
-    def __init__(self, limits: HttpLimits, buffered: RequestMemoryCounter, source: str, *, secure: bool) -> None:
+    def __init__(self, limits: HttpLimits, source: str, *, secure: bool) -> None:
         """``source`` is the client's IP address."""
         self.requests: deque[HttpRequest] = deque()
         """Complete requests that the server has not taken yet."""
@@ -165,8 +159,8 @@ class RequestReader:
         self._unchecked_chunk_bytes = limits.max_head_bytes // 2
         self._started_count = 0
         """Number of requests that began in the most recent chunk of data."""
-        self._total_buffered = buffered
-        self._buffered_bytes = 0
+        self.buffered_bytes = 0
+        """Memory of the complete heads and of the bodies. The server subtracts each request that it has answered."""
         self._source = source
         self._secure = secure
         self._parser = httptools.HttpRequestParser(self)
@@ -209,7 +203,7 @@ class RequestReader:
 
     def _count_bytes_of_incomplete_request(self, data: bytes) -> int:
         """Return how many bytes at the end of a chunk belong to an incomplete request."""
-        reader = RequestReader(self._limits, RequestMemoryCounter(), self._source, secure=self._secure)
+        reader = RequestReader(self._limits, self._source, secure=self._secure)
         reader._parse_with_limits(data)
         received = reader._received_bytes
         reader.close()
@@ -253,19 +247,21 @@ class RequestReader:
         end = _SECTION_END_PATTERN.search(data, start)
         return len(data) if end is None else end.end()
 
-    def add_buffered_bytes(self, size: int) -> None:
-        """Add ``size`` to the count of bytes that requests hold in memory.
-
-        Pass a negative size once a request has been answered.
-        """
-        self._buffered_bytes += size
-        self._total_buffered.size += size
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of all unanswered requests, including a head that is still incomplete."""
+        if self.is_in_request and self.is_in_head:
+            return self.buffered_bytes + self._received_bytes + 2 * len(self._values) * _HEADER_MEMORY_OVERHEAD_BYTES
+        return self.buffered_bytes
 
     def close(self) -> None:
-        """Discard this connection's buffered requests, and subtract their size from the server's memory count."""
-        self.add_buffered_bytes(-self._buffered_bytes)
+        """Discard everything that is buffered. Nothing may be fed afterwards."""
+        self.buffered_bytes = self._received_bytes = 0
+        self._url = self._body = b""
+        self._body_rest, self._header_names, self._values = bytearray(), [], []
         self.requests.clear()
-        del self._parser  # it refers to this object: both would stay in memory until the garbage collector runs
+        with suppress(AttributeError):  # closed before
+            del self._parser  # it refers to this object: both would stay in memory until the garbage collector runs
 
     def on_message_begin(self) -> None:
         """Start parsing a new request, unless the connection's final request has already arrived."""
@@ -273,9 +269,6 @@ class RequestReader:
             self._reject(Rejection.MALFORMED)
         self._started_count += 1
         self.steps += 1
-        self._url = b""
-        self._header_names = []
-        self._values = []
         self.is_in_request = self.is_in_head = True
 
     def on_url(self, url: bytes) -> None:
@@ -317,7 +310,7 @@ class RequestReader:
         self._head_size = (
             len(self._url) + len(names.text) + sum(map(len, values)) + (2 + len(values)) * _HEADER_MEMORY_OVERHEAD_BYTES
         )
-        self._reserve_memory(self._head_size)
+        self.buffered_bytes += self._head_size
         self.steps += 1
         self.is_in_head = False
 
@@ -331,7 +324,7 @@ class RequestReader:
             self._body = body
         if total > self._limits.max_body_bytes:
             self._reject(Rejection.BODY_TOO_LARGE)
-        self._reserve_memory(size)
+        self.buffered_bytes += size
 
     def on_message_complete(self) -> None:
         """Add the complete request to ``requests``."""
@@ -339,7 +332,7 @@ class RequestReader:
             return  # ``_parse`` parses this head again
         if self._body_rest:
             self._body += self._body_rest
-            self._body_rest.clear()
+            self._body_rest = bytearray()  # clearing it would leave a remnant that fragments the heap
         url = self._url
         self.steps += 1
         self.is_in_request = self.awaits_continue = False
@@ -361,14 +354,10 @@ class RequestReader:
                 self._head_size + len(self._body),
             )
         )
-        self._body = b""  # an idle connection must not hold memory that is no longer counted
-
-    def _reserve_memory(self, size: int) -> None:
-        """Count ``size`` more buffered bytes; reject the request if all connections together exceed the limit."""
-        self._buffered_bytes += size
-        self._total_buffered.size += size
-        if self._total_buffered.size > self._limits.max_buffered_bytes:
-            self._reject(Rejection.TOO_BUSY)
+        # An idle connection must not hold memory that is no longer counted.
+        self._url = self._body = b""
+        self._header_names = []
+        self._values = []
 
     def _check_framing(self, names: HeaderNames) -> None:
         """Reject a request with an ambiguous length or host, which a proxy might read differently (RFC 9112)."""
@@ -403,6 +392,7 @@ class RequestReader:
                 except httptools.HttpParserUpgrade as upgrade:
                     data = data[upgrade.args[0] :]
                     head = self._rebuild_head_without_upgrade()
+                    self._url, self._header_names, self._values = b"", [], []
                     self._parser = httptools.HttpRequestParser(self)
                     self._parser.feed_data(head)
                 else:

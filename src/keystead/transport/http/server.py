@@ -17,6 +17,7 @@ from typing import Final, cast
 from keystead.core import metrics
 from keystead.core.common_metrics import Sample
 from keystead.core.ports import Clock
+from keystead.transport import memory_budget
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.http import parsing
 from keystead.transport.http.cross_origin import CORS_HEADERS
@@ -34,6 +35,9 @@ Several are closed at once because finding the idlest requires a scan of all con
 DRAIN_TIMEOUT_SECONDS: Final = 10
 """Time for requests in flight to finish when the server stops."""
 _LISTEN_BACKLOG: Final = 2048
+_CONNECTION_BYTES: Final = 16 * 1024
+_SMALL_MESSAGE_BYTES: Final = 4096
+"""The charge for a connection covers a request and a response of this size, so most requests need not change it."""
 
 
 class SharedServerState:
@@ -52,7 +56,9 @@ class SharedServerState:
         self.balancer: Final = balancer
         self.application = application
         self.limits = limits
-        self.buffered = parsing.RequestMemoryCounter()
+        self.budget = memory_budget.MemoryBudget(
+            stranger_bytes=limits.max_stranger_bytes, caller_bytes=limits.max_caller_bytes
+        )
         self.connections: set[Connection] = set()
         self.rejected_count = 0
         """Connections that were rejected and are about to close."""
@@ -106,6 +112,11 @@ class Connection(asyncio.Protocol, Responder):
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport
         self._reader: parsing.RequestReader
+        self._memory: memory_budget.ConnectionMemory
+        self._is_secure = False
+        self._idle_bytes = _CONNECTION_BYTES
+        self._response_bytes = 0
+        """Memory that responses still occupy."""
         self._timer: asyncio.TimerHandle
         self._deadline: float | None = None
         """When the client must have sent the next part of a request; None while it waits for a response."""
@@ -133,19 +144,25 @@ class Connection(asyncio.Protocol, Responder):
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport has another type
         peer = transport.get_extra_info("peername")
         source = _strip_ipv4_mapped_prefix(peer[0]) if isinstance(peer, tuple) else ""
-        secure = transport.get_extra_info("sslcontext") is not None
-        self._reader = parsing.RequestReader(self._limits, self._shared.buffered, source, secure=secure)
+        self._is_secure = transport.get_extra_info("sslcontext") is not None
+        if self._is_secure:
+            self._idle_bytes += memory_budget.TLS_CONNECTION_BYTES
+        self._reader = parsing.RequestReader(self._limits, source, secure=self._is_secure)
+        self._memory = memory_budget.ConnectionMemory(self._shared.budget, self._give_up_memory)
+        self._transport.set_write_buffer_limits(memory_budget.MAX_UNSENT_BYTES)
         self._shared.connections.add(self)
         now = self._loop.time()
         self._deadline = now + self._limits.first_byte_timeout_seconds
         self._timer = self._loop.call_at(self._compute_time_of_next_timeout_check(now), self._check_deadline)
         if len(self._shared.connections) - self._shared.rejected_count > self._limits.max_connections:
             self._reject(parsing.Rejection.TOO_BUSY)
+        self._update_charge()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio names it
         """Cancel the timer, and release the connection's buffered requests."""
         self._timer.cancel()
         self._reader.close()
+        self._memory.close()
         self._shared.remove_connection(self, was_rejected=self._is_rejected)
 
     def data_received(self, data: bytes) -> None:
@@ -158,27 +175,30 @@ class Connection(asyncio.Protocol, Responder):
             reader.feed(data)
         except parsing.RequestRejected as rejected:
             self._reject(rejected.reason)
+            self._update_charge()
         else:
             if reader.steps != steps:
                 self._deadline = self._compute_read_deadline() if reader.is_in_request else None
             if reader.is_in_request:
                 self._send_quick_ack()
+            if reader.is_in_request or reader.buffered_bytes > _SMALL_MESSAGE_BYTES:
+                self._update_charge()
             self._serve_next()
         if reader.requests and not self._is_paused and not self._transport.is_closing():
-            # Pause reading, and suspend the timeout while the server is the one that is behind. If the client is not
-            # reading its responses, the timeout keeps running.
-            self._is_paused = True
-            self._transport.pause_reading()
-            if not self._is_write_blocked:
-                self._deadline = None
+            self._pause_reading()
+
+    def reserve_memory(self, size: int) -> bool:
+        """Charge an authenticated request until its response; return False if it must be throttled."""
+        return self._memory.reserve(size)
 
     def respond(self, response: HttpResponse) -> None:
         """Send the response to the current request, then serve or await the next one."""
         request, self._request = self._request, None
         reader, transport = self._reader, self._transport
+        self._memory.finish_request()
         if request is None or transport.is_closing():
             return
-        reader.add_buffered_bytes(-request.size)
+        reader.buffered_bytes -= request.size
         now = self._loop.time()
         closes = self._closes_next or response.closes_connection or (reader.has_last_request and not reader.requests)
         if self._shared.balancer is not None and not reader.is_in_request and not reader.requests:
@@ -195,6 +215,9 @@ class Connection(asyncio.Protocol, Responder):
                 )
             )
         )
+        size = len(response.head) + len(response.body)
+        if size > _SMALL_MESSAGE_BYTES or self._memory.size > self._idle_bytes:
+            self._charge_response(size)
         if closes:
             transport.close()
         elif reader.requests or reader.awaits_continue or self._rejection is not None:
@@ -220,7 +243,34 @@ class Connection(asyncio.Protocol, Responder):
     def resume_writing(self) -> None:
         """Continue serving requests, now that the client has read enough of its responses."""
         self._is_write_blocked = False
+        self._charge_response(0)
         self._serve_next()
+
+    def _charge_response(self, size: int) -> None:
+        if self._is_secure:
+            self._response_bytes = max(self._response_bytes, memory_budget.TLS_COPIES_OF_RESPONSE * size)
+        else:
+            self._response_bytes = size if self._is_write_blocked else 0
+        self._update_charge()
+
+    def _update_charge(self) -> None:
+        buffered = self._reader.memory_bytes + self._response_bytes
+        self._memory.resize(self._idle_bytes + max(0, buffered - _SMALL_MESSAGE_BYTES))
+
+    def _give_up_memory(self) -> None:
+        """Refuse the request that is arriving, or close the connection if that would free too little."""
+        is_answerable = self._rejection is None and self._request is None and not self._transport.is_closing()
+        is_one_request = self._reader.is_in_request + len(self._reader.requests) == 1
+        frees_enough = 2 * self._reader.memory_bytes > self._memory.size
+        self._reader.close()
+        if is_answerable and is_one_request and frees_enough:
+            self._reject(parsing.Rejection.TOO_BUSY)
+            self._update_charge()
+            return
+        self._shared.rejections[parsing.Rejection.TOO_BUSY] += self._rejection is None
+        self._rejection = parsing.Rejection.TOO_BUSY
+        self._memory.close()
+        self._transport.abort()
 
     def _serve_next(self) -> None:
         """Pass the next request to the application, or send a pending rejection or ``100 Continue``."""
@@ -229,6 +279,7 @@ class Connection(asyncio.Protocol, Responder):
         reader = self._reader
         if reader.requests:
             self._request = request = reader.requests.popleft()
+            self._memory.is_busy = True
             if self._is_paused:
                 self._deadline = None
                 if not reader.requests:
@@ -239,6 +290,16 @@ class Connection(asyncio.Protocol, Responder):
         elif reader.awaits_continue:
             reader.awaits_continue = False
             self._transport.write(_CONTINUE_RESPONSE)
+
+    def _pause_reading(self) -> None:
+        """Pause reading, and suspend the timeout while the server is the one that is behind.
+
+        If the client is not reading its responses, the timeout keeps running.
+        """
+        self._is_paused = True
+        self._transport.pause_reading()
+        if not self._is_write_blocked:
+            self._deadline = None
 
     def _resume_reading(self) -> None:
         """Resume reading, and restart the timeout of any partly received request."""
@@ -267,15 +328,9 @@ class Connection(asyncio.Protocol, Responder):
             self._transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def _reject(self, reason: parsing.Rejection) -> None:
-        """Stop reading, and send the rejection after the responses to earlier requests.
-
-        If those requests use too much memory, close the connection immediately.
-        """
+        """Stop reading, and send the rejection after the responses to earlier requests."""
         self._rejection = reason
         self._shared.rejections[reason] += 1
-        if reason is parsing.Rejection.TOO_BUSY and (self._request is not None or self._reader.requests):
-            self._transport.abort()
-            return
         if not self._is_write_blocked:
             self._deadline = None
         self._serve_next()
@@ -367,6 +422,7 @@ class HttpServer:
             handshake_timeout_seconds,
             siblings=shared.balancer,
             proxies=proxies,
+            budget=shared.budget,
         )
         if shared.balancer is not None:
             shared.balancer.count_connections = lambda: len(shared.connections) + acceptor.pending_connection_count

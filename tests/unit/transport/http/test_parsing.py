@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
-from keystead.transport.http.parsing import HttpLimits, RequestMemoryCounter, RequestReader
+from keystead.transport.http.parsing import HttpLimits, RequestReader
 from keystead.transport.http.server import Connection
 from tests.simulators.http_server import run_http_server
 from tests.unit.transport.http.rejected_requests import (
@@ -78,7 +78,7 @@ def test_an_invalid_request_is_rejected_and_the_connection_closed(
 
 def test_a_request_has_its_path_and_the_values_of_its_headers() -> None:
     """The path of a URL that has none, and values without the blanks around them (RFC 9110, sections 4.2.3 and 5.5)."""
-    reader = RequestReader(LONG_TIMEOUT_LIMITS, RequestMemoryCounter(), "", secure=False)
+    reader = RequestReader(LONG_TIMEOUT_LIMITS, "", secure=False)
     reader.feed(b"GET http://localhost?a HTTP/1.1\r\nHost: localhost\r\nX:\t a  b \t\r\n\r\n")
     (request,) = reader.requests
     assert (request.path, request.query, request.values) == (b"/", b"a", (b"localhost", b"a  b"))
@@ -276,25 +276,22 @@ def test_each_phase_of_a_connection_has_its_own_timeout() -> None:
     asyncio.run(script())
 
 
-def test_all_connections_share_one_memory_limit() -> None:
-    """Requests beyond the shared memory limit are rejected; answered and lost ones release their memory."""
-    request = make_post_request("Content-Length: 6000\r\n", bytes(6000))
+def test_a_stalled_request_gives_way_when_memory_runs_out() -> None:
+    request = make_post_request("Content-Length: 600000\r\n", bytes(600_000))
 
     async def script() -> None:
-        async with run_http_server(
-            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_buffered_bytes=10_000)
-        ) as port:
-            for _ in range(3):
-                assert (await exchange(port, request)).endswith(b"\r\n\r\n6000 3")
-            _, unfinished = await asyncio.open_connection("127.0.0.1", port)
+        limits = replace(LONG_TIMEOUT_LIMITS, max_stranger_bytes=1_000_000)
+        async with run_http_server(respond_with_counts, limits) as port:
+            reader, unfinished = await asyncio.open_connection("127.0.0.1", port)
             unfinished.write(request[:-1])
-            while (answer := await exchange(port, request)).startswith(b"HTTP/1.1 200 "):
-                pass
-            assert answer.startswith(b"HTTP/1.1 503 ")
-            assert b"ServiceUnavailableException" in answer
+            refusal = asyncio.create_task(reader.read())
+            while not refusal.done():
+                await exchange(port, request)
+            assert refusal.result().startswith(b"HTTP/1.1 503 ")
+            assert b"ServiceUnavailableException" in refusal.result()
+            for _ in range(3):
+                assert (await exchange(port, request)).endswith(b"\r\n\r\n600000 3")
             unfinished.close()
-            while not (await exchange(port, request)).startswith(b"HTTP/1.1 200 "):
-                pass
 
     asyncio.run(script())
 
@@ -304,7 +301,7 @@ def test_queued_requests_count_toward_the_memory_limit() -> None:
 
     async def script() -> None:
         async with run_http_server(
-            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_buffered_bytes=100_000)
+            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_stranger_bytes=100_000)
         ) as port:
             assert await exchange(port, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n" * 2_000) == b""
             assert (await exchange(port, make_post_request(""))).startswith(b"HTTP/1.1 200 ")
@@ -498,7 +495,7 @@ def test_a_busy_connection_holds_memory_only_for_unanswered_requests() -> None:
 
     async def script() -> None:
         async with run_http_server(
-            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_buffered_bytes=10_000)
+            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_stranger_bytes=22_000)
         ) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(request[:10])

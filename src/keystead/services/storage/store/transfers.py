@@ -12,8 +12,10 @@ from aiohttp.web import BaseRequest
 
 from keystead.core.ports import Clock
 from keystead.errors import ServiceError
+from keystead.services.storage.connections import get_connection
 
-MAX_TRANSFERS: Final = 512
+MAX_TRANSFERS: Final = 256
+"""Few enough that transfers leave other requests a part of the memory budget."""
 _GRACE_PERIOD_SECONDS: Final = 5.0
 """A transfer does not count as slow until it has run for this long."""
 _MIN_BYTES_PER_SECOND: Final = 256 * 1024
@@ -66,6 +68,7 @@ class TransferLimiter:
                 raise ServiceError("SlowDown", "Please reduce your request rate.")
             self._running.remove(slowest)
             slowest.abort()
+        get_connection(http).charge_transfer()
         transfer = TransferProgress(http, now)
         self._running.add(transfer)
         try:

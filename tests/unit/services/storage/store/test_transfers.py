@@ -18,6 +18,7 @@ class Client:
     def __init__(self):
         self.is_gone = False
         self.transport = SimpleNamespace(abort=self.abort)
+        self.protocol = SimpleNamespace(charge_transfer=lambda: None)
 
     def abort(self):
         self.is_gone = True

@@ -1,0 +1,97 @@
+"""The server's end of a TLS connection, with small buffers.
+
+By default, a client can fill more than 1 MiB of TLS buffers, which the connection's handler never sees. uvloop's sizes
+are compiled in, so this extends the standard library's version of the same code.
+"""
+
+import asyncio
+import socket
+import ssl
+from asyncio import sslproto
+from typing import Any, Final
+
+from keystead.transport.memory_budget import MAX_UNSENT_BYTES, TLS_CONNECTION_BYTES, ConnectionMemory, MemoryBudget
+
+_HANDSHAKE_BYTES: Final = 192 * 1024
+"""OpenSSL allocates memory for a whole ClientHello, of up to 128 KiB, as soon as a client announces one."""
+
+
+class _DecryptedTransport(sslproto._SSLProtocolTransport):  # noqa: SLF001 - it has no public name
+    def close(self) -> None:
+        # The base class forgets its protocol when it is closed twice, and then every other method raises.
+        if not self._closed:
+            super().close()
+
+
+class TlsServerProtocol(sslproto.SSLProtocol):
+    """Reads a little at a time, and charges its handshake to the strangers' share of a budget."""
+
+    _incoming: ssl.MemoryBIO
+    _sslobj: ssl.SSLObject
+    _app_protocol: asyncio.Protocol
+
+    def __init__(
+        self,
+        handler: asyncio.Protocol,
+        context: ssl.SSLContext,
+        timeout_seconds: float | None,
+        read_bytes: int,
+        budget: MemoryBudget,
+    ) -> None:
+        """``handler`` gets the connection once the handshake is complete."""
+        self.max_size = read_bytes  # type: ignore[misc]
+        loop = asyncio.get_running_loop()
+        self._completed: asyncio.Future[None] = loop.create_future()
+        super().__init__(
+            loop, handler, context, self._completed, server_side=True, ssl_handshake_timeout=timeout_seconds
+        )
+        self._app_transport = _DecryptedTransport(loop, self)
+        self._app_transport.set_read_buffer_limits(read_bytes)
+        self._memory = ConnectionMemory(budget, self._abort_handshake)
+
+    async def accept(self, connection: socket.socket) -> BaseException | None:
+        """Run the handshake, and return its error, if any. Raising that would keep the buffers in a reference cycle."""
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(lambda: self, connection)
+            await asyncio.wait([self._completed])
+            error = self._completed.exception()
+            return error and error.with_traceback(None)
+        except BaseException:
+            self._completed.cancel()
+            self._abort_handshake()
+            raise
+        finally:
+            self._memory.close()
+
+    def connection_made(self, transport: Any) -> None:  # noqa: ANN401 - uvloop's transport has a type of its own
+        """Start the handshake."""
+        transport.set_write_buffer_limits(MAX_UNSENT_BYTES)
+        super().connection_made(transport)
+        self._memory.resize(TLS_CONNECTION_BYTES + self.max_size)
+
+    def _do_handshake(self) -> None:
+        has_data = self._incoming.pending
+        super()._do_handshake()  # type: ignore[misc]
+        if has_data and not self._completed.done():
+            self._memory.resize(_HANDSHAKE_BYTES + 2 * self.max_size)
+
+    def _do_read__copied(self) -> None:
+        """Deliver what has arrived. The base class reads until a read fails, which slows every request."""
+        records = []
+        try:
+            while self._incoming.pending or self._sslobj.pending():
+                records.append(self._sslobj.read(self.max_size))
+                if not records[-1]:
+                    break
+        except sslproto.SSLAgainErrors:
+            pass
+        if data := b"".join(records):
+            self._app_protocol.data_received(data)
+        if records and not records[-1]:  # the client has closed its side
+            self._call_eof_received()  # type: ignore[attr-defined]
+            self._start_shutdown()
+
+    def _abort_handshake(self) -> None:
+        self._memory.close()
+        if self._transport is not None:
+            self._transport.abort()
