@@ -187,3 +187,38 @@ def test_issuer_list_and_status_show_why_keys_are_not_fetched(cluster: Cluster) 
         assert cause in " ".join(read_status_json(cluster.service.data)["warnings"])
     finally:
         run_keystead_command("principal", "issuer", "remove", "slash", *data)
+
+
+def test_a_key_policy_denies_a_provider_even_after_a_namesake_was_allowed(cluster: Cluster) -> None:
+    environment = cluster.service.environment
+
+    def connect(api, credentials=None):
+        keys = credentials or {}
+        return boto3.client(
+            api,
+            "us-east-1",
+            endpoint_url=environment[f"AWS_ENDPOINT_URL_{api.upper()}"],
+            aws_access_key_id=keys.get("AccessKeyId", environment["AWS_ACCESS_KEY_ID"]),
+            aws_secret_access_key=keys.get("SecretAccessKey", environment["AWS_SECRET_ACCESS_KEY"]),
+            aws_session_token=keys.get("SessionToken"),
+        )
+
+    iam = connect("iam")
+    user = iam.create_user(UserName="namesake")["User"]["Arn"]
+    trust = {"Effect": "Allow", "Principal": {"AWS": [user, PAYMENTS_ROLE_ARN]}, "Action": "sts:AssumeRole"}
+    role = iam.create_role(RoleName="chained", AssumeRolePolicyDocument=json.dumps({"Statement": trust}))["Role"]["Arn"]
+    pod = connect("sts").assume_role_with_web_identity(
+        RoleArn=PAYMENTS_ROLE_ARN, RoleSessionName="pod", WebIdentityToken=make_signed_token(claims())
+    )["Credentials"]
+    of_user, of_pod = (
+        connect("sts", first).assume_role(RoleArn=role, RoleSessionName="same")["Credentials"]
+        for first in (iam.create_access_key(UserName="namesake")["AccessKey"], pod)
+    )
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"}
+    deny = allow | {"Effect": "Deny", "Principal": {"Federated": f"{ACCOUNT_ARN_PREFIX}:oidc-provider/shop"}}
+    key = connect("kms").create_key(Policy=json.dumps({"Statement": [allow, deny]}))["KeyMetadata"]["Arn"]
+    for _ in range(4):  # so that the modules cache the decision
+        connect("kms", of_user).encrypt(KeyId=key, Plaintext=b"x")
+    for session in (pod, of_pod):
+        with pytest.raises(ClientError, match="explicit deny"):
+            connect("kms", session).encrypt(KeyId=key, Plaintext=b"x")

@@ -26,8 +26,10 @@ from keystead.core.policy.compiled import covers_action
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.conditions import Condition
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement
+from keystead.core.policy.enforceability import needs_condition_key
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
-from keystead.core.policy.operators import OPERATORS, compile_resource_pattern
+from keystead.core.policy.known_keys import FEDERATED_PROVIDER_KEY, is_known_condition_key
+from keystead.core.policy.operators import compile_resource_pattern
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
 from keystead.identifiers import is_key_id
 
@@ -45,30 +47,6 @@ KNOWN_ACTIONS: Final = frozenset(
     )
 )
 """Every action with one of these prefixes that Keystead checks for any request."""
-KNOWN_CONDITION_KEYS: Final = frozenset(
-    (
-        *("iam:permissionsboundary", "iam:policyarn", "iam:resourcetag/"),
-        *("keystead:moduleattributes", "keystead:newkey", "keystead:operatorattributes", "keystead:publickeydigest"),
-        *("keystead:kmipclient", "keystead:signedwith"),
-        *("kms:bypasspolicylockoutsafetycheck", "kms:calleraccount", "kms:customermasterkeyspec"),
-        *("kms:customermasterkeyusage", "kms:datakeypairspec", "kms:encapsulationalgorithm", "kms:encryptionalgorithm"),
-        *("kms:encryptioncontext:", "kms:encryptioncontextkeys", "kms:expirationmodel", "kms:grantconstrainttype"),
-        *("kms:granteeprincipal", "kms:grantisforawsresource", "kms:grantoperations", "kms:keyagreementalgorithm"),
-        *("kms:keyorigin", "kms:keyspec", "kms:keyusage", "kms:macalgorithm", "kms:messagetype", "kms:multiregion"),
-        *("kms:multiregionkeytype", "kms:policyname", "kms:primaryregion", "kms:recipientattestation:"),
-        *("kms:reencryptonsamekey", "kms:replicaregion", "kms:requestalias", "kms:resourcealiases"),
-        *("kms:retiringprincipal", "kms:rotationperiodindays", "kms:schedulekeydeletionpendingwindowindays"),
-        *("kms:signingalgorithm", "kms:trailingdayswithoutkeyusage", "kms:validto", "kms:viaservice"),
-        *("kms:wrappingalgorithm", "kms:wrappingkeyspec"),
-        *("sts:externalid", "sts:rolesessionname", "sts:sourceidentity", "sts:transitivetagkeys"),
-    )
-)
-"""Every condition key with one of these prefixes that Keystead sets for any request, in lower case.
-
-A trailing colon or slash is followed by a name, such as a tag key.
-"""
-
-_CONDITION_KEY_PREFIXES: Final = tuple(key for key in KNOWN_CONDITION_KEYS if key.endswith((":", "/")))
 _AVAILABLE_CONDITION_KEYS: Final = trust.TRUST_CONDITION_KEYS | {
     key for key, source in CONDITION_KEY_SOURCES.items() if source != ConditionValueSource.NOBODY
 }
@@ -92,7 +70,7 @@ def find_policy_problems(document: PolicyDocument) -> tuple[str, ...]:
     keys = [
         key
         for key in list_policy_condition_keys(document)
-        if key.startswith(_KEYSTEAD_ACTION_PREFIXES) and not _is_known_condition_key(key)
+        if key.startswith(_KEYSTEAD_ACTION_PREFIXES) and not is_known_condition_key(key)
     ]
     return (
         *(f"no request needs the action {action}" for action in actions),
@@ -158,7 +136,8 @@ def _describe_ineffective_denies(statement: Statement) -> Iterator[str]:
     for action in (*find_inapplicable_actions(statement), *_find_inapplicable_kms_actions(statement)):
         yield f"a Deny of {action} has no effect: that action applies to none of the statement's resources"
     for condition in filter(_requires_unavailable_condition_key, statement.conditions):
-        yield f"a Deny has no effect: no request has the condition key {condition.key}"
+        if fold_case(condition.key) != FEDERATED_PROVIDER_KEY:
+            yield f"a Deny has no effect: no request has the condition key {condition.key}"
 
 
 def _describe_ineffective_allows(statement: Statement) -> Iterator[str]:
@@ -199,19 +178,10 @@ def _requires_unavailable_condition_key(condition: Condition) -> bool:
     """Whether the condition requires a global condition key that is never set, and so can never match."""
     key = fold_case(condition.key)
     name, slash, _ = key.partition("/")
-    if not key.startswith("aws:") or name + slash in _AVAILABLE_CONDITION_KEYS or condition.if_exists:
-        return False
-    if condition.operator == "Null":
-        return all(value.lower() == "false" for value in condition.values)
-    if condition.qualifier:
-        return condition.qualifier == "ForAnyValue"
-    return not OPERATORS[condition.operator].negated
+    is_available = name + slash in _AVAILABLE_CONDITION_KEYS
+    return key.startswith("aws:") and not is_available and needs_condition_key(condition)
 
 
 def _matches_known_action(text: str) -> bool:
     matches = compile_matcher(parse_pattern(text.lower()))
     return any(matches(action.lower(), PolicyEvaluationBudget()) for action in KNOWN_ACTIONS)
-
-
-def _is_known_condition_key(key: str) -> bool:
-    return key in KNOWN_CONDITION_KEYS or key.startswith(_CONDITION_KEY_PREFIXES)

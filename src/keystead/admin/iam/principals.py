@@ -26,6 +26,7 @@ from keystead.core.identities.signer_public_key import parse_signer_public_key
 from keystead.core.identities.store import AuditTrailPosition, IdentityStore
 from keystead.core.identities.web_trust import find_provider_problems
 from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, PolicyKind, parse_policy
+from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.advice import complete_commands
@@ -495,6 +496,10 @@ def _build_unreadable_store_error(error: errors.Refusal) -> errors.OperatorError
 def load_policy(path: Path, kind: PolicyKind) -> str:
     """Read a policy and return it as compact JSON. Warn about policy elements that can never match a request."""
     text, document = read_policy(path, kind)
+    try:
+        require_enforceable_policy(document)
+    except errors.ServiceError as error:
+        raise errors.ForbiddenError(f"{path}: {error.message}", "correct the policy") from None
     for problem in find_policy_problems(document):
         print_message(f"warning: {path}: {problem}")
     return msgspec.json.format(text, indent=_COMPACT_JSON_INDENT)

@@ -65,7 +65,7 @@ class CallerDirectory:
             for kind, text in list_attached_policies(attached, self._account_policies.get(identity.account, ()))
         ]
         return Caller(
-            build_caller_principal(sessions.format_principal_arn(identity, session), attached),
+            build_caller_principal(sessions.format_principal_arn(identity, session), attached, {}),
             tuple(policies),
             sessions.build_credential_conditions(identity, session),
             tuple(sha256(key.public).hex() for key in identity.keys if key.public and key.active),

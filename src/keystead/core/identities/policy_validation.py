@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from keystead.core.objects.policy_validation import find_arns_that_never_match
 from keystead.core.policy.document import PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
+from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.malformed import build_invalid_value_error, build_malformed_policy_error, quote_value
 from keystead.identifiers import PARTITION
 
@@ -37,6 +38,7 @@ def validate_new_policy(text: str, kind: PolicyKind = PolicyKind.IDENTITY, *, is
     require_valid_sids(document)
     if is_managed:
         _require_version_for_variables(document)
+    require_enforceable_policy(document)
     return json.format(text, indent=_COMPACT_JSON_INDENT)
 
 

@@ -16,6 +16,8 @@ from keystead.core.identities.web_trust import list_providers, reject_overbroad_
 from keystead.core.objects.conditions import list_policy_condition_keys
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estimate_cached_policy_bytes
 from keystead.core.policy.document import PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
+from keystead.core.policy.enforceability import require_enforceable_policy
+from keystead.core.policy.known_keys import GLOBAL_CONDITION_KEYS
 from keystead.core.policy.malformed import build_malformed_policy_error, quote_value
 from keystead.core.policy.named_principals import (
     find_policy_principals,
@@ -26,17 +28,8 @@ from keystead.primitives.cache import cache_results
 
 TRUST_CONDITION_KEYS: Final = frozenset(
     (
-        # the caller
-        *("aws:multifactorauthage", "aws:multifactorauthpresent", "aws:principalaccount", "aws:principalarn"),
-        *("aws:principalisawsservice", "aws:principaltag/", "aws:principaltype", "aws:sourceidentity"),
-        *("aws:tokenissuetime", "aws:userid", "aws:username", "aws:viaawsservice"),
-        # the connection and the time
-        *("aws:currenttime", "aws:epochtime", "aws:requestedregion", "aws:securetransport", "aws:sourceip"),
-        "aws:useragent",
-        # the role
-        *("aws:resourceaccount", "aws:resourcetag/", "iam:resourcetag/"),
-        # the requested session
-        *("aws:requesttag/", "aws:tagkeys", "sts:externalid", "sts:rolesessionname"),
+        *GLOBAL_CONDITION_KEYS,
+        *("iam:resourcetag/", "sts:externalid", "sts:rolesessionname"),
         *("sts:sourceidentity", "sts:transitivetagkeys"),
     )
 )
@@ -63,6 +56,7 @@ def prepare_trust_policy(
         return text
     document = parse_policy(text, PolicyKind.TRUST)
     _reject_unknown_condition_keys(document)
+    require_enforceable_policy(document)
     reject_overbroad_oidc_trust_policy(document, issuers)
     existing = names.find_existing(find_policy_principals(text))
     check_statements(document.statements, partial(_require_existing_principals, {*existing, *existing.values()}))

@@ -18,11 +18,10 @@ from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement, parse_policy
 from keystead.core.policy.malformed import build_malformed_policy_error
+from keystead.core.policy.principals import FEDERATED_PREFIX, PROVIDER_ARN_MARKER
 from keystead.primitives.cache import cache_results
 
 _MAX_SUBJECT_CHARACTERS_IN_ERROR: Final = 100
-_FEDERATED_PREFIX: Final = "Federated "
-_PROVIDER_ARN_MARKER: Final = ":oidc-provider/"
 _EXACT_VALUE_PATTERN: Final = re.compile(r"(?:[^*?$]|\$(?!\{))*")
 """Matches the part of a condition value before its first wildcard or policy variable."""
 _KNOWN_SUBJECT_CLAIM_FORMATS: Final = (
@@ -45,7 +44,7 @@ A shorter prefix, as in ``repo:acme*``, would also match other organizations.
 def list_providers(statement: Statement) -> tuple[str, ...]:
     """Return the names of the identity providers that a statement names by their ARNs."""
     names = statement.principals.names if statement.principals else ()
-    return tuple(sorted([name.partition(_PROVIDER_ARN_MARKER)[2] for name in names if _PROVIDER_ARN_MARKER in name]))
+    return tuple(sorted([name.partition(PROVIDER_ARN_MARKER)[2] for name in names if PROVIDER_ARN_MARKER in name]))
 
 
 def reject_overbroad_oidc_trust_policy(document: PolicyDocument, issuers: Issuers) -> None:
@@ -66,12 +65,12 @@ def find_provider_problems(document: PolicyDocument, account: str, issuers: Issu
     arns = {issuer.format_arn(account) for issuer in issuers}
     for name, statement in _iter_labeled_statements(document):
         principals = sorted(statement.principals.names) if statement.principals else []
-        for provider in [text.removeprefix(_FEDERATED_PREFIX) for text in principals if _is_federated(text)]:
-            provider_name = provider.partition(_PROVIDER_ARN_MARKER)[2] or provider
+        for provider in [text.removeprefix(FEDERATED_PREFIX) for text in principals if _is_federated(text)]:
+            provider_name = provider.partition(PROVIDER_ARN_MARKER)[2] or provider
             issuer = _find_issuer(issuers, provider_name)
             if issuer is None:
                 yield f"{name} names the provider {provider_name}, which keystead principal issuer list does not have"
-            elif provider not in arns and (provider != provider_name or statement.effect is Effect.ALLOW):
+            elif provider not in arns and statement.effect is Effect.ALLOW:
                 yield f"{name} matches no token: write {issuer.format_arn(account)} instead of {provider}"
             elif problem := _explain_overbroad_statement(statement, issuers):
                 yield f"{name} has no effect, because it {problem}"
@@ -130,7 +129,7 @@ def _iter_labeled_statements(document: PolicyDocument) -> Iterator[tuple[str, St
 
 
 def _is_federated(principal: str) -> bool:
-    return principal.startswith(_FEDERATED_PREFIX)
+    return principal.startswith(FEDERATED_PREFIX)
 
 
 def _find_issuer(issuers: Issuers, name: str) -> Issuer | None:

@@ -21,6 +21,7 @@ from keystead.core.objects.headers import (
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.conditions import Condition
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyElementValues, Statement, check_statements
+from keystead.core.policy.known_keys import AWS_INFRASTRUCTURE_KEYS, FEDERATED_PROVIDER_KEY
 from keystead.core.policy.malformed import build_malformed_policy_error, quote_value
 from keystead.core.policy.variables import find_variables
 
@@ -85,12 +86,8 @@ _ALWAYS_ABSENT_CONDITION_KEYS: Final = (
     *("s3:x-amz-grant-full-control", "s3:x-amz-grant-read", "s3:x-amz-grant-read-acp", "s3:x-amz-grant-write"),
     *("s3:x-amz-grant-write-acp", "s3:x-amz-website-redirect-location"),
     "s3:x-amz-server-side-encryption-customer-algorithm",
-    # organizations, networks and services of AWS
-    *("aws:calledvia", "aws:calledviafirst", "aws:calledvialast", "aws:federatedprovider", "aws:principalorgid"),
-    *("aws:principalorgpaths", "aws:principalservicename", "aws:principalservicenameslist", "aws:resourceorgid"),
-    *("aws:resourceorgpaths", "aws:sourceaccount", "aws:sourcearn", "aws:sourceorgid"),
-    *("aws:sourceorgpaths", "aws:sourcevpc", "aws:sourcevpcarn", "aws:sourcevpce", "aws:vpceaccount"),
-    *("aws:vpceorgid", "aws:vpceorgpaths", "aws:vpcsourceip"),
+    *AWS_INFRASTRUCTURE_KEYS,
+    FEDERATED_PROVIDER_KEY,
 )
 CONDITION_KEY_SOURCES: Final[Mapping[str, ConditionValueSource]] = {
     **dict.fromkeys(_CLIENT_SUPPLIED_CONDITION_KEYS, ConditionValueSource.CLIENT),

@@ -231,7 +231,7 @@ def _build_grant_index(encoded: bytes, budget: PolicyEvaluationBudget) -> GrantI
 
 def _get_caller(context: OperationContext) -> Principal:
     """Return the calling principal. Raises FormatError if the caller's ARN, account and role do not match."""
-    caller = build_caller_principal(context.claims.principal, context.claims.attached)
+    caller = build_caller_principal(context.claims.principal, context.claims.attached, context.claims.context)
     if caller.account != context.claims.account:
         raise FormatError("the authenticated caller's ARN and account ID do not match")
     return caller

@@ -101,6 +101,8 @@ class AuthorizationRequest(msgspec.Struct, frozen=True, gc=False):
     region: str
     attached: IdentityPolicyClaims | None
     account_policies: tuple[str, ...]
+    session_origin: str | None = None
+    """Sessions with the same ARN can come from different identity providers."""
 
 
 class ValidatedPolicy(msgspec.Struct, frozen=True, gc=False):

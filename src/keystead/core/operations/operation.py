@@ -61,7 +61,7 @@ from keystead.core.protocols.aws_json.model import (
     OPERATIONS_WITH_DEFAULT_KEY,
     Shape,
 )
-from keystead.core.protocols.proof import CallerClaims
+from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, CallerClaims
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, Region, alias_arn, key_arn
 from keystead.primitives.secret import wipe
@@ -276,6 +276,7 @@ def _build_authorization_request(
         claims.region,
         claims.attached,
         claims.account_policies,
+        claims.context.get(ORIGINAL_CALLER_CONTEXT_KEY),
     )
 
 

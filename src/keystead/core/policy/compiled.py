@@ -9,10 +9,16 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from keystead.core.policy.budget import PolicyEvaluationBudget
-from keystead.core.policy.condition_keys import ConditionValues
-from keystead.core.policy.conditions import RequiredConditionValues, compile_condition, find_required_condition_values
+from keystead.core.policy.condition_keys import ConditionValues, fold_case
+from keystead.core.policy.conditions import (
+    Condition,
+    RequiredConditionValues,
+    compile_condition,
+    find_required_condition_values,
+)
 from keystead.core.policy.decision import MatchedStatement
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyElementValues, PolicyKind, Statement
+from keystead.core.policy.known_keys import FEDERATED_PROVIDER_KEY, PROVIDER_NAMES_ENTRY
 from keystead.core.policy.memory import estimate_statement_bytes
 from keystead.core.policy.operators import compile_resource_pattern, match_any_resource
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
@@ -273,27 +279,50 @@ def _compile_statement(statement: Statement, position: int, document: PolicyDocu
         _compile_principal_test(statement),
         _compile_resource_test(statement.resources, variables=document.supports_variables, allow=allow),
         tuple(
-            compile_condition(condition, variables=document.supports_variables, allow=allow)
+            _compile_condition_test(condition, variables=document.supports_variables, allow=allow)
             for condition in statement.conditions
         ),
-        find_required_condition_values(statement.conditions),
+        find_required_condition_values(tuple(each for each in statement.conditions if not _tests_provider(each))),
         estimate_statement_bytes(statement),
     )
+
+
+def _tests_provider(condition: Condition) -> bool:
+    return fold_case(condition.key) == FEDERATED_PROVIDER_KEY
+
+
+def _compile_condition_test(condition: Condition, *, variables: bool, allow: bool) -> ConditionTest:
+    test = compile_condition(condition, variables=variables, allow=allow)
+    if not _tests_provider(condition):
+        return test
+    # This policy was stored when no request had the key. Trying it without the key too means that nobody gains access.
+    with_provider = compile_condition(
+        msgspec.structs.replace(condition, key=PROVIDER_NAMES_ENTRY), variables=variables, allow=allow
+    )
+    combine = all if allow else any
+    return lambda context, budget: combine((test(context, budget), with_provider(context, budget)))
 
 
 def _compile_principal_test(statement: Statement) -> Callable[[Principal], PrincipalMatch]:
     listed = statement.principals
     if listed is None:
         return lambda _: PrincipalMatch.DIRECT
+    match_caller = listed.match_caller
+    # Where being listed takes access away, an identity provider stands for all of its sessions.
+    if (statement.effect is Effect.DENY) is not statement.all_but_principals and (providers := listed.providers):
+
+        def match_caller(caller: Principal) -> PrincipalMatch:
+            return PrincipalMatch.GENERAL if caller.provider in providers else listed.match_caller(caller)
+
     if not statement.all_but_principals:
-        return listed.match_caller
+        return match_caller
     if statement.effect is Effect.DENY:
         return lambda caller: (
             PrincipalMatch.NOT
             if listed.lists_all_identities_of(caller) and not caller.bounded
             else PrincipalMatch.GENERAL
         )
-    return lambda caller: PrincipalMatch.NOT if listed.match_caller(caller) else PrincipalMatch.GENERAL
+    return lambda caller: PrincipalMatch.NOT if match_caller(caller) else PrincipalMatch.GENERAL
 
 
 def _compile_resource_test(

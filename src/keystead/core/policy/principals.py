@@ -17,6 +17,8 @@ from keystead.errors import FormatError, ServiceError
 from keystead.identifiers import PARTITION, AccountId, is_account_id
 from keystead.primitives.cache import cache_results
 
+FEDERATED_PREFIX: Final = "Federated "
+PROVIDER_ARN_MARKER: Final = ":oidc-provider/"
 _NAME_REGEX: Final = r"[\w+=,.@-]{1,64}"
 _PATH_REGEX: Final = r"(?:[!-~]{1,510}/)?"
 _IAM_ARN_PREFIX: Final = rf"arn:{PARTITION}:iam::[0-9]{{12}}"
@@ -65,9 +67,11 @@ class Principal(msgspec.Struct, frozen=True, gc=False):
     direct: frozenset[str] = frozenset()
     """The ARN and unique id that name only this principal. Empty for a root user, which is named by its account."""
     general: frozenset[str] = frozenset()
-    """The names of the session's role and identity provider, which other sessions share."""
+    """The names of the session's role, or of a token's identity provider, which other callers share."""
     bounded: bool = False
     """Whether the user or the session's role has a permissions boundary."""
+    provider: str = ""
+    """The name of the identity provider whose token began the role chain. It can only take access away."""
 
 
 def build_principal(
@@ -75,31 +79,29 @@ def build_principal(
     *,
     role: str | None = None,
     unique_id: str | None = None,
-    provider: str | None = None,
+    provider: str = "",
     bounded: bool = False,
 ) -> Principal:
     """Build the principal for an ARN that the authentication service has authenticated.
 
     ``role`` is the full ARN of a session's role; it is required for sessions and forbidden otherwise. ``unique_id`` is
-    the unique id of the user or of the session's role. ``provider`` is the identity provider through which the session
+    the unique id of the user or of the session's role. ``provider`` names the identity provider through which the session
     was created.
 
     Raises:
         FormatError: the ARN is not one that can make requests, or the role does not match the session.
     """
     account = AccountId(arn.split(":", 5)[4]) if arn.count(":") > 4 else AccountId("")  # noqa: PLR2004, parts of an ARN
-    if _ROOT_ARN_PATTERN.fullmatch(arn) and role is unique_id is provider is None:
+    if _ROOT_ARN_PATTERN.fullmatch(arn) and role is unique_id is None:
         return Principal(arn, account)
     if _USER_ARN_PATTERN.fullmatch(arn) and role is None:
-        return Principal(
-            arn, account, _collect_names(arn, unique_id), _collect_names(_format_federated_name(provider)), bounded
-        )
+        return Principal(arn, account, _collect_names(arn, unique_id), bounded=bounded)
     session, role_match = _SESSION_ARN_PATTERN.fullmatch(arn), _ROLE_ARN_PATTERN.fullmatch(role or "")
     if session is None or role_match is None or session[1] != role_match[1] or f"::{account}:" not in role_match[0]:
         raise FormatError("the ARN is not a root user, a user, or a session of the given role")
     session_id = None if unique_id is None else f"{unique_id}:{session[2]}"
-    general = _collect_names(role, unique_id, _format_federated_name(provider))
-    return Principal(arn, account, _collect_names(arn, session_id), general, bounded)
+    general = _collect_names(role, unique_id)
+    return Principal(arn, account, _collect_names(arn, session_id), general, bounded, provider)
 
 
 def build_federated_principal(provider: str) -> Principal:
@@ -107,8 +109,9 @@ def build_federated_principal(provider: str) -> Principal:
 
     The principal belongs to no account. Policies can match it only by its provider's ARN or domain name.
     """
-    names = _collect_names(_format_federated_name(provider), _format_federated_name(provider.partition("/")[2]))
-    return Principal(provider, AccountId(""), general=names)
+    name = provider.partition("/")[2]
+    names = _collect_names(FEDERATED_PREFIX + provider, FEDERATED_PREFIX + name)
+    return Principal(provider, AccountId(""), general=names, provider=name)
 
 
 def is_role_arn(arn: str) -> bool:
@@ -118,10 +121,6 @@ def is_role_arn(arn: str) -> bool:
 
 def _collect_names(*names: str | None) -> frozenset[str]:
     return frozenset(name for name in names if name is not None)
-
-
-def _format_federated_name(provider: str | None) -> str | None:
-    return None if provider is None else f"Federated {provider}"
 
 
 class PrincipalSet(msgspec.Struct, frozen=True, gc=False):
@@ -139,6 +138,12 @@ class PrincipalSet(msgspec.Struct, frozen=True, gc=False):
         Accounts appear as account IDs. Users, roles and sessions appear as ARNs or unique IDs.
         """
         return self.accounts | {name for name in self.names if " " not in name}
+
+    @property
+    def providers(self) -> frozenset[str]:
+        """The names of the listed identity providers. All accounts share them, so an ARN's account is ignored."""
+        listed = [name.removeprefix(FEDERATED_PREFIX) for name in self.names if name.startswith(FEDERATED_PREFIX)]
+        return frozenset(name.partition(PROVIDER_ARN_MARKER)[2] or name for name in listed)
 
     def match_caller(self, caller: Principal) -> PrincipalMatch:
         """Return how specifically these principals match the caller, such as by account or by exact ARN."""
@@ -217,7 +222,7 @@ def _normalize_principal(kind: str, text: object) -> str:
         ):
             return text
         case "Federated" if _PROVIDER_PATTERN.fullmatch(text):
-            return f"Federated {text}"
+            return FEDERATED_PREFIX + text
         case "Service" if _SERVICE_PATTERN.fullmatch(text):
             return f"Service {text}"
     raise build_invalid_principals_error(text, f"is not {_EXPECTED_FORMAT_BY_PRINCIPAL_TYPE[kind]}")

@@ -10,8 +10,9 @@ import msgspec
 
 from keystead.core.policy.condition_keys import ConditionValue, ConditionValues
 from keystead.core.policy.grants import NewGrant
-from keystead.core.policy.principals import Principal
-from keystead.identifiers import MULTI_REGION_PREFIX, AccountId
+from keystead.core.policy.known_keys import PROVIDER_NAMES_ENTRY
+from keystead.core.policy.principals import PROVIDER_ARN_MARKER, Principal
+from keystead.identifiers import MULTI_REGION_PREFIX, PARTITION, AccountId
 
 _EMPTY_MAPPING: Final[Mapping[str, str]] = MappingProxyType({})
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -94,6 +95,9 @@ def get_principal_conditions(principal: Principal) -> Mapping[str, ConditionValu
         "aws:viaawsservice": "false",
         "kms:calleraccount": principal.account,
     }
+    if principal.provider:
+        arn = f"arn:{PARTITION}:iam::{principal.account}{PROVIDER_ARN_MARKER}{principal.provider}"
+        values[PROVIDER_NAMES_ENTRY] = (principal.provider, arn)
     if kind == "user":
         values["aws:username"] = principal.arn.rpartition("/")[2]
     if kind == "root":

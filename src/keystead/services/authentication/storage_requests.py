@@ -30,6 +30,7 @@ from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estima
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.decision import Allow, Denial, ExplicitDeny, PolicyDecision, format_denial_reason
 from keystead.core.policy.document import PolicyKind, parse_policy
+from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate_bucket_request
 from keystead.core.policy.named_principals import (
     find_policy_principals,
@@ -276,7 +277,7 @@ class StorageAuthorizer:
         That function raises ServiceError.
         """
         holder = verified.credential.holder
-        caller = build_caller_principal(holder.principal, holder.attached)
+        caller = build_caller_principal(holder.principal, holder.attached, holder.context)
         identity = tuple(
             [
                 _compile_policy_cached(text, kind)
@@ -434,6 +435,7 @@ class StorageAuthorizer:
         try:
             document = parse_policy(body)
             check_bucket_policy(document, bucket.name)
+            require_enforceable_policy(document)
             policy = compile_policy(document)
             existing = self._find_existing_principals(body.decode())
             require_existing_principals(policy, existing)

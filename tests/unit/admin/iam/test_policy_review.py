@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.iam.policy_review import KNOWN_ACTIONS, KNOWN_CONDITION_KEYS, find_policy_problems
+from keystead.admin.iam.policy_review import KNOWN_ACTIONS, find_policy_problems
 from keystead.core.policy.document import PolicyKind, parse_policy
+from keystead.core.policy.known_keys import KNOWN_CONDITION_KEYS
 
 ROOT = Path(__file__).parents[4]
 
@@ -29,7 +30,9 @@ def test_every_permission_is_known() -> None:
 
 def test_every_condition_key_is_known() -> None:
     """Those that the code gives to policies."""
-    source = "".join(path.read_text() for path in (ROOT / "src" / "keystead" / "core").rglob("*.py"))
+    source = "".join(
+        path.read_text() for path in (ROOT / "src" / "keystead" / "core").rglob("*.py") if path.stem != "known_keys"
+    )
     assert set(re.findall(r'"((?:iam|keystead|kms|sts):[a-z]+[:/]?)"', source)) == KNOWN_CONDITION_KEYS
 
 
@@ -80,7 +83,7 @@ def test_names_that_occur_in_no_request_are_reported() -> None:
         {"Action": "iam:DeleteUser", "Resource": "arn:aws:iam:eu-west-1:111122223333:user/anna"},
         {"Action": "kms:Decrypt", "Resource": "arn:aws:kms:*:*:alias/payroll"},
         {"Action": "kms:CreateKey", "Resource": "arn:aws:kms:*:*:key/*"},
-        {"Condition": {"StringEquals": {"aws:FederatedProvider": "login.example.com"}}},
+        {"Condition": {"StringEquals": {"aws:SourceAccount": "111122223333"}}},
         {"Condition": {"Bool": {"aws:SecureTransprot": "false"}}},
     ],
 )

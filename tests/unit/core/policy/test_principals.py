@@ -51,7 +51,6 @@ MATCHING_CASES: dict[str, tuple[Any, Principal]] = {
     "a session is named by its role with the path": ({"AWS": ROLE_ARN}, SESSION),
     "a session is named by its role's unique id": ({"AWS": ROLE_ID}, SESSION),
     "a session is named by that and its own name": ({"AWS": f"{ROLE_ID}:nightly"}, SESSION),
-    "a session is named by the provider that opened it": ({"Federated": PROVIDER}, SESSION),
     "a federated user is named by its ARN": ({"AWS": FEDERATED_ARN}, FEDERATED),
     "kinds of principals are alternatives": ({"Service": "logs.amazonaws.com", "AWS": ALICE_ARN}, ALICE),
 }
@@ -241,7 +240,7 @@ def test_a_grant_names_one_principal(written: str) -> None:
 def test_services_and_providers_do_not_match_aws_principals() -> None:
     """Even if they have the same name."""
     caller = build_principal(SESSION_ARN, role=ROLE_ARN, provider="accounts.example.com")
-    service = make_key_policy(make_statement(Principal={"Service": "accounts.example.com"}))
-    provider = make_key_policy(make_statement(Principal={"Federated": "accounts.example.com"}))
+    service = make_key_policy(make_statement("Deny", Principal={"Service": "accounts.example.com"}))
+    provider = make_key_policy(make_statement("Deny", Principal={"Federated": "accounts.example.com"}))
     assert decide(service, make_policy_request(caller)) == "KEY"
-    assert decide(provider, make_policy_request(caller)) == "allowed"
+    assert decide(provider, make_policy_request(caller)) == "explicit"

@@ -38,7 +38,7 @@ PROVIDER = f"arn:aws:iam::{ACCOUNT}:oidc-provider/id.example.com"
 ROOT = build_principal(ROOT_ARN)
 ALICE = build_principal(ALICE_ARN, unique_id=ALICE_ID)
 BOB = build_principal(BOB_ARN)
-SESSION = build_principal(SESSION_ARN, role=ROLE_ARN, unique_id=ROLE_ID, provider=PROVIDER)
+SESSION = build_principal(SESSION_ARN, role=ROLE_ARN, unique_id=ROLE_ID, provider="id.example.com")
 FEDERATED = build_principal(FEDERATED_ARN)
 OTHER_ROOT = build_principal(OTHER_ROOT_ARN)
 OTHER_ALICE = build_principal(OTHER_ALICE_ARN)

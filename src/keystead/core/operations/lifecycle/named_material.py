@@ -121,7 +121,7 @@ def _reject_key_with_different_policy(
     The key must also require request signatures from the same public keys that the policy lists. This stops name
     squatting: if another user created the name first, the caller would encrypt under that user's key.
     """
-    requested = validate_key_policy(context, key, policy, bypass=True)
+    requested = validate_key_policy(context, key, policy, bypass=True, is_new=False)
     # Parsed policies are compared, so that white space and the order of JSON members do not matter.
     if requested.signers != key.metadata.signers or parse_policy(requested.text) != parse_policy(
         key.get_attachment(POLICY_ATTACHMENT)

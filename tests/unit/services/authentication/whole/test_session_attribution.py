@@ -92,3 +92,21 @@ def test_everything_that_is_cached_for_a_session_is_charged(tag_count):
     with expect_full_charge():
         for key in keys:
             record_key_use(world, key)
+
+
+def test_a_trust_policy_that_denies_a_provider_stops_its_role_chains():
+    world = World()
+    allow = {"Effect": "Allow", "Principal": {"AWS": ARN}, "Action": "sts:*"}
+    deny = {"Effect": "Deny", "Principal": {"Federated": GITHUB}, "Action": "sts:*"}
+    world.iam.create_role(RoleName="next", AssumeRolePolicyDocument=json.dumps({"Statement": [allow, deny]}))
+    sts = world.make_client("sts", read_key(world.assume_role()))
+    with pytest.raises(sts.exceptions.ClientError, match="AccessDenied"):
+        sts.assume_role(RoleArn=NEXT_ROLE, RoleSessionName="ci")
+
+
+def test_a_trust_policy_whose_deny_would_be_ignored_is_refused():
+    iam = World().iam
+    condition = {"StringEquals": {"sts:RoleSessionName": "${aws:username}"}}
+    deny = {"Effect": "Deny", "Principal": {"AWS": ARN}, "Action": "sts:*", "Condition": condition}
+    with pytest.raises(iam.exceptions.ClientError, match="has no effect"):
+        iam.create_role(RoleName="next", AssumeRolePolicyDocument=json.dumps({"Statement": deny}))

@@ -1,0 +1,84 @@
+"""What a policy says is enforced, or the policy is refused. Stored policies give no new access."""
+
+import pytest
+
+from keystead.core.identities.policy_validation import validate_new_policy
+from keystead.core.policy.document import PolicyKind, parse_policy
+from keystead.core.policy.enforceability import require_enforceable_policy
+from keystead.core.policy.request import get_principal_conditions
+from keystead.errors import ServiceError
+from tests.unit.core.policy import world
+from tests.unit.core.policy.world import PROVIDER, format_policy, make_statement
+
+FEDERATED = {"Federated": PROVIDER}
+IS_PROVIDER = {"StringEquals": {"aws:FederatedProvider": PROVIDER}}
+IS_NOT_PROVIDER = {"StringNotEquals": {"aws:FederatedProvider": PROVIDER}}
+WITH_SESSION = FEDERATED | {"AWS": [world.ACCOUNT, world.SESSION_ARN]}
+
+
+@pytest.mark.parametrize(
+    ("effect", "elements", "applies_to_session", "applies_to_user"),
+    [
+        ("Deny", {"Principal": FEDERATED}, True, False),
+        ("Deny", {"Principal": {"Federated": "id.example.com"}}, True, False),
+        ("Deny", {"Principal": {"Federated": PROVIDER.replace(world.ACCOUNT, world.FOREIGN_ACCOUNT)}}, True, False),
+        ("Deny", {"Principal": {"Federated": f"{PROVIDER}.other"}}, False, False),
+        ("Deny", {"NotPrincipal": WITH_SESSION}, True, True),
+        ("Deny", {"Condition": IS_PROVIDER}, True, False),
+        ("Deny", {"Condition": {"Null": {"aws:FederatedProvider": "false"}}}, True, False),
+        ("Deny", {"Condition": IS_NOT_PROVIDER}, True, True),
+        ("Allow", {"Principal": FEDERATED}, False, False),
+        ("Allow", {"NotPrincipal": FEDERATED}, False, True),
+        ("Allow", {"Condition": IS_PROVIDER}, False, False),
+        ("Allow", {"Condition": IS_NOT_PROVIDER}, False, True),
+    ],
+)
+def test_a_stored_provider_only_takes_access_away(effect, elements, applies_to_session, applies_to_user):
+    policy = world.make_key_policy(make_statement(effect, **elements))
+    for caller, applies in ((world.SESSION, applies_to_session), (world.ALICE, applies_to_user)):
+        request = world.make_policy_request(caller, context=get_principal_conditions(caller))
+        assert (world.decide(policy, request) != "KEY") is applies
+
+
+@pytest.mark.parametrize(
+    ("effect", "elements", "message"),
+    [
+        ("Allow", {"Principal": FEDERATED}, "Name its roles"),
+        ("Deny", {"NotPrincipal": WITH_SESSION}, "Name its roles"),
+        ("Deny", {"Principal": {"Federated": "id.example.com"}}, "by its ARN"),
+        ("Allow", {"Condition": IS_PROVIDER}, "not supported"),
+        ("Deny", {"Resource": None}, "Give it both"),
+        ("Deny", {"Action": None}, "Give it both"),
+        ("Deny", {"Resource": "arn:aws:kms:*:*:alias/a"}, "on an alias"),
+        ("Deny", {"Action": "*", "Condition": {"StringEquals": {"ci:sub": "job"}}}, "ci:sub"),
+        ("Deny", {"Condition": {"StringEquals": {"aws:userid": "${aws:usrid}"}}}, "aws:usrid"),
+    ],
+)
+def test_a_key_policy_with_an_ignored_part_is_refused(effect, elements, message):
+    with pytest.raises(ServiceError, match=message):
+        require_enforceable_policy(parse_policy(format_policy(make_statement(effect, **elements))), is_for_key=True)
+
+
+@pytest.mark.parametrize(
+    "elements",
+    [
+        {"Principal": FEDERATED},
+        {"Condition": {"StringEquals": {"aws:SourceVpce": "a", "kms:EncryptionContext:A": "${aws:PrincipalTag/a}"}}},
+        {"Condition": {"StringNotEquals": {"other:key": "a"}}},
+    ],
+)
+def test_a_deny_that_is_enforced_is_accepted(elements):
+    require_enforceable_policy(parse_policy(format_policy(make_statement("Deny", **elements))), is_for_key=True)
+
+
+def test_an_attached_policy_may_use_the_keys_of_other_services_only_for_their_actions():
+    deny = make_statement("Deny", Principal=None, Condition={"StringEquals": {"ec2:Region": "a"}})
+    validate_new_policy(format_policy(deny | {"Action": "ec2:*"}))
+    with pytest.raises(ServiceError, match="ec2:region"):
+        validate_new_policy(format_policy(deny), PolicyKind.SESSION)
+
+
+def test_a_deny_with_a_variable_needs_the_version_that_has_variables():
+    deny = make_statement("Deny", Principal=None, Resource="arn:aws:s3:::a/${aws:username}")
+    with pytest.raises(ServiceError, match="2012-10-17"):
+        validate_new_policy(format_policy(deny, version="2008-10-17"))
