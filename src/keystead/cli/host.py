@@ -268,6 +268,9 @@ def change_endpoint(  # noqa: PLR0913, options of a command
     public_name: PublicName = "",
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
+    replace_authority: Annotated[
+        bool, typer.Option("--replace-authority", help="Install the certificate even if clients do not trust it yet.")
+    ] = False,
     root: RootOption = Path("/"),
     as_json: JsonOption = False,
 ) -> None:
@@ -283,6 +286,7 @@ def change_endpoint(  # noqa: PLR0913, options of a command
         public_name=public_name,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
+        replaces_authority=replace_authority,
     )
     raise typer.Exit(host_endpoint.change_endpoint(root, options, as_json=as_json))
 

@@ -14,8 +14,10 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from keystead.errors import ForbiddenError, OperatorError
+from keystead.host.clock import HostClock
 from keystead.host.pem_files import load_certificate_chain
 from keystead.host.small_files import read_certificate_file
+from keystead.host.terminal import print_message
 
 ALL_ADDRESSES: Final = "::"
 """Linux accepts both IPv6 and IPv4 connections at this address, unless net.ipv6.bindv6only is set."""
@@ -136,7 +138,9 @@ class ReloadableCertificate:
         versions = _stat_certificate_files(self._files)
         if versions == self._file_versions:
             return False
-        self._newest_context = load_tls_context(*self._files)
+        context = load_tls_context(*self._files)
+        require_current_certificate(Path(self._files[0]))
+        self._newest_context = context
         self._chain = read_certificate_file(self._files[0])
         self._file_versions = versions
         return True
@@ -159,6 +163,28 @@ def load_certificate(certificate: str | None, key: str | None) -> ReloadableCert
     if certificate is None or key is None:
         raise OperatorError("TLS needs a certificate and its key", "give both tls_cert and tls_key")
     return ReloadableCertificate(certificate, key)
+
+
+def require_current_certificate(file: Path) -> None:
+    """Raise ForbiddenError if a certificate in the file has expired, or is not valid yet."""
+    if problem := _describe_invalid_period(file):
+        raise ForbiddenError(problem, "use a current certificate, or correct this host's clock")
+
+
+def warn_unless_current_certificate(file: Path | None) -> None:
+    """Warn instead, where a refusal would keep an installation from starting or from being restored."""
+    if file is not None and (problem := _describe_invalid_period(file)):
+        print_message(f"warning: {problem}", f"replace the file; {_DOCUMENTATION_HINT}")
+
+
+def _describe_invalid_period(file: Path) -> str:
+    from keystead.primitives.certificates import describe_invalid_period  # noqa: PLC0415 - not needed to serve
+
+    try:
+        problem = describe_invalid_period(read_certificate_file(file), HostClock().now())
+    except OSError:  # loading the certificate reports that
+        return ""
+    return problem and f"clients will reject {file}: a certificate in it {problem}"
 
 
 def _stat_certificate_files(files: Sequence[str]) -> list[tuple[int, int, int]]:

@@ -1,6 +1,7 @@
 """X.509 certificates (RFC 5280): read names and expiry, and verify attestation chains."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from ipaddress import ip_address
 from typing import Final, NewType
@@ -47,6 +48,17 @@ def read_expiry(pem: bytes) -> float:
         return min(item.not_valid_after_utc.timestamp() for item in load_pem_x509_certificates(pem))
     except ValueError:
         raise FormatError("expected one or more certificates in PEM format") from None
+
+
+def describe_invalid_period(pem: bytes, now: int) -> str:
+    """Say why a chain is not valid at ``now``, in milliseconds since the epoch; empty if it is, or is unreadable."""
+    with suppress(ValueError):
+        for certificate in load_pem_x509_certificates(pem):
+            if certificate.not_valid_after_utc.timestamp() < now / 1000:
+                return f"expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC"
+            if certificate.not_valid_before_utc.timestamp() > now / 1000:
+                return f"is not valid until {certificate.not_valid_before_utc:%Y-%m-%d %H:%M} UTC"
+    return ""
 
 
 def extract_certificates(pem: bytes) -> bytes:

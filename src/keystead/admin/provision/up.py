@@ -28,7 +28,13 @@ from keystead.host.data_directory import (
     list_region_directories,
 )
 from keystead.host.endpoint import warn_of_uncertain_name, warn_of_unreadable_ca_bundle
-from keystead.host.listener import bind_listener, choose_public_host_name, is_name_covered, require_tls_unless_loopback
+from keystead.host.listener import (
+    bind_listener,
+    choose_public_host_name,
+    is_name_covered,
+    require_tls_unless_loopback,
+    warn_unless_current_certificate,
+)
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
@@ -210,6 +216,8 @@ def build_plan(
     _check_files(options)
     names = () if options.tls_cert is None else read_certificate_names(options.tls_cert)
     warn_of_unreadable_ca_bundle(options.tls_cert)
+    for certificate in (options.tls_cert, *(server.tls_cert for server in select_tls_servers(options).values())):
+        warn_unless_current_certificate(certificate)
     check_public_name(options.public_name, names)
     warn_of_uncertain_name(options.host, names, options.public_name)
     checked = {

@@ -25,11 +25,13 @@ from keystead.host.certificate_store import HTTPS_SERVICES, uses_generated_files
 from keystead.host.config import production
 from keystead.host.config.service_table import TLS_KEY_FILE
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
+from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.certificates import read_expiry, read_subject_names
-from keystead.primitives.server_certificates import KeyPair, select_anchors
+from keystead.primitives.server_certificates import KeyPair, find_anchor, select_anchors
 
+_REPLACEMENT_ADVICE: Final = "or add --replace-authority, and clients fail until they trust the new certificate"
 _RENEWAL_PERIOD_SECONDS: Final = 90 * 86_400
 """A generated certificate that has the requested names is replaced only this close to its expiry."""
 
@@ -45,6 +47,8 @@ class EndpointOptions(msgspec.Struct, frozen=True, kw_only=True):
     tls_key: Path | None = None
     identity_tls_cert: Path | None = None
     identity_tls_key: Path | None = None
+    replaces_authority: bool = False
+    """Whether to install a certificate even if the clients' trust file does not cover it."""
 
 
 def change_endpoint(root: Path, options: EndpointOptions, *, as_json: bool) -> int:
@@ -79,16 +83,19 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
         names = up.read_certificate_names(prepend_root_directory(root, options.tls_cert))
     desired = _plan_configurations(current, options, names)
     _check_configurations(root, current, desired)
+    if not options.replaces_authority:
+        _require_trusted_file(root, FRONT_END_SERVICE, options.tls_cert)
+        _require_trusted_file(root, IDENTITY_SERVICE, options.identity_tls_cert)
     chain = certificate_store.read_chains(root).get(FRONT_END_SERVICE)
     up.check_public_name(options.public_name, names or (read_subject_names(chain) if chain else ()))
     public_name = options.public_name or endpoint.read_public_name(state)
     endpoint.warn_of_uncertain_name(desired[FRONT_END_SERVICE].host, names, public_name)
 
     if options.tls_names:
-        _ensure_certificates(root, desired, names)
+        _ensure_certificates(root, desired, names, options)
     elif names:
         chosen = listener.choose_public_host_name(desired[FRONT_END_SERVICE].host, names, public_name)
-        _ensure_identity_certificate(root, desired, names, chosen)
+        _ensure_identity_certificate(root, desired, names, chosen, options)
     for name, configuration in desired.items():
         if configuration != current[name]:
             service_files.write_configuration(root, name, current[name], configuration)
@@ -102,6 +109,9 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
 
 
 def _check_options(root: Path, options: EndpointOptions, current: Mapping[str, Any]) -> None:
+    for file in filter(None, (options.tls_cert, options.identity_tls_cert)):
+        if file.is_absolute():
+            listener.require_current_certificate(prepend_root_directory(root, file))
     certificate_checks.check_tls_options(options.tls_cert, options.tls_key, options.tls_names, root)
     certificate, key = options.identity_tls_cert, options.identity_tls_key
     if (certificate is None) != (key is None):
@@ -199,7 +209,33 @@ def _check_configurations(root: Path, current: Mapping[str, Any], desired: Mappi
         listener.bind_listener(front_end.host, 0 if is_own_port else front_end.port).close()
 
 
-def _ensure_certificates(root: Path, desired: Mapping[str, Any], names: Sequence[str]) -> None:
+def _require_trusted_file(root: Path, service: str, file: Path | None) -> None:
+    """Raise ForbiddenError if the trust file covers a service's present certificate, but not the one in this file."""
+    trusted = certificate_store.read_trust(root).everything
+    if file is None or not select_anchors(trusted, certificate_store.read_chains(root).get(service, b"")):
+        return
+    if not select_anchors(trusted, read_certificate_file(prepend_root_directory(root, file))):
+        raise ForbiddenError(
+            f"clients that trust {production.TRUST_FILE} would reject {file}, so nothing was changed",
+            f"give them that file after adding the authority: {format_command('host', 'trust', 'add', 'FILE')}; "
+            f"{_REPLACEMENT_ADVICE}",
+        )
+
+
+def _build_new_authority_error(names: Sequence[str], *, can_renew: bool) -> ForbiddenError:
+    advice = "use --tls-cert with a certificate from your authority"
+    if can_renew:
+        command = format_command("host", "trust", "renew", *(f"--tls-name={name}" for name in names))
+        advice = f"to add names or to renew without an outage, run: {command}"
+    return ForbiddenError(
+        f"a certificate for {', '.join(names)} needs a new authority, which no client trusts, so nothing was changed",
+        f"{advice}; {_REPLACEMENT_ADVICE}",
+    )
+
+
+def _ensure_certificates(
+    root: Path, desired: Mapping[str, Any], names: Sequence[str], options: EndpointOptions
+) -> None:
     """Generate certificates for these names. Those that fit are kept, because clients already trust them."""
     now = HostClock().now()
     current = certificate_store.read_certificates(root)
@@ -217,15 +253,21 @@ def _ensure_certificates(root: Path, desired: Mapping[str, Any], names: Sequence
             "this host has new certificates that it does not present yet",
             f"first run: {format_command('host', 'trust', 'switch')}",
         )
+    untrusted = {service for service in changed if not select_anchors(current.trust.everything, pairs[service].chain)}
+    presented = certificate_store.read_chains(root)
+    if (cut_off := untrusted & presented.keys()) and not options.replaces_authority:
+        servers = certificate_store.read_servers(root)
+        can_renew = all(uses_generated_files(name, servers[name]) and find_anchor(presented[name]) for name in cut_off)
+        raise _build_new_authority_error(names, can_renew=can_renew)
     certificate_store.adopt_certificates(root, replace(current, pairs=pairs))
     for service in changed:
         service_files.install_pair(root, service, pairs[service])
-    if not all(select_anchors(current.trust.everything, pairs[service].chain) for service in changed):
+    if untrusted:
         print_message(f"this host has a new certificate: give {production.TRUST_FILE} to every client")
 
 
 def _ensure_identity_certificate(
-    root: Path, desired: Mapping[str, Any], names: Sequence[str], public_name: str
+    root: Path, desired: Mapping[str, Any], names: Sequence[str], public_name: str, options: EndpointOptions
 ) -> None:
     """Beside the operator's certificate, keep the identity service's generated one if it has the name in use."""
     if IDENTITY_SERVICE not in desired:
@@ -233,7 +275,7 @@ def _ensure_identity_certificate(
     pair = certificate_store.read_installed_pair(root, IDENTITY_SERVICE)
     if pair is not None and listener.is_name_covered(public_name, pair.names):
         names = pair.names
-    _ensure_certificates(root, {IDENTITY_SERVICE: desired[IDENTITY_SERVICE]}, names)
+    _ensure_certificates(root, {IDENTITY_SERVICE: desired[IDENTITY_SERVICE]}, names, options)
 
 
 def _is_fitting(pair: KeyPair, names: Sequence[str], now: int) -> bool:

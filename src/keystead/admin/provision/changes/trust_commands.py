@@ -29,8 +29,9 @@ from keystead.host.config import production
 from keystead.host.config.other_hosts import read_other_hosts
 from keystead.host.service_names import FRONT_END_SERVICE
 from keystead.host.small_files import MAX_FILE_BYTES
-from keystead.host.system import HostDisk
+from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
+from keystead.primitives.certificates import describe_invalid_period
 from keystead.primitives.server_certificates import merge_certificates
 
 Step = Literal["share", "renew", "switch", "retire"]
@@ -101,6 +102,8 @@ def add_certificates(root: Path, source: str, *, is_for_kmip: bool, as_json: boo
     added = merge_certificates(normalize_key(content, "CERTIFICATE"))
     if not added:
         raise ForbiddenError(f"{describe_source(source)} has no certificate", "name a file in PEM or DER format")
+    if problem := describe_invalid_period(added, HostClock().now()):  # no error: it may be one of many in a trust file
+        print_message(f"warning: a certificate in {describe_source(source)} {problem}")
     with _change_host(root):
         trust = certificate_store.read_trust(root).merge(Trust(added, added if is_for_kmip else b""))
         certificate_store.write_trust(root, trust)

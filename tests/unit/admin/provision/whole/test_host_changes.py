@@ -188,7 +188,7 @@ def test_a_certificate_is_replaced_only_for_other_names() -> None:
     before = read_all(host.root / "etc")
     assert host.run(f"host endpoint {PUBLIC}") == 0
     assert read_all(host.root / "etc") == before
-    assert host.run("host endpoint --tls-name other.example") == 0
+    assert host.run("host endpoint --tls-name other.example --replace-authority") == 0
     assert read_endpoint_file(host.state).url == "https://other.example:443"
 
 
