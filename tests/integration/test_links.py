@@ -37,6 +37,7 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.unix import UnixNetwork
+from tests.acceptance.floods import UNFINISHED_CLIENT_HELLO, flood, read_peak_mib
 from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.forking.programs import get_service_command
@@ -167,6 +168,17 @@ async def read_as_unknown_client(port: int, *certificate: Path) -> bytes:
         finally:
             writer.close()
     return b""
+
+
+@pytest.mark.real_processes
+def test_unfinished_handshakes_neither_fill_a_link_nor_keep_other_hosts_out(hosts: Hosts) -> None:
+    asyncio.run(hosts.set_up_domain())
+    link, port = hosts.start_link("host-b", offers={"module-1": MODULE})
+    hosts.start_link("host-a", peers=[LinkPeer("host-b", f"127.0.0.1:{port}", ["module-1"])])
+    with flood(port, 1_000, UNFINISHED_CLIENT_HELLO):
+        asyncio.run(read_as_unknown_client(port))  # returns when the link has accepted all earlier connections
+        asyncio.run(hosts.make_install_request(AddDomainKey(), REMOTE_MODULE))
+    assert read_peak_mib(link.pid) < 160  # the chart allows 256
 
 
 def test_two_hosts_are_one_installation_until_one_is_removed_from_the_domain(hosts: Hosts) -> None:

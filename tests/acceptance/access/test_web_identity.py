@@ -17,6 +17,7 @@ import pytest
 from aws_encryption_sdk.key_providers.kms import StrictAwsKmsMasterKeyProvider
 from botocore import UNSIGNED
 from botocore.config import Config
+from botocore.exceptions import ClientError
 
 from keystead.core.protocols.authentication import AuthenticationRequest
 from keystead.errors import PeerUnavailable

@@ -85,8 +85,8 @@ def build_principal(
     """Build the principal for an ARN that the authentication service has authenticated.
 
     ``role`` is the full ARN of a session's role; it is required for sessions and forbidden otherwise. ``unique_id`` is
-    the unique id of the user or of the session's role. ``provider`` names the identity provider through which the session
-    was created.
+    the unique id of the user or of the session's role. ``provider`` names the identity provider through which the
+    session was created.
 
     Raises:
         FormatError: the ARN is not one that can make requests, or the role does not match the session.

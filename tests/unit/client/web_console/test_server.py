@@ -3,7 +3,9 @@
 import http.client
 import json
 import re
+import socket
 import threading
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -11,7 +13,7 @@ import pytest
 from keystead.client import web_console
 from keystead.client.login.http_requests import HttpResponse
 from keystead.client.web_console import sessions
-from keystead.client.web_console.server import ALLOWED_OPERATIONS, MAX_BODY_BYTES, ConsoleServer
+from keystead.client.web_console.server import ALLOWED_OPERATIONS, MAX_BODY_BYTES, MAX_CONNECTIONS, ConsoleServer
 from keystead.core.keys.specs import ALGORITHMS
 from keystead.core.operations.table import OPERATIONS as TABLE
 from keystead.errors import UnreachableError
@@ -70,6 +72,24 @@ def test_a_response_is_forwarded_as_data(console):
     assert response.headers["Content-Type"].startswith("application/json")
     assert console.asked == [("DisableKey", b'{"KeyId": "a"}')]
     assert console.server.server_address[0] == "127.0.0.1"
+
+
+def test_a_connection_beyond_the_limit_replaces_the_oldest_stranger(console):
+    with ExitStack() as stack:
+        strangers = []
+        for _ in range(MAX_CONNECTIONS):
+            strangers.append(stack.enter_context(socket.create_connection(console.server.server_address)))
+            console.server.handle_request()
+        assert console.open_session()
+        assert strangers[0].recv(1, socket.MSG_DONTWAIT) == b""
+
+
+def test_the_headers_are_limited_together(console):
+    with socket.create_connection(console.server.server_address) as client:
+        console.server.handle_request()
+        client.sendall(b"GET / HTTP/1.1\r\n" + b"a: %b\r\n" % (b"b" * 50_000) * 3)
+        client.shutdown(socket.SHUT_WR)
+        assert client.recv(1) == b""
 
 
 def test_a_request_without_a_response_is_not_retried(console):

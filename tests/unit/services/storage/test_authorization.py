@@ -80,6 +80,16 @@ def test_a_part_is_authorized_with_the_kms_key_of_its_upload(subresource, requir
     run_guarded(scenario)
 
 
+def test_a_bucket_policy_cannot_allow_an_identity_provider():
+    async def scenario(one):
+        provider = {"Federated": "arn:aws:iam::000000000000:oidc-provider/ci"}
+        allow = {"Effect": "Allow", "Principal": provider, "Action": "s3:*", "Resource": "arn:aws:s3:::bucket/*"}
+        response = await one.call_as(one.root, "PUT", "/bucket?policy=", body=json.dumps({"Statement": allow}).encode())
+        assert b"Name its roles" in response.content
+
+    run_guarded(scenario)
+
+
 def test_each_object_of_a_batch_deletion_needs_permission():
     async def scenario(one):
         user = one.create_user("s3:DeleteObject", ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/own"])
@@ -170,7 +180,9 @@ def test_a_preflight_request_does_not_reach_the_system_bucket():
     run_guarded(scenario)
 
 
-@pytest.mark.parametrize(("method", "target"), [("POST", "/bucket?delete="), ("PUT", "/bucket?encryption=")])
+@pytest.mark.parametrize(
+    ("method", "target"), [("POST", "/bucket?delete="), ("PUT", "/bucket?encryption="), ("PUT", "/new-bucket")]
+)
 def test_a_document_is_read_only_after_a_valid_signature(method, target):
     async def scenario(one):
         callers = (None, Credentials(one.root.access_key, "wrong"), one.root)

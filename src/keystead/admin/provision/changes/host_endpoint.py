@@ -83,9 +83,6 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
         names = up.read_certificate_names(prepend_root_directory(root, options.tls_cert))
     desired = _plan_configurations(current, options, names)
     _check_configurations(root, current, desired)
-    if not options.replaces_authority:
-        _require_trusted_file(root, FRONT_END_SERVICE, options.tls_cert)
-        _require_trusted_file(root, IDENTITY_SERVICE, options.identity_tls_cert)
     chain = certificate_store.read_chains(root).get(FRONT_END_SERVICE)
     up.check_public_name(options.public_name, names or (read_subject_names(chain) if chain else ()))
     public_name = options.public_name or endpoint.read_public_name(state)
@@ -110,8 +107,7 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
 
 def _check_options(root: Path, options: EndpointOptions, current: Mapping[str, Any]) -> None:
     for file in filter(None, (options.tls_cert, options.identity_tls_cert)):
-        if file.is_absolute():
-            listener.require_current_certificate(prepend_root_directory(root, file))
+        listener.require_current_certificate(prepend_root_directory(root, file.absolute()))
     certificate_checks.check_tls_options(options.tls_cert, options.tls_key, options.tls_names, root)
     certificate, key = options.identity_tls_cert, options.identity_tls_key
     if (certificate is None) != (key is None):
@@ -127,6 +123,9 @@ def _check_options(root: Path, options: EndpointOptions, current: Mapping[str, A
         certificate_checks.check_certificate_files(certificate, key, root)
     if options.host is not None and not options.host.strip():
         raise UsageError("--host is empty", "give an address of this host, or 0.0.0.0 for all of them")
+    if not options.replaces_authority:
+        _require_trusted_file(root, FRONT_END_SERVICE, options.tls_cert)
+        _require_trusted_file(root, IDENTITY_SERVICE, certificate)
 
 
 def _plan_configurations(current: Mapping[str, Any], options: EndpointOptions, names: Sequence[str]) -> dict[str, Any]:

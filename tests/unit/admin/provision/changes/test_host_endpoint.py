@@ -23,7 +23,7 @@ def expect_refusal(host, options, capsys):
 
     before = read_files()
     capsys.readouterr()
-    host.run(f"host endpoint --port 8443 {options}", ExitStatus.FORBIDDEN)
+    host.run(f"host endpoint --port 8443 {options}", ExitStatus.REFUSED)
     assert read_files() == before
     return " ".join(capsys.readouterr().err.split())
 
