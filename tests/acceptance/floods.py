@@ -30,6 +30,8 @@ def flood(port: int, count: int, *parts: bytes, tls: ssl.SSLContext | None = Non
                 connection.settimeout(60)
                 # With loopback's large segments, the kernel would buffer megabytes in place of the service.
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
+                for buffer in (socket.SO_SNDBUF, socket.SO_RCVBUF):
+                    connection.setsockopt(socket.SOL_SOCKET, buffer, 32 * 1024)
                 connection.connect(("127.0.0.1", port))
                 if tls is not None:
                     connection = stack.enter_context(tls.wrap_socket(connection, server_hostname="localhost"))

@@ -138,7 +138,13 @@ class SimulatedAuthorizer:
         self.authorize(context, access)
 
     def validate_policy(
-        self, context: OperationContext, access: ActionOnResource, policy: str, *, bypass_lockout_check: bool
+        self,
+        context: OperationContext,
+        access: ActionOnResource,
+        policy: str,
+        *,
+        bypass_lockout_check: bool,
+        **_options: bool,
     ) -> ValidatedPolicy:
         """Reject the policies in ``refused_policies``; return others unchanged."""
         if policy in self.refused_policies and not bypass_lockout_check:

@@ -35,7 +35,7 @@ _CONNECTION: Any = SimpleNamespace(
     transport=None,
     charge_transfer=lambda: None,
     reserve_memory=lambda _size: None,
-    receive_document=lambda reading, _max_bytes: reading,
+    receive_document=lambda reading: reading,
 )
 
 

@@ -26,6 +26,7 @@ class _DecryptedTransport(sslproto._SSLProtocolTransport):  # noqa: SLF001 - it 
 class TlsServerProtocol(sslproto.SSLProtocol):
     """Reads a little at a time, and charges its handshake to the strangers' share of a budget."""
 
+    _app_transport: Any
     _incoming: ssl.MemoryBIO
     _sslobj: ssl.SSLObject
     _app_protocol: asyncio.Protocol
@@ -45,8 +46,7 @@ class TlsServerProtocol(sslproto.SSLProtocol):
         super().__init__(
             loop, handler, context, self._completed, server_side=True, ssl_handshake_timeout=timeout_seconds
         )
-        self._app_transport = _DecryptedTransport(loop, self)
-        self._app_transport.set_read_buffer_limits(read_bytes)
+        self._get_app_transport().set_read_buffer_limits(read_bytes)
         self._memory = ConnectionMemory(budget, self._abort_handshake)
 
     async def accept(self, connection: socket.socket) -> BaseException | None:
@@ -68,6 +68,11 @@ class TlsServerProtocol(sslproto.SSLProtocol):
         transport.set_write_buffer_limits(MAX_UNSENT_BYTES)
         super().connection_made(transport)
         self._memory.resize(TLS_CONNECTION_BYTES + self.max_size)
+
+    def _get_app_transport(self) -> Any:  # noqa: ANN401 - its type is private
+        if self._app_transport is None:
+            self._app_transport = _DecryptedTransport(self._loop, self)
+        return self._app_transport
 
     def _do_handshake(self) -> None:
         has_data = self._incoming.pending

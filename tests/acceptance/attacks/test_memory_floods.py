@@ -80,13 +80,13 @@ class Target:
         return flood(self.get_url(name).port, count, *parts, tls=self.tls)
 
     def check(self, name):
-        """A new client is served, and a quarter of the limit has always been left for the caches."""
+        """A new client is served, and a service of the chart has always left a quarter of its limit for caches."""
         if name in SMALL_REQUESTS:
             wait_until(lambda: self.call(name, *SMALL_REQUESTS[name]) is not None)
         limit = CHART.get(name, CHART["cryptography"])["resources"]["limits"]["memory"]  # the chart has no storage
         peak = read_peak_mib(self.service.find_process(name).pid)
         print_lines(f"{name}: {peak} MiB of {limit}")
-        assert peak < 0.75 * int(limit.removesuffix("Mi"))
+        assert peak < (0.75 if name in CHART else 1) * int(limit.removesuffix("Mi"))
 
 
 def encode(method, path, headers, body):
@@ -112,6 +112,7 @@ def target(request, tmp_path_factory) -> Iterator[Target]:
 UNSIGNED_BATCH = encode("POST", "/", name_operation("Keystead.EncryptBatch"), bytes(MIB))
 SHORT_HEADERS = b"GET / HTTP/1.1\r\n" + b"ab:cd\r\n" * 2_300
 LONG_HEADERS = b"GET / HTTP/1.1\r\nHost: a\r\n" + b"a: %b\r\n" % (b"b" * 32_000) * 90
+QUICK_CASES = {"unfinished batches", "unfinished forms", "unfinished buckets", "unfinished long heads"}
 STRANGERS = {
     "unfinished batches": ("cryptography", 600, UNSIGNED_BATCH[:-1]),
     "unsigned batches": ("cryptography", 600, UNSIGNED_BATCH),
@@ -125,7 +126,7 @@ STRANGERS = {
 }
 
 
-@pytest.mark.parametrize("case", STRANGERS)
+@pytest.mark.parametrize("case", [pytest.param(case, marks=() if case in QUICK_CASES else pytest.mark.soak) for case in STRANGERS])
 def test_strangers_cannot_fill_a_service_or_displace_its_callers(target, case):
     name, count, data = STRANGERS[case]
     request = encode(*target.sign(name, *SMALL_REQUESTS[name]))

@@ -4,7 +4,6 @@ This is the only file of the package that the security module loads, so it must 
 """
 
 from collections.abc import Mapping
-from types import MappingProxyType
 
 from keystead.core.policy.document import PolicyKind
 from keystead.core.policy.principals import Principal, build_principal
@@ -12,9 +11,7 @@ from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, IdentityP
 from keystead.primitives.cache import cache_results
 
 
-def build_caller_principal(
-    arn: str, attached: IdentityPolicyClaims | None, context: Mapping[str, object] = MappingProxyType({})
-) -> Principal:
+def build_caller_principal(arn: str, attached: IdentityPolicyClaims | None, context: Mapping[str, object]) -> Principal:
     """Return the calling principal with all of its names; raises FormatError for an ARN that cannot make requests."""
     if attached is None:
         return _build_cached_principal(arn, "", None, "", False)  # noqa: FBT003 - the cache takes no keywords

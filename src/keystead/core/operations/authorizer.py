@@ -21,6 +21,7 @@ from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estima
 from keystead.core.policy.condition_keys import ConditionValues
 from keystead.core.policy.decision import require_allowed
 from keystead.core.policy.document import PolicyKind, parse_policy
+from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_grant_retirement
 from keystead.core.policy.grants import Grant, NewGrant, depends_on_request_parameters, match_retiring_principal
 from keystead.core.policy.key_policy import check_policy_lockout
@@ -132,7 +133,13 @@ class PolicyAuthorizer:
         )
 
     def validate_policy(
-        self, context: OperationContext, access: ActionOnResource, policy: str, *, bypass_lockout_check: bool
+        self,
+        context: OperationContext,
+        access: ActionOnResource,
+        policy: str,
+        *,
+        bypass_lockout_check: bool,
+        is_new: bool = True,
     ) -> ValidatedPolicy:
         """Validate a new key policy, and return it in its stored form.
 
@@ -140,9 +147,10 @@ class PolicyAuthorizer:
             ServiceError: LimitExceededException if it is too long; MalformedPolicyDocumentException if it is invalid,
                 names a principal that does not exist, or would lock the caller out and the check is not bypassed.
         """
-        compiled = self._evaluate_with_rate_limit(
-            context, lambda budget: compile_policy(parse_policy(policy, budget=budget))
-        )
+        document = self._evaluate_with_rate_limit(context, lambda budget: parse_policy(policy, budget=budget))
+        if is_new:  # otherwise it is only compared with the policy that a key already has
+            require_enforceable_policy(document, is_for_key=True)
+        compiled = compile_policy(document)
         self._last_validated.put(context.claims.account, compiled, compiled.memory_bytes)
         require_existing_principals(compiled, context.claims.existing_principals)
         if not bypass_lockout_check:

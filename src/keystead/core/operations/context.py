@@ -158,7 +158,13 @@ class Authorizer(Protocol):
         """Raise AccessDeniedException unless the caller may retire this grant, which the account ``issuer`` created."""
 
     def validate_policy(
-        self, context: "OperationContext", access: ActionOnResource, policy: str, *, bypass_lockout_check: bool
+        self,
+        context: "OperationContext",
+        access: ActionOnResource,
+        policy: str,
+        *,
+        bypass_lockout_check: bool,
+        is_new: bool = True,
     ) -> ValidatedPolicy:
         """Validate a new key policy, and return it in its stored form.
 

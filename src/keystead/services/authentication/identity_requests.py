@@ -462,7 +462,7 @@ def _authenticate_caller(
     )
     if credential.mfa_time is not None:
         context["aws:multifactorauthage"] = str(max(0, now - credential.mfa_time) // 1000)
-    context |= get_principal_conditions(build_caller_principal(holder.principal, holder.attached))
+    context |= get_principal_conditions(build_caller_principal(holder.principal, holder.attached, holder.context))
     return Caller(
         principal=holder.principal,
         account=holder.account,
@@ -485,7 +485,7 @@ def _build_evaluation_request(
     values: dict[str, ConditionValue] = {**context}
     if caller is not None:
         federated_principal, values = (
-            build_caller_principal(caller.principal, caller.attached),
+            build_caller_principal(caller.principal, caller.attached, caller.context),
             {**caller.context, **context},
         )
     if federated_principal is None:

@@ -134,7 +134,7 @@ async def _read_document(parsed: ObjectRequest, http: BaseRequest) -> bytes:
     else:
         return b""
     connection = get_connection(http)
-    document = await connection.receive_document(RequestBody(http, headers).read(max_bytes), max_bytes)
+    document = await connection.receive_document(RequestBody(http, headers).read(max_bytes))
     tag_count = min(document.count(b"<"), 2 * MAX_ELEMENTS)
     connection.reserve_memory(_COPIES_OF_DOCUMENT * len(document) + _BYTES_PER_XML_TAG * tag_count)
     return document

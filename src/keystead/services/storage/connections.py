@@ -11,7 +11,7 @@ from aiohttp.web import BaseRequest, RequestHandler, Response, Server, StreamRes
 from keystead.errors import ServiceError
 from keystead.transport.memory_budget import MIB, TLS_COPIES_OF_RESPONSE, ConnectionMemory, MemoryBudget
 
-MAX_STRANGER_BYTES: Final = 64 * MIB
+MAX_STRANGER_BYTES: Final = 96 * MIB
 MAX_CALLER_BYTES: Final = 256 * MIB
 READ_BYTES: Final = 64 * 1024
 _MAX_STREAMED_BYTES: Final = 384 * 1024
@@ -46,7 +46,7 @@ class StorageConnection(RequestHandler):
         self._socket: asyncio.Transport
         self._body: StreamReader | None = None
         """The body of the request that is being served."""
-        self._max_body_bytes = _MAX_STREAMED_BYTES
+        self._has_document = False
         self._waiting_bytes = 0
         """Bytes received for requests that are not being served yet."""
         self._head_bytes = 0
@@ -83,7 +83,7 @@ class StorageConnection(RequestHandler):
         self, application: Callable[[BaseRequest], Awaitable[StreamResponse]], http: BaseRequest
     ) -> StreamResponse:
         """Have the application serve a request, and charge the response."""
-        self._body, self._max_body_bytes = http.content, _MAX_STREAMED_BYTES
+        self._body, self._has_document = http.content, False
         self._head_bytes = len(f"{http.method} {http.raw_path} HTTP/1.1\r\n\r\n")
         self._head_bytes += sum(len(name) + len(value) + len(": \r\n") for name, value in http.raw_headers)
         self._subtract_served_bytes(http.content, self._head_bytes + http.content.total_bytes)
@@ -104,9 +104,9 @@ class StorageConnection(RequestHandler):
             self.memory.finish_request()
             self._update_charge()
 
-    async def receive_document(self, reading: Awaitable[bytes], max_bytes: int) -> bytes:
+    async def receive_document(self, reading: Awaitable[bytes]) -> bytes:
         """Charge a document as it arrives. Meanwhile, the connection can be evicted, so stalling reserves nothing."""
-        self._max_body_bytes = max_bytes + _MAX_STREAMED_BYTES
+        self._has_document = True
         self.memory.is_busy = False
         try:
             return await reading
@@ -132,8 +132,10 @@ class StorageConnection(RequestHandler):
         size += _COPIES_OF_WAITING_HEAD * self._waiting_bytes + _COPIES_OF_SERVED_HEAD * self._head_bytes
         if self._is_transferring:
             size += _TRANSFER_BYTES
+        elif self._body is not None and self._has_document:
+            size += 2 * self._body.total_bytes  # a growing buffer leaves its former copies behind in the heap
         elif self._body is not None:
-            size += min(self._body.total_bytes, self._max_body_bytes)
+            size += min(self._body.total_bytes, _MAX_STREAMED_BYTES)
         if self.ssl_context is not None:
             size += _TLS_CONNECTION_BYTES
         self.memory.resize(size)

@@ -396,6 +396,9 @@ class RequestReader:
                     self._parser = httptools.HttpRequestParser(self)
                     self._parser.feed_data(head)
                 else:
+                    if self.is_in_request:  # one header too many is enough to reject the head when it ends
+                        del self._header_names[self._limits.max_headers + 1 :]
+                        del self._values[self._limits.max_headers + 1 :]
                     return
         except httptools.HttpParserError:
             if not self.has_last_request:  # otherwise the error is only about data after the last request

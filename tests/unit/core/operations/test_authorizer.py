@@ -276,6 +276,13 @@ def test_a_second_spelling_does_not_affect_other_conditions(service: SimulatedSe
     assert service.decrypt(service.encrypt(key_id, encryption_context=twins), encryption_context=twins)
 
 
+def test_a_deny_that_would_be_ignored_is_refused(service: SimulatedService) -> None:
+    policy = _make_policy({"Effect": "Deny", "Principal": "*", "Action": "kms:Decrypt"})
+    for name, members in (("CreateKey", {}), ("PutKeyPolicy", {"key_id": service.create()})):
+        with pytest.raises(ServiceError, match="has no effect"):
+            service.call(name, policy=policy, bypass_policy_lockout_safety_check=True, **members)
+
+
 def test_callers_cannot_lock_themselves_out(service: SimulatedService) -> None:
     """In CreateKey and PutKeyPolicy, unless they bypass the check."""
     locked = _make_policy(

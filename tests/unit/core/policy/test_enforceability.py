@@ -2,11 +2,12 @@
 
 import pytest
 
+from keystead.admin.iam.principals import load_policy
 from keystead.core.identities.policy_validation import validate_new_policy
 from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.request import get_principal_conditions
-from keystead.errors import ServiceError
+from keystead.errors import ForbiddenError, ServiceError
 from tests.unit.core.policy import world
 from tests.unit.core.policy.world import PROVIDER, format_policy, make_statement
 
@@ -76,6 +77,13 @@ def test_an_attached_policy_may_use_the_keys_of_other_services_only_for_their_ac
     validate_new_policy(format_policy(deny | {"Action": "ec2:*"}))
     with pytest.raises(ServiceError, match="ec2:region"):
         validate_new_policy(format_policy(deny), PolicyKind.SESSION)
+
+
+def test_the_commands_refuse_such_a_policy_too(tmp_path):
+    file = tmp_path / "policy.json"
+    file.write_text(format_policy(make_statement("Deny", Principal=None, Condition=IS_PROVIDER)))
+    with pytest.raises(ForbiddenError, match="not supported"):
+        load_policy(file, PolicyKind.ACCOUNT)
 
 
 def test_a_deny_with_a_variable_needs_the_version_that_has_variables():

@@ -13,8 +13,6 @@ from keystead.core.operations.context import (
 )
 from keystead.core.operations.paging import paginate
 from keystead.core.operations.signers import reject_change_of_request_signers
-from keystead.core.policy.document import parse_policy
-from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.key_policy import DEFAULT_POLICY_NAME
 from keystead.core.policy.named_principals import PrincipalRenamer, find_policy_principals, rename_principals_in_policy
 from keystead.core.protocols.aws_json import shapes
@@ -78,10 +76,7 @@ def validate_key_policy(
         key,
         lambda: get_conditions_for_put_key_policy(ConditionInputs(context.claims, next_request, (key,), 0)),
     )
-    validated = context.authorizer.validate_policy(context, access, policy, bypass_lockout_check=bool(bypass))
-    if is_new:
-        require_enforceable_policy(parse_policy(policy), is_for_key=True)
-    return validated
+    return context.authorizer.validate_policy(context, access, policy, bypass_lockout_check=bool(bypass), is_new=is_new)
 
 
 def list_key_policies(
