@@ -27,6 +27,7 @@ class TlsServerProtocol(sslproto.SSLProtocol):
     """Reads a little at a time, and charges its handshake to the strangers' share of a budget."""
 
     _app_transport: Any
+    _transport: asyncio.Transport | None
     _incoming: ssl.MemoryBIO
     _sslobj: ssl.SSLObject
     _app_protocol: asyncio.Protocol
@@ -44,7 +45,12 @@ class TlsServerProtocol(sslproto.SSLProtocol):
         loop = asyncio.get_running_loop()
         self._completed: asyncio.Future[None] = loop.create_future()
         super().__init__(
-            loop, handler, context, self._completed, server_side=True, ssl_handshake_timeout=timeout_seconds
+            loop,
+            handler,
+            context,
+            self._completed,
+            server_side=True,
+            ssl_handshake_timeout=timeout_seconds,  # type: ignore[arg-type]  # a float works too
         )
         self._get_app_transport().set_read_buffer_limits(read_bytes)
         self._memory = ConnectionMemory(budget, self._abort_handshake)

@@ -126,7 +126,9 @@ STRANGERS = {
 }
 
 
-@pytest.mark.parametrize("case", [pytest.param(case, marks=() if case in QUICK_CASES else pytest.mark.soak) for case in STRANGERS])
+@pytest.mark.parametrize(
+    "case", [pytest.param(case, marks=() if case in QUICK_CASES else pytest.mark.soak) for case in STRANGERS]
+)
 def test_strangers_cannot_fill_a_service_or_displace_its_callers(target, case):
     name, count, data = STRANGERS[case]
     request = encode(*target.sign(name, *SMALL_REQUESTS[name]))

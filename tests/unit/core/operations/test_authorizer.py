@@ -806,7 +806,7 @@ MODULE_SUPPLIED_CONDITION_KEYS = (
     "kms:EncryptionContext:team",
     "kms:GrantOperations",
     "kms:MultiRegionKeyType",
-    "kms:NotYetInvented",
+    "aws:VpceAccount",
     "kms:RecipientAttestation:ImageSha384",
     "kms:RequestAlias",
     "kms:ResourceAliases",

@@ -75,7 +75,7 @@ def test_a_member_keeps_its_released_certificates(host, tmp_path, capsys):
     assert read_trust(member.root) == read_trust(host.root)
 
 
-@pytest.mark.parametrize("command", ["trust renew", "endpoint --tls-name other.example"])
+@pytest.mark.parametrize("command", ["trust renew", "endpoint --tls-name other.example --replace-authority"])
 def test_new_certificates_are_backed_up(tmp_path, command):
     host = TlsHost(tmp_path / "a").init()
     (host.state / "coordinator").mkdir(exist_ok=True)
