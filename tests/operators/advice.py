@@ -77,7 +77,8 @@ class Operator:
         if command.startswith("keystead restore"):
             output = self._move_to_restored_host(command)
         else:
-            result = self.host.run(self.sign(command) + " --yes" * ("accept-loss" in command))
+            asks = "accept-loss" in command or "confirm-clock" in command
+            result = self.host.run(self.sign(command) + " --yes" * asks)
             output = result.stdout + result.stderr
         if file := re.match(r"keystead backup --to (\S+)", command):
             self.last_backup = file[1]

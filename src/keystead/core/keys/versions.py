@@ -24,8 +24,8 @@ def require_rotation_due(metadata: KeyMetadata, now: int) -> None:
 
     Among related multi-Region keys, only the primary rotates, and only while it has no pending material.
     """
-    # A clock that was ahead must not postpone the next rotation.
-    is_postponed = is_far_ahead(metadata.rotation_due - metadata.rotation_period * DAY_MS, now)
+    # A clock that was ahead may postpone the next rotation by one period, but no further.
+    is_postponed = is_far_ahead(metadata.rotation_due - 2 * metadata.rotation_period * DAY_MS, now)
     if (
         not (0 < metadata.rotation_due <= now or is_postponed)
         or get_effective_state(metadata, now) != "Enabled"

@@ -419,6 +419,17 @@ def test_a_session_is_renewed_ahead_of_its_expiry_without_a_failed_request() -> 
     run_pool_scenario(story)
 
 
+def test_a_session_from_a_clock_that_was_ahead_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(world: PoolWorld) -> None:
+        await world.pool.submit(make_item("1"), SEALED_PROOF_KEY)
+        read_clock = world.clock.now
+        monkeypatch.setattr(world.clock, "now", lambda: read_clock() - 365 * 86_400_000)
+        await asyncio.sleep(60)
+        assert world.pool.session.started <= world.clock.now()
+
+    run_pool_scenario(story)
+
+
 def test_a_session_under_an_older_domain_key_is_replaced() -> None:
     """As soon as the domain has a newer key another session is negotiated, and until then the old one serves."""
 
