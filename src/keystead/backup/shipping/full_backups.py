@@ -186,7 +186,7 @@ class FullBackups:
             return False
         is_on_host = await run_in_thread(shipper.files.is_on_same_file_system, shipper.settings.target)
         entry = replace(report.entry, order=policy.order, is_on_host=is_on_host)
-        await run_in_thread(store.upload, entry, self._writer.locate_ciphertext(backup_id))
+        await shipper.run_upload(store.upload, entry, self._writer.locate_ciphertext(backup_id))
         last = next(reversed(catalog.entries), None)
         is_ordered = policy.order != ("" if last is None else last.order)
         await self._record(entry, report.record, permits_drop=is_ordered or not is_on_host)
@@ -223,7 +223,12 @@ class FullBackups:
         # The target may only be unmounted, and nobody would ever delete a backup that the catalog has forgotten.
         if all(entry.is_damaged for entry in entries):
             return []
-        return backup_catalog.select_expired(entries, policy, self._context.clock.now(), self._measure_age)
+        now = self._context.clock.now()
+        expired = backup_catalog.select_expired(entries, policy, now, self._measure_age)
+        if shipper.needs_space and not expired:
+            # Backups must go on even before the clock is confirmed. It may be wrong, so give up one at a time.
+            return backup_catalog.select_expired(entries, policy, now)[:1]
+        return expired
 
     async def _delete_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
         catalog = replace(self._get_catalog(shipper), retention_failure="")
@@ -243,6 +248,7 @@ class FullBackups:
                 if await run_in_thread(store.has_leftovers, expired, retained):
                     continue
             catalog = replace(catalog, entries=retained)
+        shipper.needs_space = False
         self._tried_ids = {entry.id for entry in expired_entries}
         await self._save(catalog)
 

@@ -22,6 +22,7 @@ from keystead.backup.target.targets import (
     SegmentStore,
     StoredSegment,
     format_segment_name,
+    is_lack_of_space,
 )
 from keystead.core.backup.segments import (
     EMPTY_JOURNAL_CHECKPOINT,
@@ -34,7 +35,7 @@ from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.recorded_uses import list_merely_used_keys
-from keystead.errors import ChangesStopped, ForbiddenError, FormatError, KeysteadError
+from keystead.errors import ChangesStopped, ForbiddenError, FormatError, KeysteadError, PeerUnavailable
 from keystead.persistence.database import Database
 from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE
 from keystead.persistence.history import lost_changes
@@ -115,6 +116,8 @@ class JournalShipper:
         """Whether the target has shown a rollback of this host's users, domain or backup settings that still stands."""
         self.continues_target = False
         """Whether the last round has read the target and found no lost changes, even if it then failed to write."""
+        self.needs_space = False
+        """Whether the target has been too full for a file since the last expiry of backups."""
         self._has_older_files = False
         self._is_synchronized = False
         self._has_reported_loss = False
@@ -178,6 +181,14 @@ class JournalShipper:
             self._served_requests = requests
         self._is_synchronized = True
         return segment.is_complete
+
+    async def run_upload(self, upload: Callable[..., T], *arguments: object) -> T:
+        """Run a blocking write to the target, and note if the target is full; raises OSError, PeerUnavailable."""
+        try:
+            return await run_in_thread(upload, *arguments)
+        except (OSError, PeerUnavailable) as error:
+            self.needs_space = is_lack_of_space(error)
+            raise
 
     async def publish_report(self, recipients: tuple[str, ...]) -> None:
         """Tell the other hosts how far the stream has got, and which keys restore it; raises RepositoryError."""
@@ -482,7 +493,7 @@ class JournalShipper:
     async def _write(self, segment: Segment) -> None:
         await self._require_open_stream()  # a snapshot with memory resumes without a restart
         nonce = self._context.randomness.generate_bytes(NONCE_BYTES)
-        self._last = await run_in_thread(self._store.write, self._next_number, segment, nonce)
+        self._last = await self.run_upload(self._store.write, self._next_number, segment, nonce)
         self._next_number += 1
         self._rollback_found = False  # from now on, the uploaded chain records the rollback
         self._shipped_files |= segment.registers

@@ -30,6 +30,8 @@ _UNSUPPORTED_ERRORS: Final = frozenset(
     {errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT, errno.EXDEV, errno.EPERM}
 )
 """How a system reports that it lacks ``O_TMPFILE``, hard links or ``/proc``."""
+_FULL_BUCKET_PATTERN: Final = re.compile(r"quota|storage ?full|insufficient ?storage|cap exceeded", re.IGNORECASE)
+"""S3 has no error code for a full bucket, so each store has its own."""
 _READ_FLAGS: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _SEGMENT_NAME_PATTERN: Final = re.compile(r"([0-9]{16})\.segment")
 
@@ -243,6 +245,13 @@ class SegmentStore:
         if self._target.read(name, len(stored) + 1) != stored:
             raise PeerUnavailable(f"the target accepted {name}, but does not return the same bytes")
         return StoredSegment(SegmentReference(number, sha256(stored)), segment)
+
+
+def is_lack_of_space(error: OSError | PeerUnavailable) -> bool:
+    """Whether a target has refused a file because it is full."""
+    if isinstance(error, OSError):
+        return error.errno in {errno.ENOSPC, errno.EDQUOT}
+    return _FULL_BUCKET_PATTERN.search(str(error)) is not None
 
 
 def format_segment_name(number: int) -> str:

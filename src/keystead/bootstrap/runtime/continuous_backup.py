@@ -67,7 +67,8 @@ def build_continuous_backup(
         return FullBackupStore(partial(open_stream, settings))
 
     exchange = directory / full_files.DIRECTORY
-    writer = WriterClient(exchange, HostDisk(exchange), partial(copy_database, configuration.repository), context.clock)
+    copy_keys = partial(copy_database, configuration.repository, needs_journal=False)
+    writer = WriterClient(exchange, HostDisk(exchange), copy_keys, context.clock)
     full_backups = FullBackups(writer, open_store, context, measure_age)
     return ContinuousBackup(
         context.disk,

@@ -82,12 +82,12 @@ async def move_to_postgresql(source: Path, url: str) -> int:
     return keys
 
 
-async def copy_to_sqlite(url: str, target: Path) -> None:
+async def copy_to_sqlite(url: str, target: Path, *, needs_journal: bool = True) -> None:
     """Copy a snapshot of the database to an empty SQLite file, while other processes continue to write.
 
     Rows are written in primary key order, as SQLite stores them; the server's own order would scatter writes all over
     the file. If the copy fails, the file is unusable. Raises OperatorError, RepositoryUnavailable, and OSError if the
-    file cannot be written.
+    file cannot be written. Without ``needs_journal``, only the newest entry of the journal is copied.
     """
     sqlite.upgrade(target)
     with closing(sqlite3.connect(target)) as writer:
@@ -99,6 +99,8 @@ async def copy_to_sqlite(url: str, target: Path) -> None:
                 columns = _list_columns(writer, table)
                 insertion = f"INSERT INTO {table} VALUES ({', '.join('?' * len(columns))})"  # noqa: S608 - names of ours
                 order = ", ".join([name for (name,) in writer.execute(_SELECT_PRIMARY_KEY, (table,))])
+                if table == "journal" and not needs_journal:
+                    order = "position DESC LIMIT 1"
                 rows = await source.cursor(f"{_build_select(table, columns)} ORDER BY {order}")
                 while batch := await rows.fetch(_BATCH_ROWS):
                     _insert_rows(writer, insertion, batch)

@@ -17,16 +17,17 @@ SQLITE_WRITE_ERRORS: Final = frozenset(
 )
 
 
-def copy_database(repository: str, target: Path) -> None:
+def copy_database(repository: str, target: Path, *, needs_journal: bool = True) -> None:
     """Write a snapshot to a new file; raises RepositoryUnavailable, and OSError if the file cannot be written.
 
-    This blocks, and needs a thread without an event loop.
+    This blocks, and needs a thread without an event loop. Without ``needs_journal``, the copy may have only the newest
+    entry of the journal, which can be far larger than the keys.
     """
     target.touch(0o600, exist_ok=False)  # created first, because SQLite would make it readable for others
     if is_postgresql_url(repository):
         from keystead.persistence.engines.copying import copy_to_sqlite  # noqa: PLC0415 - takes 70 ms to load
 
-        asyncio.run(copy_to_sqlite(repository, target))
+        asyncio.run(copy_to_sqlite(repository, target, needs_journal=needs_journal))
         return
     try:
         with closing(sqlite.connect_to_read(Path(repository))) as reading, closing(sqlite3.connect(target)) as writing:

@@ -143,3 +143,27 @@ def test_the_interrupted_expiry_of_an_earlier_stream_is_repeated(host):
     host.clock.offset += 3_600_000
     assert len(host.run_round()) == 1
     assert not list(earlier.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("error", "left"),
+    [
+        (OSError(errno.ENOSPC, "No space left on device"), 2),
+        (PeerUnavailable("An error occurred (QuotaExceeded) when calling the PutObject operation"), 2),
+        (PeerUnavailable("An error occurred (InternalError) when calling the PutObject operation"), 3),
+    ],
+)
+def test_skipped_time_expires_one_backup_and_only_in_a_full_target(host, monkeypatch, error, left):
+    def refuse(*_):
+        raise error
+
+    host.back_up()
+    host.back_up(keep=1)
+    monkeypatch.setattr(host.backups, "_measure_age", lambda *_: 0)
+    monkeypatch.setattr(DirectoryTarget, "create", refuse)
+    host.clock.offset += 20 * DAY_MS
+    with pytest.raises(type(error)):
+        host.ship()
+    for _ in range(2):
+        host.run(host.backups.run_round(host.shipper, host.policy, is_up_to_date=False))
+    assert len(list(host.stream.glob("*.age"))) == left

@@ -11,6 +11,7 @@ from keystead.core.keys.record import KeyTransaction
 from keystead.identifiers import KeyId
 from keystead.persistence.engines import copying, postgresql
 from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from tests.postgresql import PostgresqlServer
@@ -61,3 +62,19 @@ def test_a_copy_outlasts_a_pause_that_ends_other_transactions(server: Postgresql
             return await snapshot.fetchval("SELECT 1")
 
     assert asyncio.run(query_after_pause()) == 1
+
+
+@pytest.mark.slow
+def test_the_copy_for_a_backup_has_only_the_newest_journal_entry(server, tmp_path) -> None:
+    url = server.format_url(server.create_database())
+
+    async def copy_and_read_oldest_position() -> int:
+        await postgresql.upgrade(url)
+        async with open_database_context(url) as database:
+            for _ in range(3):
+                await SqlJournal(database).append_empty_entry(0)
+        await copying.copy_to_sqlite(url, tmp_path / "copy", needs_journal=False)
+        async with open_database_context(str(tmp_path / "copy")) as database:
+            return await SqlJournal(database).read_oldest_position()
+
+    assert asyncio.run(copy_and_read_oldest_position()) == 3

@@ -104,6 +104,8 @@ def _suggest_repair(reason: str | None, data: Path) -> str:
     # The coordinator never creates its directory, because it cannot tell a deleted one from a disk that is not mounted.
     if reason.startswith(f"[Errno {errno.ENOENT}]"):
         step += f"; mount the target, or if its files are lost: {format_setup_command(data)}"
+    if reason.startswith((f"[Errno {errno.ENOSPC}]", f"[Errno {errno.EDQUOT}]")):
+        step += "; if the target is full, enlarge it, or set up backups again with a lower --keep and --keep-days"
     return step
 
 
