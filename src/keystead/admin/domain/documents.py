@@ -6,10 +6,10 @@ from typing import Final
 
 import msgspec
 
+from keystead.backup.state.verification_cache import open_domain, open_own_domain
 from keystead.errors import ForbiddenError, NotFoundError, Refusal, UsageError
 from keystead.host.advice import format_remote_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory
-from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, DomainDirectory
 
@@ -25,16 +25,16 @@ class DomainDocumentLocation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
-    """Return the domain, after verifying every version since its genesis; raises OperatorError."""
+    """Return the domain, of which every version since its genesis is verified; raises OperatorError."""
     if source.directory is None:
         data = source.data.resolve()
-        return _verify_documents(data / DOMAIN_DIRECTORY, _read_pinned_domain_id(data))
+        return _verify_documents(data / DOMAIN_DIRECTORY, _read_pinned_domain_id(data), is_own=True)
     if source.domain is None:
         raise UsageError(
             "the domain's id is needed to verify the files in --domain-directory",
             f"specify the id with --domain; to look it up, run {format_remote_command('domain', 'show')} on the host",
         )
-    return _verify_documents(source.directory, _parse_domain_id(source.domain))
+    return _verify_documents(source.directory, _parse_domain_id(source.domain), is_own=False)
 
 
 def enter_data_directory(data: Path) -> None:
@@ -68,15 +68,14 @@ def _parse_domain_id(digits: str) -> DomainId:
     return DomainId(domain)
 
 
-def _verify_documents(directory: Path, pin: DomainId) -> DomainDirectory:
+def _verify_documents(directory: Path, pin: DomainId, *, is_own: bool) -> DomainDirectory:
     if not (directory / GENESIS_FILE).is_file():
         raise NotFoundError(
             f"there is no genesis in {directory}",
             "copy the domain directory of the installation there",
         )
-    disk = HostDisk(directory, public=True)
     try:
-        return DomainDirectory(disk, pin)
+        return open_own_domain(directory.parent, pin) if is_own else open_domain(directory, pin)
     except Refusal as refusal:
         raise ForbiddenError(
             f"the documents in {directory} do not prove the domain: {refusal}",

@@ -23,7 +23,7 @@ from keystead.backup.full.archive import (
 )
 from keystead.backup.full.recovery_keys import WRITER_DIRECTORY
 from keystead.backup.settings.reading import add_settings_to_copy
-from keystead.backup.state import continuous_files, full_files, state_files
+from keystead.backup.state import continuous_files, full_files, state_files, verification_cache
 from keystead.core.audit.breaks import ACKNOWLEDGED_FILE_SUFFIX, EXTENT_FILE_SUFFIX
 from keystead.core.backup.catalog import Proof
 from keystead.core.domain import domain_token
@@ -83,6 +83,7 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
         ".gitignore",
         LOST_AND_FOUND_DIRECTORY,
         WRITER_DIRECTORY.name,
+        verification_cache.CACHE_FILE,
     }
     | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}
 )
@@ -227,9 +228,7 @@ def build_manifest(copy: Path, state: DomainState, taken: int, *, root_slots: bo
 def verify_domain(directory: Path, domain: str) -> DomainState:
     """Return the newest state of the domain, verified from the documents of a data directory; raises OperatorError."""
     try:
-        return domain_directory.DomainDirectory(
-            system.HostDisk(directory / DOMAIN_DIRECTORY, public=True), DomainId(bytes.fromhex(domain))
-        ).state
+        return verification_cache.open_domain(directory / DOMAIN_DIRECTORY, DomainId(bytes.fromhex(domain))).state
     except (Refusal, ValueError) as error:
         raise ForbiddenError(
             f"the domain documents in {directory / DOMAIN_DIRECTORY} failed verification: {error}",

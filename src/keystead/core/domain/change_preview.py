@@ -34,6 +34,12 @@ from keystead.identifiers import ModuleId
 
 _SHORT_ID_DIGITS: Final = 16
 _PLACEHOLDER_KEY_COMMITMENT: Final = bytes(32)
+_LONG_HISTORY_VERSIONS: Final = 600
+"""About 200 rotations. The size of the domain's documents grows with the square of this number."""
+_LONG_HISTORY_WARNING: Final = (
+    "the domain has {versions} versions, and each further one slows starts and enlarges backups: "
+    "rotate domain keys less often (docs/explanation/scale.md#age)"
+)
 _ROOT_SECRETS_IN_MEMORY_WARNING: Final = (
     "all members keep their root secret in memory only: if all modules stop at the same time, every key is lost for "
     "good; add a recovery member, or one with another slot"
@@ -124,7 +130,9 @@ def preview_change(
 
 def list_state_warnings(state: DomainState) -> tuple[str, ...]:
     """Return warnings about a domain's configuration, such as having only one security module."""
-    warnings = (_ROOT_SECRETS_IN_MEMORY_WARNING,) if state.is_memory_only else ()
+    warnings: tuple[str, ...] = (_ROOT_SECRETS_IN_MEMORY_WARNING,) if state.is_memory_only else ()
+    if state.version >= _LONG_HISTORY_VERSIONS:
+        warnings += (_LONG_HISTORY_WARNING.format(versions=state.version),)
     if len(state.members) > 1:
         return warnings
     only = state.members[0].name

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
-from keystead.core.domain import genesis
+from keystead.core.domain import domain_token, genesis
 from keystead.core.domain.promise import get_members_needed_to_install_token, require_promises_to_install_domain_token
 from keystead.core.domain.state import DomainState
 from keystead.core.domain.succession import VerifiedDomainToken, verify_next_domain_token
@@ -117,8 +117,8 @@ POLL_INTERVAL_SECONDS: Final = 1.0
 class DomainDirectory:
     """The newest state of the domain, verified from the files."""
 
-    def __init__(self, disk: Disk, pin: DomainId) -> None:
-        """Read and verify the files.
+    def __init__(self, disk: Disk, pin: DomainId, verified_token: bytes | None = None) -> None:
+        """Read and verify the files, or only those after a token that the caller has verified from this genesis.
 
         Raises NoDomain if there is no genesis, NotPinned if it is another domain's, and the same errors as ``refresh``.
         """
@@ -131,8 +131,11 @@ class DomainDirectory:
         if self._state.domain != pin:
             raise NotPinned("the genesis in the domain directory is not that of the pinned domain")
         self._hash: bytes = self._state.domain
-        self.token: bytes | None = None
+        self.token = verified_token
         """The newest token; None at version 0."""
+        if verified_token is not None:
+            self._state = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(verified_token).body).state
+            self._hash = domain_token.hash_token(verified_token)
         self.refresh()
 
     @property

@@ -106,6 +106,8 @@ def _start_module(
     membership.install_stored_token()
     # A module that cannot follow the later versions keeps its domain keys, and the records show whether those suffice.
     with suppress(Refusal):
+        if membership.installed_domain.state.version >= domain.state.version:
+            return state_store, membership
         for predecessor, successor in domain.iter_verified_tokens():
             if successor.state.version > membership.installed_domain.state.version:
                 promises = domain.read_promises_to_install_token(predecessor, successor)
