@@ -32,6 +32,9 @@ BENCHMARK_NAMES: Final = (
     "scale",
     "console",
     "kmip",
+    "growth",
+    "restore",
+    "history",
 )
 """Sub-benchmarks: modules of this package with a function ``measure(options) -> list[Figure]``."""
 

@@ -31,7 +31,7 @@ async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | 
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
         for number, request in waiting:
             writer.write(request)
-            collected[number], is_last = await _read_response(reader)
+            collected[number], is_last = await read_response(reader)
             if is_last:  # a front end that is full sends its clients to others
                 writer.close()
                 reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
@@ -44,7 +44,7 @@ async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | 
     return collected
 
 
-async def _read_response(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
+async def read_response(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
     """Return the content of a response, and whether the connection closes after it."""
     head = (await reader.readuntil(b"\r\n\r\n")).lower()
     length = int(head.partition(b"content-length:")[2].partition(b"\r\n")[0])

@@ -48,5 +48,7 @@ def use_moving_clock(directory: Path) -> Iterator[MovingClock]:
     with file.open("r+b") as opened, pytest.MonkeyPatch.context() as patch:
         clock = MovingClock(memoryview(mmap.mmap(opened.fileno(), 0)).cast("q"))
         patch.setenv("PYTHONPATH", str(directory))
-        patch.setattr(botocore.auth, "get_current_datetime", lambda: datetime.fromtimestamp(clock.now() / 1000, UTC))
+        # With awscrt installed, clients use the signer of another module.
+        for module in {botocore.auth.__name__, botocore.auth.AUTH_TYPE_MAPS["v4"].__module__}:
+            patch.setattr(f"{module}.get_current_datetime", lambda **_: datetime.fromtimestamp(clock.now() / 1000, UTC))
         yield clock
