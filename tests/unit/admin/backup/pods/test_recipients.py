@@ -32,6 +32,15 @@ def test_a_changed_secret_is_never_pinned(pods, site):
     assert keys.read_pin(pods.host.data / "module-1") is None
 
 
+def test_the_pins_of_authentication_services_alone_choose_no_recipient(pods, site):
+    for module in ("module-1", "module-2"):
+        pods.unpin(module)
+    pods.put_secret(dataclasses.replace(pods.secret, keys=site.create_writer_keys("other.key")))
+    pods.pin("authentication", "authentication-1")
+    pin_new_volumes(Cluster("kms"))
+    assert keys.read_pin(pods.host.data / "module-1") is None
+
+
 def test_a_mistyped_file_becomes_no_second_recovery_key(pods, site):
     site.run_command(*SETUP, "--recovery-key", "typo.key", status=ExitStatus.REFUSED)
     assert not (site.folder / "typo.key").exists()
