@@ -6,6 +6,7 @@
 import ast
 import inspect
 import json
+import re
 from collections.abc import Callable, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
@@ -195,6 +196,13 @@ ones to watch. Metrics contain only numbers and names chosen by Keystead or its 
 A metric has no sample until its first event. Counters restart at zero when the process restarts.
 """
 _SCHEMAS: Final = (common_schema, module_schema, schema)
+_LIMIT_PHRASES = {
+    "ge": "at least {}",
+    "gt": "more than {}",
+    "le": "at most {}",
+    "min_length": "length at least {}",
+    "max_length": "length at most {}",
+}
 _COMMON_BASES: Final = {"BaseServiceConfiguration", "CachingServiceConfiguration"}
 
 
@@ -275,10 +283,15 @@ def _format_default(value: ast.expr) -> str:
 
 
 def _format_type(annotation: ast.expr) -> str:
-    """Return the type of a field, without the mark for ``keystead up``."""
-    if isinstance(annotation, ast.Subscript) and ast.unparse(annotation.value) == "SetByUp":
-        return ast.unparse(annotation.slice)
-    return ast.unparse(annotation)
+    """Return the type of a field, without the mark for ``keystead up``, followed by its limits in words."""
+    text = re.sub(r"^SetByUp\[(.*)\]$", r"\1", ast.unparse(annotation))
+    plain = re.sub(r"Annotated\[(.*), msgspec.Meta\(.*\)\]", r"\1", text)
+    limits = [
+        _LIMIT_PHRASES[node.arg].format(ast.unparse(node.value))
+        for node in ast.walk(annotation)
+        if isinstance(node, ast.keyword) and node.arg in _LIMIT_PHRASES
+    ]
+    return ", ".join([f"`{plain}`", *limits])
 
 
 def _list_class_body(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> list[ast.stmt]:
@@ -297,7 +310,7 @@ def _render_configuration_section(struct: ast.ClassDef, classes: Mapping[str, as
             rows.append(
                 (
                     f"`{ast.unparse(node.target)}`",
-                    f"`{_format_type(node.annotation)}`",
+                    _format_type(node.annotation),
                     default,
                     _read_field_docstring(body[index + 1 : index + 2]),
                 )
