@@ -11,6 +11,7 @@ groups:
         annotations:
           summary: No security module of {{ $labels.region }} accepts requests, so no key there can be used.
           next_step: Run "keystead status" where the modules run, and read their logs. Do not delete a module's files.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadErrors
         # This uses 2 % of a 30-day error budget (99.9 % success) within an hour. The short window ends the alert soon.
@@ -22,6 +23,7 @@ groups:
         annotations:
           summary: '{{ $value | humanizePercentage }} of all requests fail through no fault of the clients.'
           next_step: Look at keystead_request_errors_total and at "request_failed" in the front ends' logs.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadRecordsAltered
         expr: increase(keystead_records_altered[10m]) > 0
@@ -29,6 +31,7 @@ groups:
         annotations:
           summary: Somebody altered records in the repository, and {{ $labels.member }} refused them.
           next_step: Find out who wrote to the repository, then restore it from a backup (docs/how-to/health-and-metrics.md).
+          runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadChangesLost
         expr: keystead_lost_changes > 0
@@ -36,6 +39,7 @@ groups:
         annotations:
           summary: The database has gone back in time and lacks {{ $value }} changes. Affected keys and most changes are refused.
           next_step: Run "keystead repository losses", then "keystead repository recover" (docs/how-to/recover-lost-changes.md).
+          runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadKeyRolledBack
         expr: keystead_rolled_back_keys > 0 or increase(keystead_module_rolled_back_records_total[10m]) > 0
@@ -43,6 +47,7 @@ groups:
         annotations:
           summary: The rows of a key were replaced by older ones or deleted, so the key is refused.
           next_step: Run "keystead repository losses" (docs/how-to/recover-lost-changes.md).
+          runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadKeysHeld
         expr: keystead_held_keys > 0
@@ -51,6 +56,7 @@ groups:
         annotations:
           summary: 'Keys are due after a jump of the clock, downtime or a restore. They are refused, but not destroyed.'
           next_step: Check the clock, and run "keystead status" (docs/how-to/wrong-clock.md).
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadJournalCopyFailing
         expr: keystead_journal_copy_failing == 1 or keystead_key_index_failing == 1
@@ -59,6 +65,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot update its copy of the change journal, so it may not notice lost changes.'
           next_step: Look for journal_not_copied or keys_not_compared in the coordinator's log (docs/how-to/recover-lost-changes.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadNoPrimary
         # Longer than a failover takes.
@@ -68,6 +75,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} reaches no primary of the database. It changes no keys, and soon uses none either.'
           next_step: Run "keystead status" there, and see docs/how-to/database-failover.md if no standby takes over.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadDatabaseServerMissing
         expr: max by (host, standing) (keystead_database_server{standing=~"away|behind"}) == 1
@@ -76,6 +84,7 @@ groups:
         annotations:
           summary: The database's server on {{ $labels.host }} is {{ $labels.standing }}, so it cannot take over.
           next_step: Start it there, or have it copy the database again (docs/how-to/database-failover.md).
+          runbook: docs/how-to/troubleshooting.md#hosts-are-lost
 
       - alert: KeysteadDatabaseDiskFull
         # Earlier than the handover, at 128 MiB.
@@ -85,6 +94,7 @@ groups:
         annotations:
           summary: The database's server on {{ $labels.host }} has less than a gigabyte of disk space left.
           next_step: Free some space there (docs/how-to/database-failover.md).
+          runbook: docs/how-to/troubleshooting.md#disks-fill-up
 
       - alert: KeysteadUnsafePatroni
         expr: min by (host, version) (keystead_database_patroni_safe) == 0
@@ -93,6 +103,7 @@ groups:
         annotations:
           summary: '{{ $labels.host }} runs Patroni {{ $labels.version }}, which can lose keys in a failover.'
           next_step: Run deploy/systemd/install and "keystead upgrade host" there (docs/how-to/database-failover.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadNoCoordinator
         expr: max(keystead_coordinator_leads) == 0
@@ -101,6 +112,7 @@ groups:
         annotations:
           summary: No coordinator leads. Keys can be used, but the domain cannot change, and no key rotates or ends.
           next_step: Check that the coordinators run and reach the repository. Their logs say what they wait for.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadProcessDown
         expr: keystead_up == 0
@@ -109,6 +121,7 @@ groups:
         annotations:
           summary: '{{ $labels.process }} does not answer.'
           next_step: Read its log. If it does not run, start it; if it runs and is stuck, restart it.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadProcessNotReady
         expr: keystead_ready == 0
@@ -117,6 +130,7 @@ groups:
         annotations:
           summary: '{{ $labels.process }} runs but cannot do its job.'
           next_step: Run "keystead health" with its configuration, which says why. A restart does not help.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadNoMetrics
         expr: absent(keystead_ready)
@@ -125,6 +139,7 @@ groups:
         annotations:
           summary: Nothing reports metrics of Keystead, so no other alert can fire.
           next_step: Check the metrics exporter (keystead-metrics), and that Prometheus reaches it.
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadInstallationDelayed
         expr: keystead_installation_delayed == 1
@@ -132,6 +147,7 @@ groups:
         annotations:
           summary: A change of the domain waits for a member.
           next_step: Run "keystead domain status", which names the member and its trouble, and start or repair it.
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadRotationStuck
         expr: keystead_rotation_stuck == 1
@@ -140,6 +156,7 @@ groups:
         annotations:
           summary: The rotation of domain keys cannot go on.
           next_step: Run "keystead rotation status". If it waits for a quorum, have operators sign the request that it names.
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadDomainKeyNotDropped
         expr: min_over_time(keystead_domain_keys{standing="retired"}[14d]) > 0
@@ -147,6 +164,7 @@ groups:
         annotations:
           summary: A domain key has been retired for two weeks, and shredded keys are destroyed only when it is dropped.
           next_step: Run "keystead rotation status" for what is missing, then request the drop (docs/how-to/rotate-domain-keys.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadNoBackup
         expr: max(keystead_backup_restorable) == 0
@@ -155,6 +173,7 @@ groups:
         annotations:
           summary: There is no backup, or the last one lacks root secrets or needs a domain key that has been dropped.
           next_step: Run "keystead backup setup" (docs/how-to/back-up-and-restore.md). If the alert stays, follow "keystead status".
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadBackupNeverProved
         expr: max(keystead_backup_timestamp_seconds) > 0 unless max(keystead_backup_tested_timestamp_seconds)
@@ -163,6 +182,7 @@ groups:
         annotations:
           summary: All backups are unencrypted and untested. Anyone who finds one can act as the root user.
           next_step: Run "keystead backup setup" (docs/how-to/back-up-and-restore.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadBackupNotProved
         expr: time() - max by (result) (keystead_backup_tested_timestamp_seconds) > 2 * 86400
@@ -170,6 +190,7 @@ groups:
         annotations:
           summary: The last backup that was {{ $labels.result }} is {{ $value | humanizeDuration }} old.
           next_step: Follow "keystead status", or read the log of the backup job (docs/how-to/back-up-and-restore.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadFullBackupFailing
         expr: keystead_full_backup_failing == 1
@@ -178,6 +199,7 @@ groups:
         annotations:
           summary: The last full backup of {{ $labels.instance }} was not stored, failed its test, or is damaged.
           next_step: Follow "keystead status" on that host (docs/how-to/back-up-and-restore.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadContinuousBackupBehind
         expr: keystead_continuous_backup_lag_seconds > 60
@@ -186,6 +208,7 @@ groups:
         annotations:
           summary: The backup target of {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}.
           next_step: Check the target, and look for continuous_backup_failed in the coordinator's log (docs/how-to/continuous-backup.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadContinuousBackupNeedsFullBackup
         expr: keystead_continuous_backup_needs_full_backup == 1
@@ -194,6 +217,7 @@ groups:
         annotations:
           summary: The newest changes in the backup target of {{ $labels.instance }} cannot be applied to its last full backup.
           next_step: Run the backup command that "keystead status" prints on that host (docs/how-to/continuous-backup.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadHostRolledBack
         expr: keystead_continuous_backup_host_rolled_back == 1
@@ -201,6 +225,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has older users, domain documents or backup settings than its backup target. Revoked access keys may work.'
           next_step: Run "keystead status" on that host, and follow its advice (docs/how-to/continuous-backup.md).
+          runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadAuditDiskFull
         expr: predict_linear(keystead_audit_trail_free_bytes[6h], 7 * 24 * 3600) < 0
@@ -209,6 +234,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.process }} will be full within a week. A module without space answers nothing.
           next_step: Archive old parts of the audit trail, or enlarge the disk (docs/how-to/audit-trail.md).
+          runbook: docs/how-to/troubleshooting.md#disks-fill-up
 
       - alert: KeysteadAuditTrailBroken
         expr: keystead_audit_trail_breaks > 0 or keystead_audit_trail_blocked_cleanups > 0
@@ -216,6 +242,7 @@ groups:
         annotations:
           summary: '{{ $labels.process }} has found audit files that were removed, truncated or replaced.'
           next_step: Run "keystead status" on that host, and follow its advice (docs/how-to/audit-trail.md).
+          runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadAuditTrailNotSigned
         expr: time() - keystead_audit_trail_signature_timestamp_seconds > 300
@@ -223,6 +250,7 @@ groups:
         annotations:
           summary: '{{ $labels.process }} has not signed its audit trail for five minutes.'
           next_step: Look for "audit trail not signed" in its log. Its disk is probably full or broken.
+          runbook: docs/how-to/troubleshooting.md#disks-fill-up
 
       - alert: KeysteadAuditTrailNotArchived
         expr: keystead_audit_trail_missing_parts > 5
@@ -231,6 +259,7 @@ groups:
         annotations:
           summary: '{{ $labels.destination }} does not accept audit trails, which stay on the disks of the modules meanwhile.'
           next_step: Read the archiver's log, and check that destination (docs/how-to/audit-trail.md).
+          runbook: docs/how-to/troubleshooting.md#disks-fill-up
 
       - alert: KeysteadEventsNotIndexed
         expr: keystead_events_behind_seconds > 600
@@ -239,6 +268,7 @@ groups:
         annotations:
           summary: Accounts cannot look up the newest events of {{ $labels.instance }}.
           next_step: Read the event reader's log. Its disk is probably full, or a module does not answer.
+          runbook: docs/how-to/troubleshooting.md#disks-fill-up
 
       - alert: KeysteadCertificateExpires
         expr: keystead_certificate_expiration_timestamp_seconds - time() < 14 * 24 * 3600
@@ -246,6 +276,7 @@ groups:
         annotations:
           summary: The TLS certificate of a front end expires in {{ $value | humanizeDuration }}.
           next_step: Replace the files that tls_cert and tls_key name. The front end loads them by itself.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadKmipClientExpires
         expr: keystead_kmip_client_expiration_timestamp_seconds - time() < 30 * 24 * 3600
@@ -253,6 +284,7 @@ groups:
         annotations:
           summary: A certificate of the KMIP client {{ $labels.client }} expires within 30 days, or has expired.
           next_step: Run keystead kmip renew, install the new certificate on the client, and revoke the old one.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadKmipClientLacksPermissions
         expr: keystead_kmip_client_permitted == 0
@@ -260,6 +292,7 @@ groups:
         annotations:
           summary: The policies of the KMIP client {{ $labels.client }} do not let it get its keys.
           next_step: If its policy was deleted, run keystead kmip restore-policy.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadRepositoryFails
         expr: increase(keystead_database_failures_total[5m]) > 0
@@ -268,6 +301,7 @@ groups:
         annotations:
           summary: The repository keeps failing "{{ $labels.call }}" for {{ $labels.process }}.
           next_step: Check the database server, or the disk of the SQLite file, and the logs of that process.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadClocksDiffer
         expr: abs(keystead_host_clock_offset_seconds) >= 5 or abs(keystead_database_clock_offset_seconds) >= 5
@@ -276,6 +310,7 @@ groups:
         annotations:
           summary: This host's clock and another one differ by {{ $value | humanizeDuration }}, so requests can fail.
           next_step: Run "keystead status" on each host to see whose clock is wrong, and synchronize it (docs/explanation/several-hosts.md).
+          runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadUsersWentBack
         expr: increase(keystead_register_went_back_total[10m]) > 0
@@ -283,6 +318,7 @@ groups:
         annotations:
           summary: The database had older users and access keys than {{ $labels.process }}, which stored the newest again.
           next_step: Find out who restored the database. To keep the older ones, see docs/how-to/users-and-roles.md.
+          runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadHostNotConnected
         expr: keystead_host_connected == 0
@@ -291,3 +327,4 @@ groups:
         annotations:
           summary: This host has no link to {{ $labels.host }}.
           next_step: Check the network between the hosts. The logs of both links say who refused whom.
+          runbook: docs/how-to/troubleshooting.md#hosts-are-lost

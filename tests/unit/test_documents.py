@@ -84,9 +84,10 @@ def test_an_index_lists_each_page_of_its_directory_once(folder: str) -> None:
 
 
 def test_the_path_from_the_readme_to_production_is_short() -> None:
-    """Counts every page that a reader must open on the way, in full."""
+    """Counts every page that a reader must open on the way. A new installation needs no steps for old versions."""
     assert set(PATH_TO_PRODUCTION[1:3]) <= set(LINK.findall((ROOT / "README.md").read_text()))
-    assert sum(len((ROOT / page).read_text().split()) for page in PATH_TO_PRODUCTION) <= MAX_WORDS_TO_PRODUCTION
+    texts = [(ROOT / page).read_text().partition("## Additional steps by version")[0] for page in PATH_TO_PRODUCTION]
+    assert sum(len(text.split()) for text in texts) <= MAX_WORDS_TO_PRODUCTION
 
 
 @pytest.mark.parametrize("page", MANUAL_PAGES, ids=lambda path: str(path.relative_to(ROOT)))
@@ -99,6 +100,7 @@ def test_only_the_pages_about_upgrades_mention_old_versions(page: Path) -> None:
 def test_generated_reference_pages_are_current(page: Path) -> None:
     """Rendering the page again gives the very file."""
     assert page.read_text() == PAGES[page]()
+    assert "Annotated[" not in page.read_text()
 
 
 def test_every_security_strength_is_documented() -> None:

@@ -46,3 +46,16 @@ def test_each_alert_says_what_to_do_next() -> None:
         assert re.search(r"summary: \S", alert), alert
         assert re.search(r"next_step: \S", alert), alert
     assert all((DEPLOY.parent / page).exists() for page in re.findall(r"docs/[\w/-]+\.md", RULES))
+
+
+def test_every_alert_links_to_the_troubleshooting_section_that_lists_it():
+    page = "docs/how-to/troubleshooting.md"
+    sections = (DEPLOY.parent / page).read_text().split("\n## ")[1:]
+    listed = {
+        alert: f"{page}#{section.splitlines()[0].lower().replace(' ', '-')}"
+        for section in sections
+        for alert in re.findall(r"`(Keystead\w+)`", section)
+    }
+    assert listed == {
+        alert.split()[0]: alert.split("runbook: ")[1].split()[0] for alert in RULES.split("- alert: ")[1:]
+    }
