@@ -294,3 +294,14 @@ def test_helm_warns_unless_backups_are_encrypted(values: str, warnings: list[str
     command = (find_program("helm"), "install", "keystead", CHART, "--dry-run=client", "--set", f"image=k,{values}")
     notes = subprocess.check_output(command, text=True).partition("NOTES:")[2]
     assert [text for text in ("Backups are off", "NOT ENCRYPTED") if text in notes] == warnings
+
+
+def test_every_archiver_gets_the_authority_of_its_bucket() -> None:
+    found = render_chart("archiver.enabled=true", "archiver.destinations={s3://a}", "archiver.authoritySecret=private")
+    pods = [pod for pod, _ in collect_pod_specs(found)]
+    archivers = [(pod, container) for pod in pods for container in pod["containers"] if container["name"] == "archiver"]
+    assert len(archivers) == 2
+    for pod, archiver in archivers:
+        (volume,) = [one["name"] for one in pod["volumes"] if one.get("secret", {}).get("secretName") == "private"]
+        (directory,) = [mount["mountPath"] for mount in archiver["volumeMounts"] if mount["name"] == volume]
+        assert {"name": "AWS_CA_BUNDLE", "value": f"{directory}/ca.crt"} in archiver["env"]

@@ -111,6 +111,8 @@ archiver:
   config: {}
   # Secrets or configuration maps with environment variables, such as AWS_ACCESS_KEY_ID of a bucket.
   envFrom: []
+  # A secret with the certificate of the buckets' private authority, as ca.crt.
+  authoritySecret: ""
   resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}
 
 # Fetches the keys of identity providers.

@@ -54,6 +54,7 @@ def serve(config: Path) -> int:
         load_operator_identity(configuration.signing_key).key,
         disk,
         partial(log.log_throttled, "error"),
+        compress=configuration.compress,
     )
     run_event_loop(_serve(configuration, archiver))
     return 0
@@ -91,7 +92,9 @@ def open_destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archi
         )
     collectors = [destination for destination in configuration.destinations if destination.startswith(_SYSLOG_SCHEME)]
     archives = [
-        open_archive(destination) for destination in configuration.destinations if destination not in collectors
+        open_archive(destination, configuration.bucket_authorities)
+        for destination in configuration.destinations
+        if destination not in collectors
     ]
     tls = _create_collector_tls_context(configuration) if collectors else None
     return archives, [] if tls is None else [
@@ -99,7 +102,7 @@ def open_destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archi
     ]
 
 
-def open_archive(location: str) -> Archive:
+def open_archive(location: str, authorities: str = "") -> Archive:
     """Return the archive at an S3 URL or in a directory, which need not exist yet; raises OperatorError."""
     if "://" not in location:
         return DirectoryArchive(Path(location), HostDisk)
@@ -112,7 +115,7 @@ def open_archive(location: str) -> Archive:
             "archives in S3 need boto3", f"run {format_install_command('s3', 'boto3')}; {_DOCUMENTATION_HINT}"
         ) from None
     try:
-        return BucketArchive(location)
+        return BucketArchive(location, authorities)
     except (FormatError, PeerUnavailable) as error:
         raise UsageError(f"cannot use the archive {location}: {error}", _DOCUMENTATION_HINT) from None
 

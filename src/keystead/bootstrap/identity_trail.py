@@ -5,7 +5,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from keystead.core.domain.state import derive_operator_id
-from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS
 from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
@@ -58,5 +57,5 @@ def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory:
         lambda: HostDisk(trail_directory),
         HostLog(trail_directory),
         key,
-        lambda: read_data_format_level(domain_disk) >= MIN_FORMAT_LEVEL_FOR_SEALING_KEYS,
+        lambda: read_data_format_level(domain_disk),
     )

@@ -88,6 +88,11 @@ class PermittedFormatLevel:
     def __init__(self) -> None:
         self._level: int | None = None
 
+    @property
+    def level(self) -> int | None:
+        """The format level; None until a coordinator has reported it."""
+        return self._level
+
     def raise_to(self, level: int) -> None:
         """Allow this process to write data formats up to this format level. The level never decreases."""
         self._level = max(level, self._level or MIN_SUPPORTED_FORMAT_LEVEL)

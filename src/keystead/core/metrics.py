@@ -290,6 +290,13 @@ EVENT_INDEX_LAG_METRIC: Final = define_metric(
     "Time since the event index was last up to date, for the module that lags most",
 )
 
+EVENT_INDEX_REACH_METRIC: Final = define_metric(
+    "event reader",
+    "gauge",
+    "keystead_events_complete_since_timestamp_seconds",
+    "Time from which lookups find all events, as Unix time; 0 if they reach the start of the audit trails",
+)
+
 DATABASE_SERVER_STATE_METRIC: Final = define_metric(
     "database agent",
     "gauge",

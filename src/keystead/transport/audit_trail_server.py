@@ -24,6 +24,10 @@ class ArchivableTrail(Protocol):
         """The ID of the security module or authentication service that writes and signs this audit trail."""
 
     @property
+    def format_level(self) -> int:
+        """The installation's format level; 0 if it is not known yet."""
+
+    @property
     def last_finished_file_number(self) -> int:
         """Number of the newest audit file that will not change again; 0 if there is none."""
 
@@ -109,6 +113,8 @@ class ArchiverConnection(ChannelHandler):
             case archiving.RemoveAuditFileRequest():
                 self._remove_file(request)
                 return archiving.RemoveAuditFileResponse()
+            case archiving.FormatLevelRequest():
+                return archiving.FormatLevelResponse(self._trail.format_level)
             case _:
                 raise FormatError("this request can only be sent to a security module")
 

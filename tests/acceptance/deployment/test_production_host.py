@@ -116,7 +116,7 @@ def test_a_new_host_archives_its_audit_trails(hosts: list[ProductionHost], datab
     retry_until_success(host.create_client(report).create_key)
     host.kill()
     host.start(days=1)  # what was recorded before is old enough
-    retry_until_success(lambda: next(archive.glob("*/*.log")).stat())
+    retry_until_success(lambda: next(archive.glob("*/*.log.gz")).stat())
     assert run_keystead_command("audit", "verify", "--data", report["data"], "--archive", str(archive)).returncode == 0
 
 

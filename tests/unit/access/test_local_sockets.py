@@ -18,6 +18,7 @@ from tests.unit.access.variants import STRANGER
 
 NEED_NO_SIGNATURE = {
     # The archiver and the event reader may read the whole audit trail.
+    archiving.FormatLevelRequest,
     archiving.HashChainHeadRequest,
     archiving.ReadAuditFileRequest,
     archiving.ReadLiveAuditFileRequest,

@@ -10,12 +10,18 @@
     {{- include "keystead.confined" . | nindent 4 }}
   args: [serve, audit, --config, /etc/keystead/audit.toml]
   envFrom: {{- toYaml .archiver.envFrom | nindent 4 }}
+  {{- if .archiver.authoritySecret }}
+  env: [{name: AWS_CA_BUNDLE, value: /etc/keystead-archive-authority/ca.crt}]
+  {{- end }}
   {{- include "keystead.liveness" "audit" | nindent 2 }}
   resources: {{- toYaml .archiver.resources | nindent 4 }}
   volumeMounts:
     - {name: configuration, mountPath: /etc/keystead, readOnly: true}
     - {name: state, mountPath: /var/lib/keystead/audit, subPath: archiver}
     - {name: archiver-key, mountPath: /etc/keystead-archiver, readOnly: true}
+    {{- if .archiver.authoritySecret }}
+    - {name: archive-authority, mountPath: /etc/keystead-archive-authority, readOnly: true}
+    {{- end }}
     {{- $trail := eq .component "module" | ternary "audit" "audit-authentication" }}
     - {name: sockets, mountPath: /run/keystead/{{ $trail }}, subPath: {{ $trail }}}
     - {name: sockets, mountPath: /run/keystead/archiver, subPath: archiver}
@@ -76,6 +82,11 @@
 {{- if .archiver }}
 - name: archiver-key
   emptyDir: {medium: Memory, sizeLimit: 1Mi}
+{{- with .archiver.authoritySecret }}
+# Optional, because a missing secret must stop only the archiver, and not the pod.
+- name: archive-authority
+  secret: {secretName: {{ . | quote }}, items: [{key: ca.crt, path: ca.crt}], optional: true}
+{{- end }}
 {{- end }}
 {{- with .fetcher }}
 {{- if or .clusterHosts .tokens }}

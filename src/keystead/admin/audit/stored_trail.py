@@ -1,5 +1,6 @@
 """Reads one audit trail from a directory and an archive, and goes on after each break."""
 
+import re
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -17,8 +18,10 @@ from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, TrailBroken, UnreachableError
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
+from keystead.services.archiver.archives import decompress
 
-_AUDIT_FILE_SUFFIX: Final = ".log"
+_AUDIT_FILE_PATTERN: Final = re.compile(r"([0-9]+)\.log|(0[0-9]{9})\.log\.gz")
+"""Only archived files are compressed. Logrotate's ``1.log.gz`` is a renamed file."""
 _BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
 """How much of an audit file is read to find its first record."""
 _SAMPLE_DISTANCE_FACTOR: Final = 4
@@ -238,13 +241,14 @@ def list_audit_files(directory: Path | None) -> dict[int, ReadAuditFile]:
     """
     if directory is None or not directory.is_dir():
         return {}
-    files = (path for path in directory.iterdir() if path.suffix == _AUDIT_FILE_SUFFIX and path.stem.isdecimal())
-    return {int(path.stem): partial(_read_file, path) for path in files}
+    matches = (_AUDIT_FILE_PATTERN.fullmatch(path.name) for path in directory.iterdir())
+    return {int(match[1] or match[2]): partial(_read_file, directory, match[0]) for match in matches if match}
 
 
-def _read_file(path: Path, size: int) -> bytes:
-    with path.open("rb") as file:
-        return file.read(size)
+def _read_file(directory: Path, name: str, size: int) -> bytes:
+    with (directory / name).open("rb") as file:
+        content = file.read(size)
+    return decompress(content, size) if name.endswith(".gz") else content
 
 
 def _count_older_files(files: Sequence[ReadAuditFile], since: int) -> int:

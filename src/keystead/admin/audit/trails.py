@@ -404,9 +404,9 @@ def verify_trails(
     has_documents = source.directory is not None or not (
         directories or (archive and not _is_initialized_data_directory(source.data))
     )
-    states = _read_domain_states(source) if has_documents else ()
-    for trail in trails:
-        _verify_trail(trail, states)
+    _read_whole_trails(trails)
+    if has_documents:
+        _check_signers(trails, source)
     for end in ends:
         _check_not_truncated(trails, end, read_restore_point(source.data))
     if archive and not any(trail.is_archived for trail in trails):
@@ -532,18 +532,20 @@ def _parse_head_digest(text: str) -> bytes:
     return digest
 
 
-def _read_domain_states(source: DomainDocumentLocation) -> list[DomainState]:
-    """Return the state of the domain at each version."""
+def _read_whole_trails(trails: Sequence[StoredTrail]) -> None:
+    for trail in trails:
+        for _ in trail.read_entries():
+            pass
+        trail.compare_with_extent()
+
+
+def _check_signers(trails: Sequence[StoredTrail], source: DomainDocumentLocation) -> None:
     view = read_domain(source)
-    return [*[before for before, _ in view.iter_verified_tokens()], view.state]
-
-
-def _verify_trail(trail: StoredTrail, states: Sequence[DomainState]) -> None:
-    """Read a whole trail, and check its signer."""
-    for _ in trail.read_entries():
-        pass
-    trail.compare_with_extent()
-    if states:
+    states = [view.state]
+    # Verifying the history takes seconds after many rotations, and only former signers need it.
+    if any(trail.reader.module not in (None, *_find_allowed_signers(states, trail.name)) for trail in trails):
+        states += [before for before, _ in view.iter_verified_tokens()]
+    for trail in trails:
         trail.check_signer(_find_allowed_signers(states, trail.name))
 
 

@@ -7,6 +7,7 @@ from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository import clock
 from keystead.admin.status import database_servers, differing_hosts, next_steps, service_warnings, volumes
 from keystead.admin.status.database_servers import ServerReport
+from keystead.admin.status.event_reach import find_start_of_events
 from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
 from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import DomainReport, ModuleReport, StatusReport
@@ -52,6 +53,7 @@ def build_report(facts: HostFacts) -> StatusReport:
         not_backed_up=facts.backups.uncovered,
         lacks_own_backups=_lacks_own_backups(facts),
         erasures=facts.erasures,
+        events_since=find_start_of_events(services.list_reports(service_names.EVENT_READER_SERVICE)),
         volumes=services.volumes,
     )
 

@@ -8,6 +8,7 @@ import msgspec
 from keystead.admin.backup.status import automatic_status, continuous_status, full_status
 from keystead.admin.status import database_servers, journal_reach, volumes
 from keystead.admin.status.erasures import describe_erasures
+from keystead.admin.status.event_reach import describe_event_reach
 from keystead.admin.status.report import StatusReport
 from keystead.host import data_directory, manual, terminal
 from keystead.host.endpoint import SHARED_USER_ISOLATION
@@ -90,6 +91,8 @@ def _print_keys_and_backups(report: StatusReport) -> None:
         console.print(line)
     if report.journal is not None:
         console.print(f"journal    {journal_reach.describe_journal_reach(report.journal)}")
+    if report.events_since is not None:
+        console.print(f"events     {describe_event_reach(report.events_since, HostClock().now())}")
     backup = full_status.describe_backup(report.backup, HostClock().now())
     if report.automatic_backup is not None:
         backup = automatic_status.describe_automatic_backups(

@@ -84,5 +84,7 @@ class StatusReport(msgspec.Struct, frozen=True):
     erasures: ErasuresReport | None = None
     """None while keys cannot be used."""
     volumes: list[VolumeReport] = []
+    events_since: int | None = None
+    """Unix milliseconds from which lookups find all events; 0 if they find the first; None without an event reader."""
     failed_checks: list[str] | None = None
     """Every reason why ``--check`` fails; None without that option."""

@@ -26,7 +26,7 @@ FILE_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     names.IDENTITY_SERVICE: TLS_FIELDS,
     names.KMIP_SERVICE: TLS_FIELDS,
     names.JWKS_FETCHER_SERVICE: ("authorities",),
-    names.AUDIT_ARCHIVER_SERVICE: ("collector_authorities", "collector_cert"),
+    names.AUDIT_ARCHIVER_SERVICE: ("bucket_authorities", "collector_authorities", "collector_cert"),
 }
 """The configuration fields that name an operator's files. Their content is carried, and never their paths."""
 PRIVATE_KEY_FIELDS: Final = frozenset({"tls_key", "collector_cert"})

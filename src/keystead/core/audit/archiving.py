@@ -20,6 +20,7 @@ from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, verify_s
 MAX_CHUNK_BYTES: Final = 256 * 1024
 """Limit for the content of one response. Reading more at once would delay customers' requests."""
 ACKNOWLEDGEMENT_SIGNATURE_NAMESPACE: Final = "keystead.archived.v1"
+MIN_FORMAT_LEVEL_FOR_COMPRESSION: Final = 7
 _DAY_MS: Final = 86_400_000
 _MIN_FREE_DISK_FRACTION: Final = 0.15
 
@@ -58,6 +59,16 @@ class HashChainHeadRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Request for the head (newest link) of an account's hash chain. The response is HashChainHeadResponse."""
 
     account: str
+
+
+class FormatLevelRequest(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """Request for the installation's format level. The response is FormatLevelResponse."""
+
+
+class FormatLevelResponse(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """The format level; 0 if the service has not learned it yet."""
+
+    level: NonNegativeInt
 
 
 class TrailStatus(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -114,7 +125,12 @@ class TrailErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 Request: TypeAlias = (
-    TrailStatusRequest | ReadAuditFileRequest | RemoveAuditFileRequest | ReadLiveAuditFileRequest | HashChainHeadRequest
+    TrailStatusRequest
+    | ReadAuditFileRequest
+    | RemoveAuditFileRequest
+    | ReadLiveAuditFileRequest
+    | HashChainHeadRequest
+    | FormatLevelRequest
 )
 Response: TypeAlias = (
     TrailStatus
@@ -122,6 +138,7 @@ Response: TypeAlias = (
     | RemoveAuditFileResponse
     | LiveAuditFileChunk
     | HashChainHeadResponse
+    | FormatLevelResponse
     | TrailErrorResponse
 )
 REQUEST_CODEC: Final[StrictCodec[Request]] = StrictCodec(Request, "a request for an audit trail")

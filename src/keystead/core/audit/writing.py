@@ -292,6 +292,11 @@ class AuditTrail:
             self._finish_audit_file()
 
     @property
+    def format_level(self) -> int:
+        """The installation's format level; 0 if it is not known yet."""
+        return self._permitted.level or 0
+
+    @property
     def last_finished_file_number(self) -> int:
         """Number of the last audit file that will no longer change; 0 if there is none."""
         return self._part - 1 if self._size else self._part

@@ -388,6 +388,10 @@ class AuditConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknow
     """PEM file with the root certificates of log collectors; by default those of the host."""
     collector_cert: str = ""
     """PEM file with the archiver's client certificate and key for log collectors; by default none."""
+    compress: bool | None = None
+    """Whether to gzip new files, from format level 7. By default, all archives but those begun uncompressed."""
+    bucket_authorities: str = ""
+    """PEM file with the root certificates of buckets; by default ``AWS_CA_BUNDLE``, or those of the host."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
     group_may_connect: bool = False

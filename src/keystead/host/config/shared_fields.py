@@ -36,7 +36,7 @@ SHARED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
         "max_connections_per_client",
     ),
     names.JWKS_FETCHER_SERVICE: ("hosts",),
-    names.AUDIT_ARCHIVER_SERVICE: ("destinations",),
+    names.AUDIT_ARCHIVER_SERVICE: ("destinations", "compress"),
     names.EVENT_READER_SERVICE: ("keep", "share"),
 }
 _TRUST_FILES: Final = ("trust.pem", "kmip-trust.pem")

@@ -7,8 +7,9 @@ An index of version 1 is upgraded instead, because it may have events whose audi
 
 import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
+from itertools import pairwise
 from os import statvfs
 from pathlib import Path
 from typing import Final
@@ -65,6 +66,14 @@ _UPGRADE_TO_VERSION_2: Final = f"""
 _ACCESS_KEY_COVERAGE_SCHEMA: Final = """
     CREATE TABLE IF NOT EXISTS access_key_coverage (account INTEGER PRIMARY KEY, since INTEGER, last INTEGER)
 """
+# The clock was set back from `high` after an account's record `before`. Between two such steps, times do not decrease.
+# Events before `time` may have been recorded with a wrong time. Version 0.6 ignores this table.
+_CLOCK_STEP_SCHEMA: Final = """
+    CREATE TABLE IF NOT EXISTS clock_steps (
+        account INTEGER, before INTEGER, time INTEGER, high INTEGER, PRIMARY KEY (account, before)
+    )
+"""
+_MIN_CLOCK_STEP_MS: Final = 60_000
 _CORRUPTION_ERRORS: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 _BATCH_ROWS: Final = 1_000
 _MAX_INTEGER: Final = 2**53 - 1
@@ -106,6 +115,7 @@ class EventIndex:
             database.close()
             raise sqlite3.DatabaseError("the event index has an unsupported schema version")
         database.execute(_ACCESS_KEY_COVERAGE_SCHEMA)
+        database.execute(_CLOCK_STEP_SCHEMA)
         return database
 
     def _recreate_file(self) -> sqlite3.Connection:
@@ -145,11 +155,48 @@ class EventIndex:
         event.
         """
         _, since, until = self._get_trail(module)
-        first = self._database.execute(
-            "SELECT before FROM uses WHERE account = ? ORDER BY before LIMIT 1",
+        first, last_step = self._database.execute(
+            "SELECT (SELECT min(before) FROM uses WHERE account = ?1), max(time) FROM clock_steps WHERE account = ?1",
             (self._find_account_id(module, account),),
         ).fetchone()
-        return 0 if first == (0,) else since, until
+        return max(0 if first == 0 else since, last_step or 0), until
+
+    def get_start_of_complete_events(self, module: ModuleId) -> int:
+        """Return the time from which lookups find all events of a module; 0 if they reach its first event."""
+        trail, since, _ = self._get_trail(module)
+        (last_step,) = self._database.execute(
+            "SELECT max(time) FROM clock_steps JOIN accounts ON accounts.id = clock_steps.account WHERE trail = ?",
+            (trail,),
+        ).fetchone()
+        return max(since, int(last_step or 0))
+
+    def mark_up_to_date(self, module: ModuleId, now: int) -> None:
+        """Note that all records of a module are indexed. This also notices a corrected clock while it is idle."""
+        with self._database:
+            self._database.execute("BEGIN")
+            trail, since, until = self._get_trail(module)
+            self._close_clock_steps(trail, now)
+            if until - now > _MIN_CLOCK_STEP_MS:
+                self._add_clock_step(trail, until, now)
+                self._database.execute("UPDATE trails SET until = ? WHERE id = ?", (now, trail))
+            if since - now > _MIN_CLOCK_STEP_MS:
+                self._database.execute("UPDATE trails SET since = ? WHERE id = ?", (now, trail))
+
+    def _add_clock_step(self, trail: int, high: int, time: int) -> None:
+        self._database.execute(
+            "REPLACE INTO clock_steps SELECT id, "
+            "coalesce((SELECT last FROM uses WHERE uses.account = accounts.id ORDER BY before DESC LIMIT 1), 0), "
+            "?, ? FROM accounts WHERE trail = ?",
+            (time, high, trail),
+        )
+
+    def _close_clock_steps(self, trail: int, now: int) -> None:
+        """Once the clock is back where it was, doubt the times in between: the step may have been the mistake."""
+        self._database.execute(
+            "UPDATE clock_steps SET time = ?1, high = NULL "
+            "WHERE high <= ?1 AND (SELECT trail FROM accounts WHERE id = clock_steps.account) = ?2",
+            (now, trail),
+        )
 
     def get_start_of_access_keys(self, module: ModuleId, account: str) -> int:
         """Return the time from which the account's events can be found by access key; 0 if all of them can."""
@@ -178,7 +225,7 @@ class EventIndex:
         """Delete a module's indexed events, and restart indexing at this position."""
         with self._database:
             self._database.execute("BEGIN")
-            for table in ("access_key_coverage", "attributes", "counted_keys", "counters", "uses"):
+            for table in ("access_key_coverage", "attributes", "clock_steps", "counted_keys", "counters", "uses"):
                 self._database.execute(
                     f"DELETE FROM {table} WHERE account IN "  # noqa: S608 - one of the names above
                     "(SELECT accounts.id FROM accounts JOIN trails ON trails.id = trail WHERE module = ?)",
@@ -210,12 +257,15 @@ class EventIndex:
         with self._database:
             self._database.execute("BEGIN")
             trail, since, until = self._get_trail(module)
-            if has_earlier and not until:
+            if has_earlier and not until and not since:
                 since = _MAX_INTEGER  # until the first record is indexed
             counted = defaultdict[int, Counter[CounterKey]](Counter)
             for encoded in added:
                 uses = ACCOUNT_RECORDS_CODEC.decode(encoded)
-                until = max(until, uses.time)  # a clock may be set back, and times are searched
+                if until - uses.time > _MIN_CLOCK_STEP_MS:
+                    self._add_clock_step(trail, until, uses.time)
+                    until = uses.time
+                until = max(until, uses.time)  # times are searched, so smaller steps are smoothed over
                 since = min(since, until)
                 account, before = self._get_or_create_account_id(trail, uses.account), uses.before.uses
                 self._extend_access_key_coverage(account, uses, until)
@@ -230,6 +280,7 @@ class EventIndex:
                 counted[account].update(count_records(uses))
             for account, changes in counted.items():
                 update_counters(self._database, account, changes)
+            self._close_clock_steps(trail, until)
             self._database.execute(
                 "UPDATE trails SET part = ?, end = ?, digest = ?, since = ?, until = ? WHERE id = ?",
                 (position.part, position.end, position.digest, since, until, trail),
@@ -281,20 +332,37 @@ class EventIndex:
         """Return the sequence number of the account's last audit record at or before ``time``.
 
         If the account has no later record, the result is only an upper bound, and may exceed all existing numbers.
+        Only the records since the clock was last set back are searched.
         """
         known = self._find_account_id(module, account)
-        low, high = 0, _MAX_INTEGER
+        return self._search_by_time(known, *self._list_ordered_ranges(known)[-1], time)[0]
+
+    def list_ends_of_period(self, module: ModuleId, account: str, start: int, end: int) -> list[int]:
+        """Return the sequence number at which a period's records end, for each time that the clock went through it."""
+        known = self._find_account_id(module, account)
+        found = [self._search_by_time(known, low, high, end) for low, high in self._list_ordered_ranges(known)]
+        return [number for number, time in found if time >= start]
+
+    def _list_ordered_ranges(self, account: int | None) -> list[tuple[int, int]]:
+        steps = self._database.execute("SELECT before FROM clock_steps WHERE account = ? ORDER BY before", (account,))
+        return list(pairwise([0, *(before for (before,) in steps), _MAX_INTEGER]))
+
+    def _search_by_time(self, account: int | None, low: int, high: int, time: int) -> tuple[int, int]:
+        """Return where the records up to ``time`` end in a range, and the time of the last one; -1 if there is none."""
+        last_time = -1
         while low < high:
             middle = (low + high) // 2
             found = self._database.execute(
-                "SELECT before, time FROM uses WHERE account = ? AND before <= ? ORDER BY before DESC LIMIT 1",
-                (known, middle),
+                "SELECT before, time FROM uses WHERE account = ? AND before BETWEEN ? AND ? "
+                "ORDER BY before DESC LIMIT 1",
+                (account, low, middle),
             ).fetchone()
             if found is not None and found[1] > time:
                 high = found[0]
             else:
                 low = middle + 1
-        return low
+                last_time = last_time if found is None else found[1]
+        return low, last_time
 
     def iter_records(
         self, module: ModuleId, account: str, last: int, attribute: str = "", value: str = ""
@@ -361,7 +429,7 @@ class EventIndex:
             )
         return True
 
-    def get_disk_usage(self) -> LogDiskUsage:
+    def get_disk_usage(self, now: int = _MAX_INTEGER) -> LogDiskUsage:
         """Return the index's used and free disk space, and the row ID and time of its oldest records."""
         pages, unused, size = [
             int(self._database.execute(f"PRAGMA {name}").fetchone()[0])
@@ -369,12 +437,15 @@ class EventIndex:
         ]
         oldest = self._database.execute("SELECT id, time FROM uses ORDER BY id LIMIT 1").fetchone()
         number, changed = oldest or (0, 0)
+        if changed > now:  # a clock was ahead, so these records expire with the next ones
+            following = self._database.execute("SELECT time FROM uses WHERE time <= ? ORDER BY id LIMIT 1", (now,))
+            (changed,) = following.fetchone() or (now,)
         disk = statvfs(self._file.parent)
         free = disk.f_bavail * disk.f_frsize + unused * size
         return LogDiskUsage(number, changed, (pages - unused) * size, free, disk.f_blocks * disk.f_frsize)
 
-    def remove_oldest(self) -> None:
-        """Delete one batch of the oldest records."""
+    def remove_oldest(self, now: int = _MAX_INTEGER, has_expired: Callable[[int], bool] = lambda _: True) -> None:
+        """Delete one batch of the oldest records, up to the first whose time has not expired."""
         rows = self._database.execute(
             "SELECT uses.id, accounts.id, trails.id, module, before, uncounted, time, content FROM uses "
             "JOIN accounts ON accounts.id = uses.account JOIN trails ON trails.id = trail "
@@ -385,15 +456,24 @@ class EventIndex:
             self._database.execute("BEGIN")
             counted = defaultdict[int, Counter[CounterKey]](Counter)
             for number, account, trail, module, before, uncounted, time, content in rows:
+                if time <= now and not has_expired(time):
+                    break
                 uses = ACCOUNT_RECORDS_CODEC.decode(content)
                 self._database.executemany(
                     "DELETE FROM attributes WHERE account = ? AND attribute = ? AND before = ?",
                     [(account, attribute_hash, before) for attribute_hash in _hash_attributes(module, uses)],
                 )
                 self._database.execute("DELETE FROM uses WHERE id = ?", (number,))
-                self._database.execute("UPDATE trails SET since = max(since, ?) WHERE id = ?", (time + 1, trail))
+                if time - now <= _MIN_CLOCK_STEP_MS:  # otherwise a clock step says since when events are complete
+                    self._database.execute("UPDATE trails SET since = max(since, ?) WHERE id = ?", (time + 1, trail))
                 if before >= uncounted:
                     counted[account].subtract(count_records(uses))
+            self._database.execute(
+                "DELETE FROM clock_steps WHERE time < "
+                "(SELECT since FROM trails JOIN accounts ON trails.id = trail WHERE accounts.id = clock_steps.account) "
+                "AND NOT EXISTS "
+                "(SELECT 1 FROM uses WHERE account = clock_steps.account AND before < clock_steps.before)"
+            )
             for account, changes in counted.items():
                 update_counters(self._database, account, changes)
 

@@ -52,8 +52,11 @@ _DELIVERY_POSITION_CODEC: Final[StrictCodec[DeliveryPosition]] = StrictCodec(
 class ArchivedTrail:
     """The copy of a module's audit trail in one archive."""
 
-    def __init__(self, archive: Archive, source: ModuleTrailClient, report: Reporter) -> None:
-        """``report`` logs events."""
+    def __init__(
+        self, archive: Archive, source: ModuleTrailClient, report: Reporter, *, compress: bool | None = None
+    ) -> None:
+        """``report`` logs events. Without ``compress``, an archive keeps its form, and a new one is compressed."""
+        self._compress = compress
         self.name = archive.name
         self._archive = archive
         self._source = source
@@ -78,9 +81,19 @@ class ArchivedTrail:
             await self._find_last_archived_file(status)
         self._module = None  # after any error, query the archive again
         for part in range(max(self.last_archived_part + 1, status.first), status.last + 1):
-            await asyncio.to_thread(self._store, status.module, part, await self._source.read(part))
+            compress = await self._choose_compression()
+            await asyncio.to_thread(self._store, status.module, part, await self._source.read(part), compress=compress)
             self.missing_count = status.last - part
         self.missing_count, self._module = 0, status.module
+
+    async def _choose_compression(self) -> bool:
+        is_allowed = await self._source.is_compression_allowed()
+        if self._compress is None:
+            # Other programs may read an archive that an earlier version has begun.
+            self._compress = await asyncio.to_thread(self._archive.is_compressed)
+        if self._compress is None and is_allowed is None:
+            raise PeerUnavailable("a new archive waits until the coordinator has told the module the format level")
+        return bool(is_allowed) and self._compress is not False
 
     def read(self, part: int) -> bytes | None:
         """Return an archived audit file, or None if the archive does not have it. Blocks."""
@@ -90,7 +103,7 @@ class ArchivedTrail:
                     return self._archive.read(trail, part)
         return None
 
-    def _store(self, module: bytes, part: int, content: bytes) -> None:
+    def _store(self, module: bytes, part: int, content: bytes, *, compress: bool) -> None:
         """Store the next audit file. If it does not continue the archived trail, start a new trail."""
         if not content.strip(b"\0"):
             self._report("trail_damaged", module=module.hex(), reason="files were lost: see keystead audit verify")
@@ -103,7 +116,7 @@ class ArchivedTrail:
         if not verified:
             self._choose_name_for_new_trail(module)
             verified, reader = _verify_audit_file(TrailReader(), content)
-        self._archive.store(self._trails[-1], part, verified)
+        self._archive.store(self._trails[-1], part, verified, compress=compress)
         self.last_archived_part, self._reader = part, reader
         if reader is None:
             self._report("trail_damaged", module=module.hex(), part=part, reason="see keystead audit verify")
@@ -323,11 +336,14 @@ class Archiver:
         key: OperatorKey,
         disk: Disk,
         report: Reporter,
+        *,
+        compress: bool | None = None,
     ) -> None:
         """``modules`` returns the addresses at which modules currently serve their audit trails."""
         self._network = network
         self._modules = modules
         self._archives = archives
+        self._compress = compress
         self._sinks = sinks
         self._key = key
         self._disk = disk
@@ -368,7 +384,7 @@ class Archiver:
         The loops are separate so that a slow destination does not delay the others.
         """
         source = ModuleTrailClient(self._network, address)
-        copies = [ArchivedTrail(archive, source, self._report) for archive in self._archives]
+        copies = [ArchivedTrail(archive, source, self._report, compress=self._compress) for archive in self._archives]
         deliveries = [EventDelivery(sink, source, copies, self._disk, self._report) for sink in self._sinks]
         self._destinations += [*copies, *deliveries]
         repeat = partial(self._poll, source)

@@ -1,42 +1,104 @@
 """Audit archives: one directory per audit trail, containing its audit files (``spec/audit-archive.md``)."""
 
 import errno
+import gzip
 import os
 import re
-from collections.abc import Callable, Iterable
+import zlib
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 from keystead.core.ports import Disk
-from keystead.errors import TrailBroken
+from keystead.errors import PeerUnavailable, TrailBroken
 
 _TRAIL_NAME_PATTERN: Final = re.compile(r"([0-9a-f]{32})(?:-([1-9][0-9]{0,8}))?")
-_AUDIT_FILE_NAME_PATTERN: Final = re.compile(r"([0-9]{1,16})\.log")
+_AUDIT_FILE_NAME_PATTERN: Final = re.compile(r"([0-9]{1,16})\.log(\.gz)?")
+_GZIP_SUFFIX: Final = ".gz"
+_GZIP_WINDOW_BITS: Final = 16 + zlib.MAX_WBITS
+_MAX_DECOMPRESSED_BYTES: Final = 64 * 1024 * 1024
+"""Several times the largest audit file. Whoever can write to an archive must not exhaust a reader's memory."""
 
 
-class Archive(Protocol):
+class Archive(ABC):
     """Stores audit files, which the methods call *parts*. All methods block, and raise OSError or PeerUnavailable."""
 
     name: str
     """The directory or URL, as in the configuration."""
+    _suffixes: tuple[str, str] = ("", _GZIP_SUFFIX)
+    """The form that was read last comes first, which saves a request for most files."""
 
+    @abstractmethod
     def list_trails(self) -> list[str]:
         """Return the names of all audit trails. Each module's trails are in the order in which they began."""
 
     def list_audit_file_numbers(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
+        return parse_audit_file_numbers(self._iter_names(trail, first), first)
 
     def has_audit_file(self, trail: str, part: int) -> bool:
         """Return whether the archive has file number ``part`` of this audit trail."""
+        return any(self._has_file(trail, format_audit_file_name(part) + suffix) for suffix in self._suffixes)
+
+    def is_compressed(self) -> bool | None:
+        """Return whether the first listed file of any trail is compressed; None if the archive has no files."""
+        suffixes = []
+        for trail in self.list_trails():
+            with suppress(PermissionError, StopIteration):  # the trail is another host's, or empty
+                matches = map(_AUDIT_FILE_NAME_PATTERN.fullmatch, self._iter_names(trail, 0))
+                suffixes.append(next(filter(None, matches))[2])
+        return any(suffixes) if suffixes else None
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
-        """Return an audit file, or only its first ``size`` bytes."""
+        """Return an audit file without compression, or at most its first ``size`` bytes."""
+        name = format_audit_file_name(part)
+        suffix, other = self._suffixes
+        try:
+            content = self._read_file(trail, name + suffix, size)
+        except (FileNotFoundError, PeerUnavailable):
+            content = self._read_file(trail, name + other, size)
+            suffix, other = self._suffixes = other, suffix
+        return decompress(content, size) if suffix else content
 
-    def store(self, trail: str, part: int, content: bytes) -> None:
+    def store(self, trail: str, part: int, content: bytes, *, compress: bool = False) -> None:
         """Store an audit file durably. Raises TrailBroken if file number ``part`` exists with different content."""
+        name = format_audit_file_name(part)
+        if compress:
+            name, other_name, stored = name + _GZIP_SUFFIX, name, gzip.compress(content, mtime=0)
+        else:
+            other_name, stored = name + _GZIP_SUFFIX, content
+        if self._has_file(trail, other_name) or not self._create_file(trail, name, stored):
+            require_identical_audit_files(self.read(trail, part), content, trail, part)
+
+    @abstractmethod
+    def _iter_names(self, trail: str, first: int) -> Iterator[str]:
+        """Yield the names in a trail's directory. May omit those of audit files before ``first``."""
+
+    @abstractmethod
+    def _has_file(self, trail: str, name: str) -> bool: ...
+
+    @abstractmethod
+    def _read_file(self, trail: str, name: str, size: int) -> bytes: ...
+
+    @abstractmethod
+    def _create_file(self, trail: str, name: str, content: bytes) -> bool:
+        """Create a file; return False instead if its name is taken."""
 
 
-class DirectoryArchive:
+def decompress(content: bytes, size: int) -> bytes:
+    """Decompress a file, or its first ``size`` bytes. A damaged file is returned as it is, for readers to report."""
+    decompressor = zlib.decompressobj(_GZIP_WINDOW_BITS)
+    try:
+        plain = decompressor.decompress(content, size if size > 0 else _MAX_DECOMPRESSED_BYTES)
+    except zlib.error:
+        return content
+    is_whole = decompressor.eof and not decompressor.unused_data
+    return plain if is_whole or size > 0 else content
+
+
+class DirectoryArchive(Archive):
     """An archive in a directory, such as another disk or a network file system."""
 
     def __init__(self, directory: Path, disk: Callable[[Path], Disk]) -> None:
@@ -49,29 +111,23 @@ class DirectoryArchive:
         """Return the names of all audit trails."""
         return filter_valid_trail_names(path.name for path in self._directory.iterdir())
 
-    def list_audit_file_numbers(self, trail: str, first: int = 0) -> list[int]:
-        """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
-        return parse_audit_file_numbers((path.name for path in (self._directory / trail).iterdir()), first)
+    def _iter_names(self, trail: str, _first: int) -> Iterator[str]:
+        with os.scandir(self._directory / trail) as entries:
+            yield from (entry.name for entry in entries)
 
-    def has_audit_file(self, trail: str, part: int) -> bool:
-        """Return whether the archive has file number ``part`` of this audit trail."""
+    def _has_file(self, trail: str, name: str) -> bool:
         self._require_mounted()
-        return (self._directory / trail / format_audit_file_name(part)).exists()
+        return (self._directory / trail / name).exists()
 
-    def read(self, trail: str, part: int, size: int = -1) -> bytes:
-        """Return an audit file, or only its first ``size`` bytes."""
-        with (self._directory / trail / format_audit_file_name(part)).open("rb") as file:
+    def _read_file(self, trail: str, name: str, size: int) -> bytes:
+        with (self._directory / trail / name).open("rb") as file:
             return file.read(size)
 
-    def store(self, trail: str, part: int, content: bytes) -> None:
-        """Store an audit file durably. Raises TrailBroken if file number ``part`` exists with different content."""
-        self._require_mounted()
-        disk = self._disk(self._directory / trail)
-        existing = disk.read(format_audit_file_name(part))
-        if existing is None:
-            disk.write(format_audit_file_name(part), content)
-        else:
-            require_identical_audit_files(existing, content, trail, part)
+    def _create_file(self, trail: str, name: str, content: bytes) -> bool:
+        if self._has_file(trail, name):
+            return False
+        self._disk(self._directory / trail).write(name, content)
+        return True
 
     def _require_mounted(self) -> None:
         """Raise FileNotFoundError if the archive's directory is missing, as it is while its disk is not mounted."""

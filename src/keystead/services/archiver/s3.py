@@ -17,16 +17,16 @@ _MAX_ATTEMPTS: Final = 4
 _READ_TIMEOUT_SECONDS: Final = 30
 
 
-class BucketArchive:
+class BucketArchive(archives.Archive):
     """An archive in a bucket, below a prefix."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, authorities: str = "") -> None:
         """``url`` has the format ``s3://BUCKET/PREFIX``; raises FormatError, PeerUnavailable."""
         parts = urlsplit(url)
         if not parts.netloc or parts.query or parts.fragment:
             raise FormatError("the URL of an archive must have the format s3://BUCKET/PREFIX")
         self.name = url
-        self._bucket = Bucket(parts.netloc, _MAX_ATTEMPTS, _READ_TIMEOUT_SECONDS)
+        self._bucket = Bucket(parts.netloc, _MAX_ATTEMPTS, _READ_TIMEOUT_SECONDS, ca_bundle=authorities or None)
         self._prefix = f"{directory}/" if (directory := parts.path.strip("/")) else ""
 
     def list_trails(self) -> list[str]:
@@ -38,35 +38,34 @@ class BucketArchive:
             directory.removeprefix(self._prefix).rstrip("/") for directory in directories
         )
 
-    def list_audit_file_numbers(self, trail: str, first: int = 0) -> list[int]:
-        """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
+    def _iter_names(self, trail: str, first: int) -> Iterator[str]:
         directory = f"{self._prefix}{trail}/"
         after = directory + archives.format_audit_file_name(first - 1) if first > 0 else directory
         names = (entry["Key"] for page in self._list_pages(directory, after) for entry in page.get("Contents", ()))
-        return archives.parse_audit_file_numbers((name.removeprefix(directory) for name in names), first)
+        return (name.removeprefix(directory) for name in names)
 
-    def has_audit_file(self, trail: str, part: int) -> bool:
-        """Return whether the archive has file number ``part`` of this audit trail."""
-        return self._bucket.exists(self._make_object_key(trail, part))
+    def _has_file(self, trail: str, name: str) -> bool:
+        # Some policies answer 403 when asked for an object that does not exist, so this asks for a list.
+        key = self._make_object_key(trail, name)
+        return any(entry["Key"] == key for page in self._list_pages(key) for entry in page.get("Contents", ()))
 
-    def read(self, trail: str, part: int, size: int = -1) -> bytes:
-        """Return an audit file, or only its first ``size`` bytes."""
+    def _read_file(self, trail: str, name: str, size: int) -> bytes:
         range_option = {} if size < 0 else {"Range": f"bytes=0-{size - 1}"}
         with convert_errors():
             response = self._bucket.client.get_object(
-                Bucket=self._bucket.name, Key=self._make_object_key(trail, part), **range_option
+                Bucket=self._bucket.name, Key=self._make_object_key(trail, name), **range_option
             )
             return bytes(response["Body"].read())
 
-    def store(self, trail: str, part: int, content: bytes) -> None:
-        """Store an audit file durably. Raises TrailBroken if file number ``part`` exists with different content."""
+    def _create_file(self, trail: str, name: str, content: bytes) -> bool:
         try:
-            self._bucket.create(self._make_object_key(trail, part), io.BytesIO(content))
+            self._bucket.create(self._make_object_key(trail, name), io.BytesIO(content))
         except ObjectExistsError:
-            archives.require_identical_audit_files(self.read(trail, part), content, trail, part)
+            return False
+        return True
 
-    def _make_object_key(self, trail: str, part: int) -> str:
-        return f"{self._prefix}{trail}/{archives.format_audit_file_name(part)}"
+    def _make_object_key(self, trail: str, name: str) -> str:
+        return f"{self._prefix}{trail}/{name}"
 
     def _list_pages(self, prefix: str, after: str = "") -> Iterator[dict[str, list[dict[str, str]]]]:
         return self._bucket.list_pages("list_objects_v2", Prefix=prefix, Delimiter="/", StartAfter=after)

@@ -24,7 +24,12 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.identities.history import MIN_FORMAT_LEVEL_FOR_HISTORY
-from keystead.core.identities.store import AuditTrailPosition, IdentityStore, set_audit_trail_position
+from keystead.core.identities.store import (
+    MIN_FORMAT_LEVEL_FOR_SEALING_KEYS,
+    AuditTrailPosition,
+    IdentityStore,
+    set_audit_trail_position,
+)
 from keystead.core.ports import AppendOnlyLog, Clock, LockableDirectory, LogDiskUsage
 from keystead.errors import NeedsHigherLevel, NotWrittenDown, OperatorError
 from keystead.primitives.digest import sha256
@@ -160,12 +165,20 @@ class ArchivableAuditTrail(MultiProcessAuditTrail):
         lock: Callable[[], LockableDirectory],
         log: AppendOnlyLog,
         key: OperatorKey,
-        is_supported: Callable[[], bool],
+        level: Callable[[], int],
     ) -> None:
-        """``is_supported`` returns whether all archive readers support this trail. Until then, it appears empty."""
+        """``level`` returns the format level. The trail appears empty until all archive readers support it."""
         super().__init__(log, OperatorKeySigner(key))
         self._lock = lock
-        self._is_supported = is_supported
+        self._level = level
+
+    def _is_supported(self) -> bool:
+        return self._level() >= MIN_FORMAT_LEVEL_FOR_SEALING_KEYS
+
+    @property
+    def format_level(self) -> int:
+        """The installation's format level."""
+        return self._level()
 
     @property
     def last_finished_file_number(self) -> int:

@@ -70,6 +70,10 @@ class TrailFollower:
                 self._resume_from_saved_position(self.module)
             while await self._read_chunk():
                 pass
+            if self.module is not None:
+                self._is_indexed = False
+                self._index.mark_up_to_date(self.module, self._clock.now())
+                self._is_indexed = True
             self.complete_until_ms = now
 
     async def _read_chunk(self) -> bool:
@@ -135,6 +139,7 @@ class TrailFollower:
                     has_earlier = block.uses > 0
                 case HashChainCheckpoint():
                     self._reindex_if_hash_chains_differ(response.module, block)
+                    has_earlier = has_earlier or block.since > 0
                 case GroupedRecordBlock():
                     records += block.accounts
                 case RecordBlock() if position.part == 1:

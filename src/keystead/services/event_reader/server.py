@@ -11,7 +11,7 @@ from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, AuditRecordsForAcc
 from keystead.core.audit.lookup import filter_by_attribute
 from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import DomainState
-from keystead.core.metrics import EVENT_INDEX_LAG_METRIC
+from keystead.core.metrics import EVENT_INDEX_LAG_METRIC, EVENT_INDEX_REACH_METRIC
 from keystead.core.ports import Clock, Network
 from keystead.core.protocols.event_counts import (
     AUDIT_EVENT_COUNTS_CODEC,
@@ -24,6 +24,7 @@ from keystead.core.protocols.event_lookup import (
     LOOKUP_AUTHORIZATION_CODEC,
     RESPONSE_CODEC,
     SIGNED_CHAIN_HEAD_CODEC,
+    UNBOUNDED_END_MS,
     AuditTrailEvents,
     EventPageRequest,
     EventQuery,
@@ -70,10 +71,14 @@ class EventReader:
         self._followers: dict[str, TrailFollower] = {}
 
     def collect_samples(self) -> Iterator[Sample]:
-        """Return a metric sample of how far the index lags behind."""
+        """Return metric samples of how far the index lags behind, and how far back it reaches."""
         now = self._clock.now()
         followed = [follower.complete_until_ms for follower in self._followers.values() if follower.complete_until_ms]
         yield EVENT_INDEX_LAG_METRIC.sample(max((now - until) / 1000 for until in followed) if followed else 0.0)
+        modules = [follower.module for follower in self._followers.values() if follower.module is not None]
+        with suppress(sqlite3.Error):  # the followers report it
+            if starts := list(map(self._index.get_start_of_complete_events, modules)):
+                yield EVENT_INDEX_REACH_METRIC.sample(min(max(starts), now) / 1000)
 
     async def run(self) -> None:
         """Keep indexing the audit trails of all modules, including modules that start later. Runs until cancelled."""
@@ -112,13 +117,18 @@ class EventReader:
     async def _enforce_retention(self) -> None:
         while True:
             with suppress(sqlite3.Error, OSError):  # retried in the next round
-                while (
-                    self._retention.has_expired(usage := self._index.get_disk_usage(), self._clock.now())
-                    and usage.oldest
-                ):
-                    self._index.remove_oldest()
+                while self.remove_expired_events():  # noqa: ASYNC110 - yields, and waits for nothing
                     await asyncio.sleep(0)
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
+
+    def remove_expired_events(self) -> bool:
+        """Delete one batch of events; return False if none has expired. Raises sqlite3.Error, OSError."""
+        now = self._clock.now()
+        usage = self._index.get_disk_usage(now)
+        if not usage.oldest or not self._retention.has_expired(usage, now):
+            return False
+        self._index.remove_oldest(now, lambda time: self._retention.has_expired(usage._replace(changed=time), now))
+        return True
 
     async def _upgrade_index(self) -> None:
         """Backfill the event counters of an index that was created before counters existed.
@@ -195,14 +205,20 @@ class EventReader:
         last = next((position.end.uses for position in token.places if position.module == module), None)
         statement = await self._update_index_for_account(follower, module, query.account)
         if last is None:
-            last = self._index.find_record_number_by_time(module, query.account, min(token.latest, query.end))
+            end = min(token.latest, query.end)
+            ends = self._index.list_ends_of_period(module, query.account, query.start, end)
+            if ends and end < UNBOUNDED_END_MS:
+                last = ends[-1]
+            else:
+                last = self._index.find_record_number_by_time(module, query.account, end)
             if statement:  # newer events are left for the next request
                 last = min(last, SIGNED_CHAIN_HEAD_CODEC.decode(statement).end.uses)
         uses, has_more = self._select_records(module, query, last, page.limit)
         since, until = self._get_time_range(module, follower, query.account)
         if query.attribute == ACCESS_KEY_ATTRIBUTE:
             since = max(since, self._index.get_start_of_access_keys(module, query.account))
-        return AuditTrailEvents(module, statement, since if last else 0, until, uses, has_more)
+        has_events = last or self._index.get_last_record_number(module, query.account)
+        return AuditTrailEvents(module, statement, since if has_events else 0, until, uses, has_more)
 
     def _get_time_range(self, module: ModuleId, follower: TrailFollower | None, account: str) -> tuple[int, int]:
         """Return the start and end of the period for which the index has an account's events from one module.
@@ -240,13 +256,15 @@ class EventReader:
         """
         found: list[bytes] = []
         events = size = 0
+        ends = self._index.list_ends_of_period(module, query.account, query.start, min(query.end, self._clock.now()))
         for time, encoded in self._index.iter_records(module, query.account, last, query.attribute, query.value):
-            is_older = time < query.start
+            uses = ACCOUNT_RECORDS_CODEC.decode(encoded)
+            # If the clock was behind for a while, more records of the period precede this one.
+            is_older = time < query.start and (not ends or uses.before.uses < ends[0])
             if is_older and query.attribute:
                 break
             if not is_older and (events >= limit or size >= MAX_EVENT_BYTES_PER_MODULE):
                 return tuple(found), True
-            uses = ACCOUNT_RECORDS_CODEC.decode(encoded)
             wanted = _encode_matching_records(module, uses, query, last) if query.attribute else [encoded]
             found += wanted
             events += len(wanted) if query.attribute else min(uses.last_sequence_number, last) - uses.before.uses

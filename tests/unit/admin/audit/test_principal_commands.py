@@ -10,12 +10,14 @@ import pytest
 
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.cli.app import run_cli
+from keystead.core.audit.archiving import compute_file_digest
 from keystead.core.audit.reading import TrailReader
+from keystead.core.audit.writing import MultiProcessAuditTrail, OperatorKeySigner
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import derive_operator_id
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.service_names import OPERATOR_KEY_FILE
-from keystead.host.system import HostDisk
+from keystead.host.system import HostDisk, HostLog
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
 from keystead.persistence.domain.domain_directory import publish_genesis_document
@@ -112,3 +114,14 @@ def test_a_change_that_the_disk_refused_is_not_shown_as_done(shell: Shell, monke
         shell("principal", "put", "user/ada", ending=ExitStatus.FAILED)
     (line,) = shell("audit", "show").splitlines()
     assert line.split()[4] == "MaybeStored:DiskError"
+
+
+def test_a_position_in_an_expired_file_is_no_truncation(shell: Shell) -> None:
+    for name in ("ada", "bob"):
+        shell("principal", "put", f"user/{name}")
+    log = HostLog(shell.data / "authentication" / format_audit_trail_directory_name(SERVICE.operator.id))
+    trail = MultiProcessAuditTrail(log, OperatorKeySigner(SERVICE.key))
+    trail.rotate_file_if_old(2**53)
+    trail.remove_oldest_file(1, compute_file_digest(log.read(1)))
+    log.close()
+    shell("audit", "verify")

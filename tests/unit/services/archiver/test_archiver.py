@@ -2,6 +2,7 @@
 
 import asyncio
 import ctypes
+import gzip
 import os
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from keystead.cli.app import run_cli
 from keystead.core.audit import archiving
 from keystead.core.audit.archiving import verify_audit_file
 from keystead.core.audit.reading import AuditEntry, TrailReader
@@ -72,9 +74,11 @@ class World:
         self.archives = [DirectoryArchive(archive, HostDisk) for archive in self.folders]
         self.restart()
 
-    def restart(self) -> None:
+    def restart(self, *, compress: bool | None = False) -> None:
         """Start the archiver again."""
-        self.copies = [ArchivedTrail(archive, self.module.trail, self.log) for archive in self.archives]
+        self.copies = [
+            ArchivedTrail(archive, self.module.trail, self.log, compress=compress) for archive in self.archives
+        ]
         self.removal = AuditFileCleanup(self.copies, self.module.trail, ARCHIVER)
         self.delivery = EventDelivery(self.collector, self.module.trail, self.copies, self.disk, self.log)
 
@@ -103,7 +107,8 @@ def read_record_numbers(files: list[Path]) -> list[int]:
     """Verify parts, and return the numbers of the uses in them."""
     reader, found = TrailReader(), []
     for file in files:
-        found += [entry.number for entry in reader.read(file.read_bytes())]
+        content = gzip.decompress(file.read_bytes()) if file.suffix == ".gz" else file.read_bytes()
+        found += [entry.number for entry in reader.read(content)]
         assert reader.trailing_bytes == 0
     return found
 
@@ -466,3 +471,27 @@ def test_archiving_goes_on_after_a_clock_was_ahead(world: World) -> None:
     world.module.wait()
     world.update(world.copies[0])
     assert read_record_numbers(world.list_archived_files()["trail"])[-1] == world.module.uses
+
+
+@pytest.mark.parametrize(
+    ("levels", "compress", "suffixes"),
+    [
+        ((7, 7), None, (".gz", ".gz")),
+        ((6, 7), None, (".log", ".log")),
+        ((6, 7), True, (".log", ".gz")),
+        ((7, 7), False, (".log", ".log")),
+    ],
+)
+def test_new_archives_are_compressed_from_level_7(world: World, levels, compress, suffixes) -> None:
+    for level in levels:
+        world.module.host.level = level
+        world.module.host.start()
+        world.module.write_audit_files(1)
+        world.restart(compress=compress)
+        world.update()
+    (files,) = world.list_archived_files().values()
+    assert (files[0].suffix, files[-1].suffix) == suffixes
+    assert run_cli(["audit", "verify", "--trail", str(files[0].parent)]) == 0
+    world.advance_past_retention()
+    world.update()
+    assert len(world.module.host.log.files) == 1

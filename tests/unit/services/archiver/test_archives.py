@@ -1,16 +1,21 @@
 """Archives in directories and buckets keep the same promises."""
 
+import gzip
 import re
 import shutil
+import ssl
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.archiver import open_archive
+from keystead.bootstrap.archiver import open_archive, open_destinations
 from keystead.errors import OperatorError, PeerUnavailable, TrailBroken
+from keystead.host.config.schema import AuditConfiguration
 from keystead.identifiers import ModuleId
+from keystead.services.archiver import archives
 from keystead.services.archiver.archives import Archive, choose_next_trail_name
+from tests.certificates import create_localhost_certificate
 from tests.simulators.bucket import Bucket, running_bucket
 
 TRAIL_ID = "0" * 31 + "1"
@@ -104,3 +109,39 @@ def test_a_failure_is_reported(call: Callable[[Archive], object], bucket: Bucket
 def test_an_invalid_archive_location_is_rejected(place: str) -> None:
     with pytest.raises(OperatorError, match=re.escape(place)):
         open_archive(place)
+
+
+def test_a_trail_can_mix_both_forms_and_nothing_is_rewritten(archive: Archive) -> None:
+    content = b"record" * 100
+    assert archive.is_compressed() is None
+    for part, compress in ((1, False), (2, True), (1, True), (2, False), (2, True)):
+        archive.store(TRAIL_ID, part, content, compress=compress)
+    assert archive.list_audit_file_numbers(TRAIL_ID) == [1, 2]
+    assert [archive.read(TRAIL_ID, part) for part in (2, 1, 2)] == [content] * 3
+    assert archive.read(TRAIL_ID, 2, 60) == content[:60]
+    with pytest.raises(TrailBroken, match="different content"):
+        archive.store(TRAIL_ID, 2, b"other")
+
+
+def test_a_damaged_or_oversized_file_is_not_decompressed(monkeypatch) -> None:
+    monkeypatch.setattr(archives, "_MAX_DECOMPRESSED_BYTES", 100)
+    whole = gzip.compress(b"record")
+    for damaged in (whole[:-1], whole + whole, b"text", gzip.compress(bytes(1000))):
+        assert archives.decompress(damaged, -1) == damaged
+
+
+@pytest.mark.usefixtures("bucket")
+@pytest.mark.parametrize("is_in_chart", [False, True])
+def test_the_archiver_trusts_a_private_authority(tmp_path, monkeypatch, is_in_chart) -> None:
+    certificate, key = create_localhost_certificate(tmp_path)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certificate, key)
+    if is_in_chart:
+        monkeypatch.setenv("AWS_CA_BUNDLE", str(certificate))
+    authorities = "" if is_in_chart else str(certificate)
+    with running_bucket(tls) as server:
+        monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"https://localhost:{server.server_port}")
+        (archive,), _ = open_destinations(
+            AuditConfiguration("", "", "", ["s3://bucket"], bucket_authorities=authorities)
+        )
+        assert archive.list_trails() == []

@@ -7,22 +7,27 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from keystead.admin.status.event_reach import describe_event_reach, find_start_of_events
 from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.protocols.aws_json.extension import LOOKUP_EVENTS_OPERATION
 from keystead.core.protocols.module_session.messages import UseFormatLevel
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import ServiceError
 from keystead.host.system import HostLog
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
 from keystead.services.event_reader import server
 from keystead.services.event_reader.server import POLL_INTERVAL_SECONDS
-from tests.simulators.audit_trails import make_user_claims
+from tests.simulators.audit_trails import ROOT_CLAIMS, make_audit_block, make_user_claims
 from tests.simulators.event_lookup import ACCOUNT, READER_ADDRESS, SECOND_ACCOUNT, EventLookupHost
 from tests.simulators.loop import simulate
 from tests.simulators.modules import REGION
 from tests.simulators.simulated_host import MemoryLog
+
+DAY_MS = 86_400_000
 
 
 @pytest.fixture
@@ -289,7 +294,7 @@ def test_a_module_is_followed_while_it_runs(lookup: EventLookupHost) -> None:
         clock.time += 3_600_000
         with lookup.block_addresses(silent):
             await asyncio.sleep(2 * POLL_INTERVAL_SECONDS)
-            (sample,) = lookup.reader.collect_samples()
+            sample, _ = lookup.reader.collect_samples()
         if module is not None:
             lookup.hosts[hidden] = module
         return sample.value
@@ -485,3 +490,47 @@ def test_lookups_go_on_after_a_break_and_admit_lost_events(lookup, tmp_path, mon
         assert (names.count("Encrypt"), answer.get("CompleteSince")) == (2, None)
     else:
         assert answer["CompleteSince"] > lost_at / 1000
+
+
+@pytest.mark.parametrize("is_followed", [True, False])
+@pytest.mark.parametrize("wrong_days", [365, -365])
+def test_lookups_by_time_work_and_admit_the_gap_after_a_clock_was_wrong(lookup, wrong_days, is_followed):
+    clock = lookup.domain.clock
+    lookup.look_up()
+    start = clock.time // 1000
+    key = lookup.create_key()
+    for days in (wrong_days, -wrong_days):
+        clock.time += days * DAY_MS + 10_000
+        lookup.hosts["module-1"].module.trail.record(
+            make_audit_block(1, standing=replace(ROOT_CLAIMS, account=ACCOUNT), keys=(), time=clock.time)
+        )
+        if is_followed:
+            asyncio.run(lookup.reader.catch_up("module-1"))
+    corrected = clock.time // 1000
+    lookup.use("DescribeKey", {"KeyId": key}, key)
+
+    answer = lookup.look_up(StartTime=start, EndTime=clock.time // 1000)
+    names = [event["EventName"] for event in answer["Events"] if event["EventName"] != LOOKUP_EVENTS_OPERATION]
+    assert names == ["DescribeKey", "Encrypt", "CreateKey"]
+    assert corrected <= answer["CompleteSince"] <= clock.time / 1000
+    clock.time += 5000
+    later = lookup.look_up(StartTime=clock.time // 1000)
+    assert (later.get("CompleteSince"), later["ModulesAway"]) == (None, [])
+
+
+@pytest.mark.parametrize("first_day", [0, 1000])
+def test_only_expired_events_are_removed_and_status_shows_the_reach(lookup, first_day, monkeypatch):
+    monkeypatch.setattr(lookup.reader, "_retention", RetentionPolicy(90, 1.0))
+    clock, module = lookup.domain.clock, lookup.hosts["module-1"].module
+    lookup.reader.add_new_modules()
+    start = clock.time
+    for day in (first_day, 1, 100):
+        clock.time = start + day * DAY_MS
+        module.trail.record(
+            make_audit_block(day, standing=replace(ROOT_CLAIMS, account=ACCOUNT), keys=(), time=clock.time)
+        )
+    asyncio.run(lookup.reader.catch_up("module-1"))
+    assert [lookup.reader.remove_expired_events() for _ in range(2)] == [True, False]
+    assert [time for time, _ in lookup.index.iter_records(module.identity.id, ACCOUNT, 9)] == [clock.time]
+    since = find_start_of_events([MonitoringReport("", tuple(lookup.reader.collect_samples()))])
+    assert "99.0 days" in describe_event_reach(since, clock.time)
