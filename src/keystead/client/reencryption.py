@@ -146,7 +146,7 @@ def _replace_file(
     if services.source is None:
         plaintext = _PlaintextReader(_decrypt(client, source))
     elif header == messages.Header(sorted(changes.keys), [], context) and changes.mode in {None, mode}:
-        return _verify_moved_file(client, source), changes.keys
+        return _judge_moved_file(client, source), changes.keys
     elif set(header.keys) <= set(changes.keys):  # moved earlier, with other options
         plaintext = _PlaintextReader(_decrypt(client, source))
     else:
@@ -183,11 +183,15 @@ def _open_at_source(client: KmsClient, source: streams.CountingSource) -> _Plain
         ) from None
 
 
-def _verify_moved_file(client: KmsClient, source: streams.CountingSource) -> str:
+def _verify_message(client: KmsClient, source: streams.CountingSource) -> None:
+    for _ in _decrypt(client, source):  # the signature comes last
+        pass
+
+
+def _judge_moved_file(client: KmsClient, source: streams.CountingSource) -> str:
     """Decrypt a whole file, because its header proves nothing, and return the outcome in words."""
     try:
-        for _ in _decrypt(client, source):
-            pass
+        _verify_message(client, source)
     except errors.ServiceError as error:
         if error.code != "AccessDeniedException":
             raise

@@ -212,7 +212,9 @@ def load_tls_context(certificate: str, key: str) -> ssl.SSLContext:
         load_certificate_chain(context, certificate, key, reject_passphrase)
     except ssl.SSLError as error:
         mismatch = error.reason == "KEY_VALUES_MISMATCH"
-        why = "the key belongs to another certificate" if mismatch else "they are not both PEM"
+        why = (
+            "the key belongs to another certificate than the first in the file" if mismatch else "they are not both PEM"
+        )
         raise _build_certificate_error((certificate, key), why) from None
     except OSError as error:
         raise _build_certificate_error((certificate, key), f"{error.filename}: {error.strerror}") from None

@@ -1,18 +1,12 @@
 """A file that replaces another one does not take its directory's default access control list."""
 
 import os
-import struct
 
 import pytest
 
 from keystead.client.reencryption import _copy_permissions
 from keystead.host.open_directories import _copy_into_directory, open_directory
-
-
-def encode_access_list(user: int) -> bytes:
-    """Return Linux's encoding of a list that lets the owner, this user and the group read and write."""
-    entries = ((0x01, 6, -1), (0x02, 6, user), (0x04, 6, -1), (0x10, 6, -1), (0x20, 0, -1))
-    return struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+from tests.unit.host.access_lists import encode_access_list
 
 
 def read_permissions(path):

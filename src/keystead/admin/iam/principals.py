@@ -163,16 +163,6 @@ class IdentityReport(msgspec.Struct, frozen=True):
     """Only in the output of ``list`` and ``show``."""
 
 
-def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
-    """Remove a user or role from the identity store."""
-    usage = read_access_key_usage(data)
-    with lock_identity_store(data, "remove") as credentials:
-        removed = principals.find_identity(credentials.identities, name)
-        credentials.replace_identities(principals.remove_identity(credentials.identities, name))
-        warn_of_keys_in_use(usage, removed.keys)
-        return print_identity(removed, as_json=as_json)
-
-
 def create_access_key(data: Path, name: str, *, as_json: bool) -> int:
     """Create an access key, and print its secret, which cannot be shown again."""
     with lock_identity_store(data, "key") as credentials:
