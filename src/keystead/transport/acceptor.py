@@ -193,9 +193,9 @@ class Acceptor:
             if tls is None:
                 await self._loop.connect_accepted_socket(protocol, connection)
             else:
-                await self._open_tls(connection, protocol(), tls, address)
+                await self._start_tls(connection, protocol(), tls, address)
 
-    async def _open_tls(
+    async def _start_tls(
         self, connection: socket.socket, handler: asyncio.Protocol, tls: ssl.SSLContext, address: str
     ) -> None:
         protocol = TlsServerProtocol(handler, tls, self._handshake_timeout_seconds, self._tls_read_bytes, self._budget)

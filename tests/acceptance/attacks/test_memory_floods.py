@@ -26,7 +26,7 @@ from tests.acceptance.kmip_setup import KMIP_OPTIONS, add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, Service, running_keystead
 from tests.acceptance.service_processes import find_free_port
-from tests.certificates import create_localhost_certificate
+from tests.certificates import LOCALHOST, create_localhost_certificate
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_processes, pytest.mark.xdist_group("memory_floods")]
 
@@ -99,7 +99,7 @@ def target(request, tmp_path_factory) -> Iterator[Target]:
     directory, port, tls = tmp_path_factory.mktemp("floods"), find_free_port(), None
     options = ["--identity", "--identity-port", "0", "--storage", "--storage-port", "0", "--metrics-port", str(port)]
     if request.param == "tls":
-        certificate, key = create_localhost_certificate(directory, x509.IPAddress(ip_address("127.0.0.1")))
+        certificate, key = create_localhost_certificate(directory, LOCALHOST, x509.IPAddress(ip_address("127.0.0.1")))
         options += ["--tls-cert", str(certificate), "--tls-key", str(key)]
         tls = ssl.create_default_context(cafile=certificate)
     with running_keystead(directory / "data", *options, *KMIP_OPTIONS) as service:
