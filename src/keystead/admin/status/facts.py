@@ -199,7 +199,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
         lacks_own_backups = is_left_out_of_backups(
             services, database, backups, has_units=service_checks.is_systemd_host()
         )
-        has_proved_backup = not lacks_own_backups and _has_proved_backup(backups.automatic, database.last_backup)
+        has_proved_backup = not lacks_own_backups and _has_proved_backup(backups.automatic, database)
         return HostFacts(
             data=data,
             now=HostClock().now(),
@@ -466,10 +466,13 @@ def is_left_out_of_backups(
     return has_units and bool(services.hosts or backups.restore_warnings)
 
 
-def _has_proved_backup(automatic: automatic_status.AutomaticBackupReport | None, last: BackupReport | None) -> bool:
+def _has_proved_backup(automatic: automatic_status.AutomaticBackupReport | None, database: DatabaseFacts) -> bool:
     """Whether a backup has passed its test. One that needs a recovery member or an HSM can only be checked."""
     if automatic is not None:
-        return automatic.restorable
+        return automatic.passed_test  # backups that fail or lag are problems of their own
+    if database.error is not None:
+        return True  # nothing is known to be missing, and the database's failure is reported
+    last = database.last_backup
     return last is not None and last.encrypted and bool(last.restorable and last.has_root_secrets)
 
 

@@ -48,6 +48,8 @@ class AutomaticBackupReport(msgspec.Struct, frozen=True, kw_only=True):
     """The time of the last backup that was proved, and that the target still has."""
     restorable: bool = False
     """Whether the target, a recovery key and ``also_needs`` restore this host, up to the continuous backup's lag."""
+    passed_test: bool = False
+    """Whether the target has a backup that passed its test and can be opened. It may lack the latest changes."""
     also_needs: str | None = None
     is_on_host: bool = False
     failure: str | None = None
@@ -106,8 +108,10 @@ def _build_report(
         return report, []
     last = catalog.entries[-1]
     state = read_domain(DomainDocumentLocation(data=data)).state
-    current = (derive_stream_id(settings.stream_key), state.version, keys.digest)
-    is_current = (last.stream_id, last.domain_version, last.keys_digest) == current
+    # The continuous backup carries changes of the domain, but not the modules' new secrets.
+    has_sealing_keys = all(holder.since <= last.domain_version for holder in state.holders)
+    current = (derive_stream_id(settings.stream_key), keys.digest)
+    is_current = has_sealing_keys and (last.stream_id, last.keys_digest) == current
     is_continued = continuous is not None and not continuous.failing and not continuous.needs_full_backup
     can_be_opened = last.has_root_secrets or has_secret_outside_hosts(state, last.domain_version)
     damage = "the last full backup is missing or damaged in the target" if last.is_damaged else None
@@ -119,6 +123,7 @@ def _build_report(
             (entry.taken for entry in catalog.entries[::-1] if entry.is_usable and entry.proof is Proof.PROVED), None
         ),
         restorable=last.is_usable and is_current and is_continued and can_be_opened,
+        passed_test=can_be_opened and any(entry.is_usable for entry in catalog.entries),
         also_needs=None if last.has_root_secrets else advice.describe_needed_secrets(state, last.domain_version),
         is_on_host=last.is_on_host,
         failure=report.failure or damage or last.problem or None,
