@@ -11,7 +11,7 @@ from typing import Final
 
 from keystead.errors import ForbiddenError
 from keystead.host.config import production
-from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.host.data_directory import INSTALLATION_FILE, LOST_AND_FOUND_DIRECTORY
 from keystead.host.safe_paths import write_new_file
 
 MARKER_FILE: Final = "restore-unfinished"
@@ -21,6 +21,8 @@ _STAGING_PATH_PARTS: Final = (production.STATE_DIRECTORY / production.INSTALL_ST
 
 def find_work_directory(data: Path) -> Path:
     """Return the existing directory in which a restore prepares ``data``: a parent, unless it cannot replace it."""
+    if (data / LOST_AND_FOUND_DIRECTORY).exists():
+        return data
     if data.is_dir() and (data.is_symlink() or _is_mount_point(data) or not os.access(data.parent, os.W_OK)):
         return data
     return next(parent for parent in data.parents if parent.is_dir())

@@ -12,6 +12,7 @@ from keystead.core.key_text import (
 )
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host.safe_paths import read_regular_file, write_new_file
+from keystead.host.service_user import act_as_owner
 from keystead.host.small_files import read_small_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import print_message
@@ -151,4 +152,5 @@ def read_writer_keys(path: Path) -> WriterKeys:
 
 def write_writer_keys(data: Path, keys: WriterKeys) -> None:
     """Replace the writer's settings in a data directory; raises OSError."""
-    HostDisk(data / KEYS_FILE.parent).write(KEYS_FILE.name, msgspec.json.encode(keys))
+    with act_as_owner(data):  # under 'keystead up', the writer runs as that user
+        HostDisk(data / KEYS_FILE.parent).write(KEYS_FILE.name, msgspec.json.encode(keys))

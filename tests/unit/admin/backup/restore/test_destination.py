@@ -63,3 +63,10 @@ def test_a_directory_that_cannot_be_replaced_is_filled(site):
     assert not [*Path("volume").glob(".*"), *Path().rglob("*unfinished")]
     site.restore("--data", "new", status=ExitStatus.REFUSED)
     assert restore_marker.find_work_directory(Path("/proc")) == Path("/proc")
+
+
+@pytest.mark.usefixtures("host")
+def test_a_directory_with_only_lost_and_found_is_filled(site):
+    Path("new/lost+found").mkdir(parents=True)
+    site.restore("--data", "new")
+    assert Path("new/lost+found").is_dir()
