@@ -76,3 +76,17 @@ def test_a_later_region_is_backed_up_and_status_says_when_that_ends(tmp_path):
         assert moved["further_regions"][0]["file"].startswith(str(tmp_path / "other"))
         run(data, "backup", "continuous", "--to", tmp_path / "target")
         assert read_status_json(west)["automatic_backup"]["target"] == str(tmp_path / "target")
+
+
+def test_a_region_keeps_its_own_target_and_has_its_own_drill(tmp_path):
+    data, own = tmp_path / "data", tmp_path / "own"
+    west = data / "regions/us-west-2"
+    own.mkdir()
+    with running_keystead(data, *REGIONS):
+        set_up(data)
+        run(west, "backup", "setup", "--to", own)
+        run(west, "key", "create", "customers")
+        (left_out,) = run(data, "backup", "drill", "--recovery-key", tmp_path / "first.key")["left_out"]
+        assert run_keystead_command(*shlex.split(left_out.partition(": keystead ")[2])).returncode == 0
+        assert run(data, "backup", "setup", "--to", tmp_path / "target", "--keep", "30")["further_regions"] == []
+        assert read_status_json(west)["automatic_backup"]["target"] == str(own)

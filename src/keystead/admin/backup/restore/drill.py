@@ -15,6 +15,7 @@ from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.region import HostKnowledge
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.report import print_report
+from keystead.admin.backup.settings.regions import find_separate_targets
 from keystead.admin.status.facts import read_continuous_backup_status
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.scratch import create_scratch
@@ -50,7 +51,13 @@ def run_drill(
     requested_at = time.monotonic()
     for directory in shipping:
         wait_for_upload(directory, requested_at)
-    options = RestoreOptions(source=source, recovery_key=recovery_key, backups=backups)
+    separate = find_separate_targets(data) if is_own_target and not backups else {}
+    elsewhere = {}
+    for domain, directory in directories.items():
+        if directory in separate:
+            command = format_command("backup", "drill", "--recovery-key", recovery_key, data=directory)
+            elsewhere[domain] = f"the region {directory.name}, which has its own target: {command}"
+    options = RestoreOptions(source=source, recovery_key=recovery_key, backups=backups, elsewhere=elsewhere)
     preferred = next(iter(directories), None) if is_own_target else None
     for domain in drill_target(options, identity, known, preferred, as_json=as_json):
         record_drill(directories[domain], recovery_keys.compute_fingerprint(identity.recipient))

@@ -143,7 +143,8 @@ def _name_missing_regions(
         names = {domain: f"the region with the domain {domain[:16]}" for domain in known} | names
     # A job backs up one region. Below format level 6, backups do not say which regions belong together.
     is_partial = options.source.until is not None or first.stream.directory is None or not first.stream.newest.regions
-    for domain in sorted(names.keys() - restored):
+    report.left_out.extend(options.elsewhere.values())
+    for domain in sorted(names.keys() - restored - options.elsewhere.keys()):
         keys = [key_id for rows in known.get(domain, HostKnowledge()).inventories[:1] for key_id in rows.key_ids]
         lacking = [names[domain], *(f"key {key_id}" for key_id in keys)]
         if is_partial:

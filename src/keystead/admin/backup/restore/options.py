@@ -1,6 +1,6 @@
 """Which regions and backups of a target the options of a restore select."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -23,6 +23,8 @@ class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
     backups: Sequence[str] = ()
     """Starts of paths in the target. Each limits the choice among the backups of its region."""
     survivor: Survivor | None = None
+    elsewhere: Mapping[str, str] = {}
+    """The domains that a drill leaves out because they have another target, each with the text that says so."""
 
     def is_named(self, backup: FoundBackup) -> bool:
         """Whether ``--backup`` matches a file."""
@@ -63,7 +65,7 @@ def choose_regions(survey: Survey, options: RestoreOptions, preferred: str | Non
     for domain, backup in newest.items():
         if domain not in regions.values():
             print_message(f"not using {_describe_choice(backup)}")
-    return regions
+    return {region: domain for region, domain in regions.items() if domain not in options.elsewhere}
 
 
 def _choose_first_region(

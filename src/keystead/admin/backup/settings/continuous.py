@@ -137,9 +137,10 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
         keys = recovery_keys.read_writer_keys(region / recovery_keys.KEYS_FILE)
         return start_shipping(region, notices.build_choices(target, keys, read_policy(region)), s3)
 
+    following = list(filter(read_policy, regions.choose_regions_for_target(data, target)))
     switch = switch_region(data)
     _print_backup_destination(switch.setup, as_json=as_json)
-    further = regions.apply_to_regions(regions.list_regions_with_backups(data), switch_region)
+    further = regions.apply_to_regions(following, switch_region)
     if not switch.is_shipping:
         return report_idle_coordinator(data)
     for name, other in further.items():

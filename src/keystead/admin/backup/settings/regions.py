@@ -4,7 +4,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TypeVar
 
-from keystead.backup.state.continuous_files import read_policy
+from keystead.backup.state.continuous_files import read_policy, read_state_file
+from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
 from keystead.errors import OperatorError
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory
 from keystead.host.terminal import print_message
@@ -20,6 +21,30 @@ def list_further_regions(data: Path) -> list[Path]:
 def list_regions_with_backups(data: Path) -> list[Path]:
     """Return the directories of the additional regions that have automatic backups."""
     return [region for region in list_further_regions(data) if read_policy(region) is not None]
+
+
+def find_separate_targets(data: Path) -> dict[Path, BackupSettings]:
+    """Return the settings of the additional regions whose automatic backups avoid the first region's target."""
+    first = read_state_file(data, SETTINGS_FILE, BackupSettings)
+    found = {}
+    for region in list_regions_with_backups(data):
+        own = read_state_file(region, SETTINGS_FILE, BackupSettings)
+        if own is not None and (first is None or not own.has_target(first.target)):
+            found[region] = own
+    return found
+
+
+def choose_regions_for_target(data: Path, target: str) -> list[Path]:
+    """Return the additional regions that follow the first to a target. Another's data may not be allowed there."""
+    further = list_further_regions(data)
+    for region, settings in find_separate_targets(data).items():
+        if not settings.has_target(target):
+            further.remove(region)
+            print_message(
+                f"the region {region.name} keeps its own target, {settings.target}, and its settings",
+                f"to change them, repeat this command with --data {region}",
+            )
+    return further
 
 
 def apply_to_regions(regions: Iterable[Path], action: Callable[[Path], T]) -> dict[str, T]:

@@ -85,10 +85,11 @@ def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
     _require_running_coordinator(data)
     target = ReplayOptions(options.target, continuous.read_s3_settings(options.s3_settings))
     key = _load_setup_key(data, options, target)
-    for region in [data, *regions.list_further_regions(data)]:
+    further = regions.choose_regions_for_target(data, options.target)
+    for region in [data, *further]:
         _apply_retention_to_failing_target(region, options)
     action = partial(_set_up_region, options=options, target=target, key=key, has_units=has_units)
-    status = _back_up_regions(data, regions.list_further_regions(data), action, key, as_json=as_json)
+    status = _back_up_regions(data, further, action, key, as_json=as_json)
     if status == ExitStatus.DONE:
         if (data / OBJECT_STORE_DIRECTORY).is_dir():
             print_message("backups do not contain stored objects; see docs/how-to/store-objects.md")
