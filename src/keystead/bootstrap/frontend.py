@@ -36,7 +36,7 @@ from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
-from keystead.persistence.domain import domain_directory
+from keystead.persistence.domain import departures, domain_directory
 from keystead.persistence.domain.domain_progress import SqlDomainStatusReader
 from keystead.persistence.engines.engine import fetch_server_time, is_postgresql_url
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
@@ -332,9 +332,11 @@ class _AuditQueryHandlers:
         self.by_region_and_operation: dict[tuple[Region, str], PostAuthorizationStage] = {}
         for served_region in regions:
             region, domain = served_region.region, served_region.domain
+            find_departure = partial(departures.find_last_departure, served_region.documents)
+            arguments = (self._readers[region], domain, clock, report, find_departure)
             self.by_region_and_operation |= {
-                (region, LOOKUP_EVENTS_OPERATION): LookupEventsStage(self._readers[region], domain, clock, report),
-                (region, COUNT_EVENTS_OPERATION): CountEventsStage(self._readers[region], domain, clock, report),
+                (region, LOOKUP_EVENTS_OPERATION): LookupEventsStage(*arguments),
+                (region, COUNT_EVENTS_OPERATION): CountEventsStage(*arguments),
             }
 
     def update_event_reader_addresses(self, configuration: schema.CryptographyConfiguration) -> None:

@@ -1,6 +1,7 @@
 """``keystead key who``: who has used a key, and whether that answer is complete."""
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -48,6 +49,9 @@ def show_callers(options: ConnectionOptions, key: str, since: str, *, as_json: b
         metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
         start = max((HostClock().now() - period_ms) / 1000, metadata["CreationDate"])
         query = {"StartTime": start, "PeriodInMinutes": _MINUTES_PER_DAY, "ResourceName": metadata["Arn"]}
+        last_use = 0
+        with suppress(errors.ServiceError):  # the caller may lack this permission
+            last_use = client.request("GetKeyLastUsage", KeyId=metadata["Arn"])["KeyLastUsage"].get("Timestamp", 0)
         try:
             succeeded = client.request("Keystead.CountEvents", **query, Effects=["USE"], HasError=False)
             failed = client.request("Keystead.CountEvents", **query, Effects=["USE"], HasError=True)
@@ -57,25 +61,35 @@ def show_callers(options: ConnectionOptions, key: str, since: str, *, as_json: b
             raise errors.ForbiddenError(
                 f"cannot tell who used {key}: {error.message}", f"run on each host: {audit_command}"
             ) from None
-    report = build_report(metadata["Arn"], start, succeeded, failed)
+    report = build_report(metadata["Arn"], start, succeeded, failed, last_use)
     if as_json:
         print_json(report)
     else:
         _print_callers(key, report)
     if report.gaps:
-        print_message("callers may be missing:", *report.gaps, f"for all records, run on each host: {audit_command}")
+        print_message(
+            "callers may be missing:",
+            *report.gaps,
+            f"for all records, run on each host: {audit_command}",
+            "for those of former hosts, and from before a restore, add --archive",
+        )
     return ExitStatus.WAITING if report.gaps else ExitStatus.DONE
 
 
-def build_report(arn: str, start: float, succeeded: Mapping[str, Any], failed: Mapping[str, Any]) -> CallersReport:
+def build_report(
+    arn: str, start: float, succeeded: Mapping[str, Any], failed: Mapping[str, Any], last_use: float = 0
+) -> CallersReport:
     """Combine the responses of CountEvents for successful and for failed requests since ``start``, in seconds."""
     callers: dict[str, Caller] = {}
     for entry in succeeded["Callers"]:
         callers[entry["Name"]] = Caller(entry["Name"], succeeded=entry["Count"])
     for entry in failed["Callers"]:
         callers.setdefault(entry["Name"], Caller(entry["Name"])).failed = entry["Count"]
-    gaps = dict.fromkeys((*_describe_gaps(succeeded, start), *_describe_gaps(failed, start)))
-    return CallersReport(arn, _format_seconds(start), list(callers.values()), list(gaps))
+    gaps = list(dict.fromkeys((*_describe_gaps(succeeded, start), *_describe_gaps(failed, start))))
+    # The key's own record also reveals losses that no module knows of, such as a disk that went back to a snapshot.
+    if last_use >= start and not callers:
+        gaps.append(f"the key was used at {_format_seconds(last_use)}, but that event is not available")
+    return CallersReport(arn, _format_seconds(start), list(callers.values()), gaps)
 
 
 def _describe_gaps(counts: Mapping[str, Any], start: float) -> Iterator[str]:
@@ -90,7 +104,7 @@ def _describe_gaps(counts: Mapping[str, Any], start: float) -> Iterator[str]:
 
 def _print_callers(key: str, report: CallersReport) -> None:
     if not report.callers:
-        finding = "no use was found for" if report.gaps else "nobody has used"
+        finding = "no caller was found for" if report.gaps else "nobody has used"
         print_message(f"{finding} {key} since {report.since}")
         return
     table = formatting.create_table("caller", "succeeded", "failed")

@@ -9,8 +9,10 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.audit.breaks import RESTORE_TIME_FILE
 from keystead.core.identities.store import AuditTrailPosition
 from keystead.errors import OperatorError
+from keystead.host.data_directory import REGIONS_DIRECTORY
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock, HostDisk
 
@@ -35,6 +37,8 @@ def read_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
 
 def record_restore_point(data: Path) -> None:
     """Mark a data directory as just restored; raises OSError."""
+    for module in filter(Path.is_dir, [*data.glob("module-*"), *data.glob(f"{REGIONS_DIRECTORY}/*/module-*")]):
+        HostDisk(module).write(RESTORE_TIME_FILE, b"%d" % HostClock().now())
     with suppress(OperatorError):  # an unreadable identity store must not prevent the restore of the keys
         if positions := read_trail_positions(data):
             point = RestorePoint(HostClock().now(), positions)

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -59,6 +60,8 @@ class ServedRegion(msgspec.Struct, frozen=True):
 
     region: Region
     domain: domain_directory.DomainDirectory
+    documents: Path
+    """The directory from which ``domain`` is read."""
     pool: module_pool.ModulePool
     modules: KeyStoreRelay
     database: measured.MeasuredDatabase
@@ -145,6 +148,7 @@ def build_components_for_region(
     return ServedRegion(
         region=region,
         domain=domains[region],
+        documents=Path(configuration.domain_directory),
         pool=pool,
         modules=KeyStoreRelay(pool, key_stores),
         database=database,

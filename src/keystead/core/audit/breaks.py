@@ -14,6 +14,8 @@ from keystead.errors import FormatError
 
 EXTENT_FILE_SUFFIX: Final = ".extent.json"
 ACKNOWLEDGED_FILE_SUFFIX: Final = ".acknowledged.json"
+RESTORE_TIME_FILE: Final = "restored-at"
+"""In a module's directory: when it was restored from a backup, which has no audit trail."""
 _MAX_FILES_PER_INSPECTION: Final = 100
 """A month has 43,000 files, and requests wait during an inspection."""
 
@@ -65,6 +67,14 @@ def read_extent(parent: Disk, directory: str) -> TrailExtent:
 def read_acknowledged_breaks(parent: Disk, directory: str) -> AcknowledgedBreaks:
     """Return the acknowledged breaks of the trail in a subdirectory of ``parent``; raises OSError."""
     return _decode(parent.read(format_file_name(directory, ACKNOWLEDGED_FILE_SUFFIX)), AcknowledgedBreaks)
+
+
+def read_restore_time(parent: Disk, now: int) -> int:
+    """Return when a module was last restored; 0 if never, and ``now`` if the record is damaged. Raises OSError."""
+    content = parent.read(RESTORE_TIME_FILE)
+    if content is None:
+        return 0
+    return min(int(content), now) if content.isdigit() else now
 
 
 def _decode(content: bytes | None, kind: type[_Document]) -> _Document:

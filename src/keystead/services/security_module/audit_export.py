@@ -53,7 +53,6 @@ class AuditExportConnection(ArchiverConnection):
         module = self._module
         # Find the end first: doing so can update ``per_account_chains_start_time``.
         end = module.trail.get_account_chain_head(account)
-        statement = SignedAuditChainHead(
-            module.identity.id, module.clock.now(), account, end, module.trail.per_account_chains_start_time
-        )
+        since = max(module.trail.per_account_chains_start_time, module.restore_time)
+        statement = SignedAuditChainHead(module.identity.id, module.clock.now(), account, end, since)
         return SIGNED_CHAIN_HEAD_CODEC.encode(statement, module.identity.signing.sign_ed25519)

@@ -8,6 +8,7 @@ import msgspec
 
 from keystead.core.audit import accounts
 from keystead.core.audit.blocks import MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS
+from keystead.core.audit.breaks import read_restore_time
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import Permission
 from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
@@ -111,6 +112,7 @@ class SecurityModule:
         self.replication_messages = ModuleReplicationMessenger(
             lambda: self.identity, self.vault, trust_anchors.partners
         )
+        self.restore_time = read_restore_time(host.log.parent, host.clock.now())
         self.trail = AuditTrail(
             host.log,
             self.identity.signing,

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from keystead.core.audit.event_counts import ValidatedEventCounts, rank_names_by_event_count, validate_event_counts
 from keystead.core.audit.event_pages import select_one_result_per_module
+from keystead.core.domain.state import DomainState
 from keystead.core.operations.access.events import EventAuthorizationResponse
 from keystead.core.ports import Clock
 from keystead.core.protocols.aws_json import extension
@@ -37,13 +38,19 @@ class CountEventsStage:
     """Counts events in one region. Owned by the event loop."""
 
     def __init__(
-        self, readers: EventReaderClient, domain: DomainStateSource, clock: Clock, report: Callable[[str], object]
+        self,
+        readers: EventReaderClient,
+        domain: DomainStateSource,
+        clock: Clock,
+        report: Callable[[str], object],
+        find_last_departure: Callable[[DomainState, int], int] = lambda _state, _now: 0,
     ) -> None:
         """The arguments are the same as for LookupEventsStage."""
         self._readers = readers
         self._domain = domain
         self._clock = clock
         self._report = report
+        self._find_last_departure = find_last_departure
 
     async def complete(self, _admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
         """Build the CountEvents response, if a security module has authorized the request.
@@ -79,9 +86,9 @@ class CountEventsStage:
         self, found: Sequence[ValidatedEventCounts], query: CountQuery
     ) -> extension.CountEventsResponse:
         counts = [checked.counts for checked in found]
-        completeness = describe_gaps_in_audit_results(
-            found, self._domain.state, query.time_slots.stop * TIME_SLOT_DURATION_MS
-        )
+        departure_ms = self._find_last_departure(self._domain.state, self._clock.now())
+        start_ms, end_ms = query.first_slot * TIME_SLOT_DURATION_MS, query.time_slots.stop * TIME_SLOT_DURATION_MS
+        completeness = describe_gaps_in_audit_results(found, self._domain.state, start_ms, end_ms, departure_ms)
         keys_since = max((module.keys_since for module in counts), default=0)
         return extension.CountEventsResponse(
             periods=[

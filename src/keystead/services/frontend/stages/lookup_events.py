@@ -57,13 +57,19 @@ class LookupEventsStage:
     """Looks up events in one region. Owned by the event loop."""
 
     def __init__(
-        self, readers: EventReaderClient, domain: DomainStateSource, clock: Clock, report: Callable[[str], object]
+        self,
+        readers: EventReaderClient,
+        domain: DomainStateSource,
+        clock: Clock,
+        report: Callable[[str], object],
+        find_last_departure: Callable[[DomainState, int], int] = lambda _state, _now: 0,
     ) -> None:
         """``domain`` lists the modules whose signatures count; ``report`` logs why a reader's events were dropped."""
         self._readers = readers
         self._domain = domain
         self._clock = clock
         self._report = report
+        self._find_last_departure = find_last_departure
 
     async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
         """Build the LookupEvents response, if a security module has authorized the request.
@@ -105,7 +111,8 @@ class LookupEventsStage:
         self, found: Sequence[VerifiedEvents], page: EventPageRequest, latest: int
     ) -> extension.LookupEventsResponse:
         query, entries = page.query, pop_newest_entries(found, page.limit)
-        completeness = describe_gaps_in_audit_results(found, self._domain.state, query.end)
+        departure_ms = self._find_last_departure(self._domain.state, self._clock.now())
+        completeness = describe_gaps_in_audit_results(found, self._domain.state, query.start, query.end, departure_ms)
         next_token = None
         if any(trail.entries or trail.has_more for trail in found):
             latest = entries[-1].time if entries else latest
@@ -129,15 +136,17 @@ class GapsInAuditResults(NamedTuple):
 
 
 def describe_gaps_in_audit_results(
-    found: Sequence[QueryResultForModule], domain: DomainState, end_ms: int
+    found: Sequence[QueryResultForModule], domain: DomainState, start_ms: int, end_ms: int, departure_ms: int
 ) -> GapsInAuditResults:
     """Return the period for which these results are complete, and the modules whose events may be missing.
 
-    ``end_ms`` is the end of the period that the query asks for.
+    The query asks for ``start_ms`` to ``end_ms``. Modules that left by ``departure_ms`` no longer confirm their events.
     """
     missing = find_modules_with_stale_results(found, get_active_member_keys(domain))
     completion_times = [trail.until for trail in found if trail.module not in missing and trail.until]
     since = max((trail.since for trail in found), default=0)
+    if departure_ms > start_ms:
+        since = max(since, departure_ms)
     return GapsInAuditResults(
         since / _MS_PER_SECOND if since else None,
         min([*completion_times, end_ms]) / _MS_PER_SECOND if completion_times else None,

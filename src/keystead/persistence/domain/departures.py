@@ -1,0 +1,35 @@
+"""Finds when a module last left the domain, and so took its audit events out of the reach of lookups."""
+
+from functools import lru_cache
+from pathlib import Path
+
+from keystead.core.domain import change_request, domain_token, genesis
+from keystead.core.domain.state import DomainState
+from keystead.errors import Refusal
+from keystead.persistence.domain.domain_directory import GENESIS_FILE, format_token_file_name
+
+
+def find_last_departure(directory: Path, state: DomainState, now: int) -> int:
+    """Return a time by which all former active members had left; 0 if there are none."""
+    active = state.active_member_ids
+    if all(holder.module in active for holder in state.holders):
+        return 0
+    try:
+        return min(_read_last_departure(directory, state.version), now)
+    except (OSError, Refusal):
+        return now
+
+
+@lru_cache(maxsize=64)
+def _read_last_departure(directory: Path, newest_version: int) -> int:
+    time = 0
+    active = genesis.verify_genesis_document((directory / GENESIS_FILE).read_bytes()).active_member_ids
+    for version in range(1, newest_version + 1):
+        file = directory / format_token_file_name(version)
+        body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(file.read_bytes()).body)
+        if active - body.state.active_member_ids:
+            # A token has no time. Its file was written after the change, and is much younger if it is a copy.
+            expires = change_request.CODEC.decode(body.approved.request).expires
+            time = min(int(file.stat().st_mtime * 1000), expires)
+        active = body.state.active_member_ids
+    return time
