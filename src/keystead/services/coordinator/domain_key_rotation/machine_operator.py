@@ -36,12 +36,17 @@ class AutomaticChangeSubmitter:
     async def submit_change(self, change: DomainChange) -> None:
         """Request a change to the domain, signed only with the coordinator's own key, and start installing it.
 
-        Raises QuorumNotMet if the domain's rules require other signatures. Raises PeerUnavailable if no security module
-        can create the new domain token. Also raises the errors of ``Coordinator.install_domain_token``.
+        Raises QuorumNotMet if the domain's rules require other signatures. Raises PeerUnavailable if an active member
+        is not connected. Also raises the errors of ``Coordinator.install_domain_token``.
         """
         state, position = self._coordinator.ledger.newest
         operator_id = self._identity.operator
         quorum.require_quorum(state.rules.get_rule(REQUEST_KINDS[type(change)]), {operator_id})
+        # A change that waits for a lost module would block the removal of that module.
+        connected = {module.greeting.module for module in self._frame_client.modules if module.greeting is not None}
+        if connected and (missing := state.active_member_ids - connected):
+            names = ", ".join(sorted(state.members_by_id[member].name for member in missing))
+            raise PeerUnavailable(f"it waits until these modules are reachable or removed: {names}")
         expires = self._clock.now() + REQUEST_LIFETIME_MS
         nonce = self._randomness.generate_bytes(_NONCE_BYTES)
         request = change_request.CODEC.encode(ChangeRequest(state.domain, position.hash, change, expires, nonce))

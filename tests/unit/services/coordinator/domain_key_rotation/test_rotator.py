@@ -376,3 +376,19 @@ def test_a_faulty_command_starts_no_rotation(named, signer, orders, error) -> No
             await rotation.handler.execute_rotation_command(command)
 
     run_coordination_scenario(scenario)
+
+
+def test_a_rotation_proposes_nothing_that_would_wait_for_a_lost_module() -> None:
+    async def scenario(world: CoordinationWorld) -> None:
+        rotation = await start_rotation_scenario(world, alone=True)
+        await rotation.install(AddDomainKey())
+        list(world.modules.values())[1].kill()
+        await asyncio.sleep(5)
+        await rotation.send_command(RotationAction.BEGIN)
+        await asyncio.sleep(5)
+        assert world.coordinator.ledger.installation_in_progress is None
+        assert "reachable or removed" in (await rotation.handler.read_status()).trouble
+        await world.start_module(1)
+        await rotation.wait_for_stage("resealed")
+
+    run_coordination_scenario(scenario)
