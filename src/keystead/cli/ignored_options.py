@@ -30,7 +30,7 @@ OVERRIDING_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
         command: {"--data": ("--domain-directory",)}
         for command in ("domain show", "domain history", "operator show", "operator gather", "shred verify")
     },
-    "": {"--output": ("--sign-with",)},
+    "": {"--output": ("--sign-with",), "--data": ("--via",)},
 }
 """By command, each option that has no effect together with one of some others."""
 

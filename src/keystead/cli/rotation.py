@@ -1,14 +1,25 @@
 """``keystead rotation``: re-encrypts all keys under a new domain key."""
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from keystead.cli.host_admission import RemoteCommandOption, SshOption
 from keystead.cli.options import DataOption, JsonOption
+from keystead.errors import UsageError
+from keystead.host.advice import is_cluster_selected
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
+if TYPE_CHECKING:
+    from keystead.admin.provision.admission.remote_host import RemoteHost
+
+OptionalViaOption = Annotated[
+    str | None, typer.Option(metavar="USER@HOST", help="Act on this host over SSH. Your key stays on this computer.")
+]
+AgentKeyOption = Annotated[Path | None, typer.Option(metavar="FILE", help="Public key of an operator in ssh-agent.")]
 OperatorKeyOption = Annotated[
     Path | None,
     typer.Option(help="The operator's key file. Default: the first operator's key in the data directory."),
@@ -44,21 +55,57 @@ def limit_rewrap_rate(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     key: OperatorKeyOption = None,
+    agent: AgentKeyOption = None,
+    via: OptionalViaOption = None,
+    ssh: SshOption = "ssh",
+    remote_command: RemoteCommandOption = "keystead",
     as_json: JsonOption = False,
 ) -> None:
     """Limit how many keys are rewrapped per second."""
-    from keystead.admin.domain.rotation import control_rotation
+    _send_command("throttle", limit, choose_host(data, via, ssh, remote_command), key, agent, as_json=as_json)
 
-    raise typer.Exit(control_rotation(data, "throttle", key, limit, as_json=as_json))
+
+def choose_host(data: Path, via: str | None, ssh: str, remote_command: str) -> "Path | RemoteHost":
+    """Return the host that ``--via`` names, or else the data directory."""
+    if via is None:
+        return data
+    if is_cluster_selected():
+        raise UsageError("--via and --namespace each name an installation", "omit one of them")
+    from keystead.admin.provision.admission.remote_host import RemoteHost
+    from keystead.admin.provision.admission.ssh import Ssh
+
+    return RemoteHost(Ssh.from_options(ssh, remote_command), via)
+
+
+def _send_command(
+    action: str, limit: int, host: "Path | RemoteHost", key: Path | None, agent: Path | None, *, as_json: bool
+) -> None:
+    from keystead.admin.domain import rotation, signing
+
+    if agent is not None:
+        sign = partial(signing.sign_with_agent, agent.absolute())
+    elif key is not None:
+        sign = partial(signing.sign_with_key_file, key.absolute())
+    elif isinstance(host, Path):
+        sign = partial(signing.sign_with_key_file, signing.find_default_key(host))
+    else:
+        raise UsageError("an operator must sign this command", "name your key with --key or --agent")
+    exchange = partial(rotation.exchange_with_coordinator, host.resolve()) if isinstance(host, Path) else host.rotate
+    raise typer.Exit(rotation.control_rotation(exchange, sign, action, limit, as_json=as_json))
 
 
 def _build_command(name: str) -> Callable[..., None]:
     def command(
-        *, data: DataOption = DEFAULT_DATA_DIRECTORY, key: OperatorKeyOption = None, as_json: JsonOption = False
+        *,
+        data: DataOption = DEFAULT_DATA_DIRECTORY,
+        key: OperatorKeyOption = None,
+        agent: AgentKeyOption = None,
+        via: OptionalViaOption = None,
+        ssh: SshOption = "ssh",
+        remote_command: RemoteCommandOption = "keystead",
+        as_json: JsonOption = False,
     ) -> None:
-        from keystead.admin.domain.rotation import control_rotation
-
-        raise typer.Exit(control_rotation(data, name, key, 0, as_json=as_json))
+        _send_command(name, 0, choose_host(data, via, ssh, remote_command), key, agent, as_json=as_json)
 
     return command
 

@@ -5,18 +5,24 @@ from typing import Annotated
 
 import typer
 
+from keystead.cli.host_admission import AgentKeysOption, KeysOption, RemoteCommandOption, SignaturesOption, SshOption
 from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption
-from keystead.cli.rotation import OperatorKeyOption
+from keystead.cli.rotation import OptionalViaOption, choose_host
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(name="shred", help="Make erasures final, and verify their receipts.", no_args_is_help=True)
 
 
 @app.command()
-def finish(
+def finish(  # noqa: PLR0913, options of a command
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    key: OperatorKeyOption = None,
+    key: KeysOption = None,
+    agent: AgentKeysOption = None,
+    signature: SignaturesOption = None,
+    via: OptionalViaOption = None,
+    ssh: SshOption = "ssh",
+    remote_command: RemoteCommandOption = "keystead",
     output: Annotated[
         Path, typer.Option("--output", "-o", metavar="DIRECTORY", help="Directory for the receipts.")
     ] = Path("receipts"),
@@ -30,9 +36,16 @@ def finish(
 
     Exits with 6 if something else must happen first. Run it again to continue.
     """
-    from keystead.admin.erasure.command import finish_erasures
+    from keystead.admin.domain.approval import Approval
+    from keystead.admin.erasure import command, remote
 
-    raise typer.Exit(finish_erasures(data, key, output, confirmed=yes, wait=not no_wait, as_json=as_json))
+    approval = Approval(
+        keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
+    )
+    host = choose_host(data, via, ssh, remote_command)
+    if isinstance(host, Path):
+        raise typer.Exit(command.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))
+    raise typer.Exit(remote.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))
 
 
 @app.command("receipt")

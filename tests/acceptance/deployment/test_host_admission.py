@@ -15,8 +15,9 @@ import pytest
 from keystead.host.config.other_hosts import load_config_with_peer_addresses
 from keystead.host.config.schema import CryptographyConfiguration
 from keystead.host.terminal import ExitStatus
+from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
-from tests.acceptance.service import run_keystead_command
+from tests.acceptance.service import read_status_json, run_keystead_command
 from tests.forking.programs import allow_forked_services, get_keystead_command
 from tests.postgresql import running_server
 
@@ -30,7 +31,8 @@ class Host(ProductionHost):
         original = self.configuration
         self.configuration = shutil.copytree(original, self.root / "live")
         super()._configure()
-        shutil.copy(self.configuration / "hosts.toml", original)
+        for file in self.configuration.glob("hosts.toml"):
+            shutil.copy(file, original)
 
 
 @pytest.fixture
@@ -42,11 +44,11 @@ def hosts() -> Iterator[list[Host]]:
         yield made
 
 
-def run_as_operator(via: Host, *words: str) -> subprocess.CompletedProcess[str]:
+def run_as_operator(via: Host, *words: str, group: str = "host") -> subprocess.CompletedProcess[str]:
     ssh = shlex.join(("sh", "-c", 'eval "$1 --root $0"'))
     program = get_keystead_command()
     options = ("--via", via.root.name, "--ssh", ssh, "--remote-command", shlex.join(program), "--key", "ada", "--json")
-    command = (*program, "host", *words, *options)
+    command = (*program, group, *words, *options)
     return subprocess.run(command, cwd=via.root.parent, input="", capture_output=True, text=True, check=False)
 
 
@@ -77,13 +79,69 @@ def test_two_operators_add_a_host_and_remove_the_first(hosts: list[Host]) -> Non
         assert load_config_with_peer_addresses(file, CryptographyConfiguration).front_ends == 2
 
         first.kill()
+        advised = block_domain_with_a_rotation(second)
         for _ in range(2):
-            removed = run_as_operator(second, "remove", "--lost", "host-a", "--key", "ben", "--yes")
+            removed = run_as_operator(second, *advised, "--key", "ben", "--yes")
             assert removed.returncode == 0, removed.stderr
             assert json.loads(removed.stdout)["hosts"] == ["host-b"]
         shown = run_keystead_command("domain", "show", "--data", str(second.state)).stdout
         assert "1 of (ada, ben, host-b-coordinator)" in " ".join(shown.split())
         assert retry_until_success(other.create_key)
+        wait_until(lambda: '"planned"' not in read_rotation(second))
+
+
+def read_rotation(host: Host) -> str:
+    return run_keystead_command("rotation", "status", "--json", "--data", str(host.state)).stdout
+
+
+def block_domain_with_a_rotation(host: Host) -> list[str]:
+    """Leave a rotation's step pending, as if it had begun just before the loss. Return the command that is advised."""
+    wait_until(lambda: read_rotation(host))
+    begun = run_as_operator(host, "begin", group="rotation")
+    assert begun.returncode == 0, begun.stderr
+    request = ("domain", "request", "--data", str(host.state), "--sign-with", str(host.root.parent / "ada"))
+    with subprocess.Popen([*get_keystead_command(), *request, "add-domain-key"]) as waiting:
+        try:
+            wait_until(lambda: read_status_json(host.state)["domain"]["installing"])
+        finally:
+            waiting.kill()
+    return re.findall("keystead host (remove .*?) --via", str(read_status_json(host.state)["problems"]))[0].split()
+
+
+def test_an_erasure_is_finished_with_keys_that_are_not_on_the_host(hosts: list[Host]) -> None:
+    host, folder = hosts[0], hosts[0].root.parent
+    report = host.provision("init", "--operator-key", str(folder / "ada"), "--operator-key", str(folder / "ben"))
+    file = host.configuration / "coordinator.toml"
+    file.write_text(f"rotation_settle = 0\n{file.read_text()}")
+    host.start()
+    client = host.create_client(report)
+    key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
+    data = ("--data", str(host.state))
+    signers = [f"--sign-with={folder / name}" for name in ("ada", "ben")]
+    for words in (
+        ("key", "allow", key, "shred", *data),
+        ("key", "shred", key, "--yes", *data),
+        ("domain", "request", *data, *signers, "change-parameters", "--retirement", "1s"),
+    ):
+        result = run_keystead_command(*words)
+        assert result.returncode == 0, result.stderr
+
+    def run(status: int, group: str, *words: str) -> dict:
+        result = run_as_operator(host, *words, group=group)
+        assert result.returncode == status, result.stderr
+        return json.loads(result.stdout or "{}")
+
+    run(0, "rotation", "begin")
+    assert run(0, "rotation", "pause")["paused"]
+    run(0, "rotation", "resume")
+    run(0, "rotation", "waive-backup")
+    run(ExitStatus.REFUSED, "shred", "finish", "--key", "ben")
+    run(ExitStatus.WAITING, "shred", "finish", "--yes")
+    (request,) = folder.glob("*.request")
+    signed = run_json_command("operator", "sign", str(request), "--key", str(folder / "ben"))
+    (receipt,) = run(0, "shred", "finish", "--yes", "--signature", signed["signature"])["receipts"]
+    assert run_json_command("shred", "verify", str(folder / receipt["file"]), *data)["status"] == "SHRED_COMPLETE"
+    assert run(0, "shred", "finish")["receipts"] == []
 
 
 def add_with_a_second_signature(first: Host, second: Host) -> None:

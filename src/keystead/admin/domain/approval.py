@@ -98,11 +98,13 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
                 valid.append(OperatorSignature(derive_operator_id(signer), signature))
         return change_request.ApprovedRequest(encoded, change_request.deduplicate_signatures(valid))
 
-    def approve(self, domain: DomainDirectory, change: DomainChange) -> change_request.ApprovedRequest:
+    def approve(
+        self, domain: DomainDirectory, change: DomainChange, file_prefix: str = ""
+    ) -> change_request.ApprovedRequest:
         """Sign a change that the operator has confirmed; raises SignaturesMissingError or OperatorError."""
         state = domain.state
         request = requests.build_request(domain, change, _REQUEST_LIFETIME_MS)
-        file = Path(f"{state.version + 1}-{format_request_kind(request.kind)}{files.REQUEST_SUFFIX}")
+        file = Path(f"{file_prefix}{state.version + 1}-{format_request_kind(request.kind)}{files.REQUEST_SUFFIX}")
         saved = _find_saved_request(file, request)
         preview = requests.preview_request(domain, request)
         print_message(f"signing: {preview.summary}")

@@ -11,12 +11,13 @@ from pathlib import Path
 from typing import Final, TypeGuard
 
 from keystead.admin.domain.changes import require_no_hsm_key_loss
-from keystead.core.domain import hosts
-from keystead.core.domain.change_preview import format_short_id
+from keystead.core.domain import change_request, hosts
+from keystead.core.domain.change_preview import format_request_kind, format_short_id
 from keystead.core.domain.change_request import MAX_OPERATORS_PER_HOST, DomainChange, RemoveHost, RemoveMember
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.state import DomainState, Member, MemberRole
-from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, UnreachableError
+from keystead.core.domain.succession import verify_next_domain_token
+from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host import service_names
 from keystead.output.formatting import format_command
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -74,6 +75,20 @@ def _find_unassigned_service_by_name(unassigned: Sequence[hosts.HostPart], name:
             f"--also {name!r} is unknown or ambiguous; modules and services that belong to no host: {choices}"
         )
     return matches[0]
+
+
+def build_change_to_abandon_rotation_step(
+    domain: DomainDirectory, token: bytes, lost: tuple[bytes, ...]
+) -> change_request.AbandonPendingDomainToken:
+    """Return the change that cancels a pending token; raises ForbiddenError unless a rotation would repeat it."""
+    advice = "abandon it yourself, as in docs/how-to/operators-and-quorums.md#when-a-change-is-stuck"
+    try:
+        pending = verify_next_domain_token(domain.state, domain.hash, token, None)
+    except Refusal as refusal:
+        raise ForbiddenError(f"the pending change cannot be verified: {refusal}", "repeat this command") from None
+    if not isinstance(pending.request.change, change_request.AddDomainKey | change_request.RetireDomainKey):
+        raise ForbiddenError(f"the change {format_request_kind(pending.request.kind)} waits for a lost module", advice)
+    return change_request.AbandonPendingDomainToken(pending.hash, lost)
 
 
 def check_removal_request_size(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:

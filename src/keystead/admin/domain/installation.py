@@ -52,9 +52,15 @@ def install_request_file(
 
 
 def install_approved_request(
-    data: Path, approved: change_request.ApprovedRequest, key: OperatorKey, module: str | None, *, as_json: bool
+    data: Path,
+    approved: change_request.ApprovedRequest,
+    key: OperatorKey,
+    module: str | None,
+    *,
+    as_json: bool,
+    timeout_seconds: float | None = None,
 ) -> int:
-    """Install an approved request and print the result. Changes the working directory."""
+    """Install an approved request and print the result. Changes the working directory; raises TimeoutError."""
     change = change_request.CODEC.decode(approved.request).change
     if host_removal.does_change_remove_lost_modules(change):
         domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
@@ -79,9 +85,8 @@ def install_approved_request(
             command = format_command("domain", "status")
             line = f"version {version} is abandoned; {command} shows when all members have released it"
         else:
-            version = asyncio.run(
-                _install_token(encoded, key, peers.list_local_modules() if module is None else [module])
-            ).version
+            installing = _install_token(encoded, key, peers.list_local_modules() if module is None else [module])
+            version = asyncio.run(asyncio.wait_for(installing, timeout_seconds)).version
             report = {"installed": version}
             line = f"version {version} is installed at every member"
     except (PeerUnavailable, Refusal) as error:

@@ -1,23 +1,23 @@
 """``keystead rotation``: controls the rotation of domain keys, and shows its progress."""
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from keystead.admin.domain.documents import enter_data_directory
-from keystead.admin.domain.signing import load_human_operator_key
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.domain_key_rotation.rotation import RotationStage
+from keystead.core.protocols import coordination
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.errors import ForbiddenError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host.advice import complete_commands
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.terminal import ExitStatus, print_json
 from keystead.output.formatting import create_console, format_command, format_elapsed, style_text
-from keystead.primitives.openssh import OperatorKey
+from keystead.primitives.openssh import OperatorKey, read_signer_public_key
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
 
@@ -60,13 +60,32 @@ class RotationReport(msgspec.Struct, frozen=True):
     """One for each domain key, oldest first."""
 
 
-def control_rotation(data: Path, action: str, key: Path | None, limit: int, *, as_json: bool) -> int:
+def control_rotation(
+    exchange: Callable[[coordination.SignedRotationCommand | None], RotationStatus],
+    sign: Callable[[bytes, str], bytes],
+    action: str,
+    limit: int,
+    *,
+    as_json: bool,
+) -> int:
     """Send a signed rotation command to the coordinator, and print the state of the rotation."""
-    operator = load_human_operator_key(data, key)
-    enter_data_directory(data.resolve())
-    status = send_rotation_action(operator, RotationAction[action.upper().replace("-", "_")], limit)
+    namespace = coordination.ROTATION_SIGNATURE_NAMESPACE
+    order = coordination.encode_rotation_command(
+        exchange(None), RotationAction[action.upper().replace("-", "_")], limit
+    )
+    signature = sign(order, namespace)
+    signer = derive_operator_id(read_signer_public_key(namespace, signature))
+    status = exchange(coordination.SignedRotationCommand(order, signer, signature))
     _print_report(build_rotation_report(status), as_json=as_json)
     return ExitStatus.DONE
+
+
+def exchange_with_coordinator(data: Path, order: coordination.SignedRotationCommand | None) -> RotationStatus:
+    """Send a command, if there is one, and return the status. Changes the working directory; raises OperatorError."""
+    enter_data_directory(data)
+    if order is None:
+        return read_rotation_status()
+    return _call_coordinator(send_rotation_command(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE), order))
 
 
 def send_rotation_action(operator: OperatorKey, action: RotationAction, limit: int = 0) -> RotationStatus:

@@ -86,13 +86,18 @@ def _parse_key(path: Path, content: bytes) -> OperatorKey:
 
 def load_human_operator_key(data: Path, key: Path | None) -> OperatorKey:
     """Load the key in the ``key`` file, by default the first operator's key; raises OperatorError."""
-    if (
-        key is None
-        and endpoint.is_production_directory(data)
-        and not (data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)).exists()
-    ):
-        raise UsageError("this command needs an operator's key, and this host has none", "specify yours with --key")
-    return load_key(data.resolve() / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME) if key is None else key)
+    return load_key(key or find_default_key(data))
+
+
+def find_default_key(data: Path) -> Path:
+    """Return the file of the first operator's key; raises UsageError on a production host that lacks it."""
+    file = data.resolve() / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)
+    if endpoint.is_production_directory(data) and not file.exists():
+        raise UsageError(
+            "this command needs an operator's key, and this host has none",
+            "run it on your own computer with --via USER@HOST, and specify yours with --key or --agent",
+        )
+    return file
 
 
 def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
@@ -106,24 +111,25 @@ def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
     return load_human_operator_key(data, key)
 
 
-def sign_with_key_file(path: Path, encoded: bytes) -> bytes:
+def sign_with_key_file(path: Path, encoded: bytes, namespace: str = SSHSIG_NAMESPACE) -> bytes:
     """Sign with a key file, through ssh-keygen if it has a passphrase or is a FIDO key. Raises OperatorError."""
     saved = _read_key_file(path)
     content = normalize_key(saved)
     if not content.startswith(_OPENSSH_KEY_HEADER):
         raise ForbiddenError(f"{path} is not an OpenSSH private key file", "specify the private key, not the .pub file")
     try:
-        return OperatorKey.load(content).sign(SSHSIG_NAMESPACE, encoded)
+        return OperatorKey.load(content).sign(namespace, encoded)
     except FormatError:
         return _sign_request_with_ssh_keygen(
             path,
+            namespace,
             encoded,
             "enter its passphrase or touch the device when ssh-keygen asks, or use --agent",
             repaired=b"" if content == saved else content,
         )
 
 
-def sign_with_agent(public_key: Path, encoded: bytes) -> bytes:
+def sign_with_agent(public_key: Path, encoded: bytes, namespace: str = SSHSIG_NAMESPACE) -> bytes:
     """Sign with a key in ssh-agent, given by its public key file; raises OperatorError."""
     saved = _read_key_file(public_key)
     try:
@@ -134,6 +140,7 @@ def sign_with_agent(public_key: Path, encoded: bytes) -> bytes:
         ) from None
     return _sign_request_with_ssh_keygen(
         public_key,
+        namespace,
         encoded,
         "run 'ssh-add -L', and use one of the public keys that it lists",
         in_agent=True,
@@ -142,10 +149,10 @@ def sign_with_agent(public_key: Path, encoded: bytes) -> bytes:
 
 
 def _sign_request_with_ssh_keygen(
-    key: Path, encoded: bytes, next_step: str, *, repaired: bytes, in_agent: bool = False
+    key: Path, namespace: str, encoded: bytes, next_step: str, *, repaired: bytes, in_agent: bool = False
 ) -> bytes:
     try:
-        return sign_with_ssh_keygen(key, SSHSIG_NAMESPACE, encoded, in_agent=in_agent, repaired=repaired)
+        return sign_with_ssh_keygen(key, namespace, encoded, in_agent=in_agent, repaired=repaired)
     except SignatureError as error:
         raise ForbiddenError(
             f"the signature is not valid: {error}",

@@ -3,22 +3,30 @@
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import chdir, redirect_stdout
+from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 import msgspec
 
 from keystead import errors
 from keystead.admin.domain import documents, files, shred_receipts, signing
+from keystead.admin.domain.approval import Approval
 from keystead.admin.erasure import copies, drop
 from keystead.admin.erasure.survey import Erasure, find_erasures
+from keystead.backup.full.create import require_installation
 from keystead.client.output_file import create_output_file
+from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_module_name
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import receipt as receipts
 from keystead.host.advice import complete_commands, select_region
 from keystead.host.data_directory import read_region_installations
+from keystead.host.safe_paths import write_new_file
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.identifiers import is_key_id
+from keystead.persistence.domain.domain_directory import DomainDirectory
 
 _MAX_ROTATIONS: Final = 2
 """A rotation that is already running may have rewrapped a key before it was shredded."""
@@ -45,7 +53,16 @@ class FinishReport(msgspec.Struct):
     waiting_for: list[str] = []
 
 
-def finish_erasures(data: Path, key: Path | None, output: Path, *, confirmed: bool, wait: bool, as_json: bool) -> int:
+class RemoteResult(msgspec.Struct):
+    """What a host has done for an operator on another computer."""
+
+    report: FinishReport
+    contents: dict[str, bytes] = {}
+    """The new receipts, by key ID."""
+    wanted_drop: change_request.DropDomainKey | None = None
+
+
+def finish_erasures(data: Path, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
     """Take the erasures of all regions in ``data`` to their receipts; return WAITING if one is not final.
 
     Raises OperatorError.
@@ -58,10 +75,7 @@ def finish_erasures(data: Path, key: Path | None, output: Path, *, confirmed: bo
         label = f"{region}: " if len(regions) > 1 else ""
         with select_region(directory):
             try:
-                operator = signing.load_human_operator_key(directory, key)
-                options = drop.Options(
-                    data=directory.resolve(), region=region, operator=operator, confirmed=confirmed, wait=wait
-                )
+                options = _build_options(directory, region, approval, wait=wait)
                 report = _finish_region(options, output, as_json=as_json)
             except errors.OperatorError as error:
                 # The command line would complete the advice for the first region.
@@ -71,12 +85,66 @@ def finish_erasures(data: Path, key: Path | None, output: Path, *, confirmed: bo
         total.receipts += report.receipts
         total.backups += report.backups
         total.waiting_for += [label + step for step in report.waiting_for]
+    return print_outcome(total, ", ".join(regions.values()), output, as_json=as_json)
+
+
+def _build_options(data: Path, region: str, approval: Approval, *, wait: bool) -> drop.Options:
+    if not (approval.keys or approval.agent_keys or approval.signatures):
+        approval = msgspec.structs.replace(approval, keys=(signing.find_default_key(data),))
+    approval.check_files()
+    try:
+        operator = signing.load_submitter_key(data, next(iter(approval.keys), None))
+    except errors.ForbiddenError:  # a passphrase or a touch is asked for only at the drop
+        operator = signing.load_submitter_key(data, None)
+    approve = partial(drop.approve_on_host, approval, Path.cwd(), region)
+    return drop.Options(data=data.resolve(), region=region, operator=operator, approve=approve, wait=wait)
+
+
+def continue_for_remote_operator(
+    data: Path, known: Mapping[str, bytes], approved: change_request.ApprovedRequest | None, *, wait: bool
+) -> RemoteResult:
+    """Go on up to a drop other than ``approved``. ``known`` has the operator's receipts. Raises OperatorError."""
+    result = RemoteResult(FinishReport())
+
+    def approve(_: DomainDirectory, change: change_request.DropDomainKey) -> change_request.ApprovedRequest | None:
+        if approved is not None and change_request.CODEC.decode(approved.request).change == change:
+            return approved
+        result.wanted_drop = change
+        return None
+
+    region = require_installation(data).region
+    operator = signing.load_submitter_key(data, None)
+    options = drop.Options(data=data.resolve(), region=region, operator=operator, approve=approve, wait=wait)
+    with TemporaryDirectory() as scratch:
+        for key in filter(is_key_id, known):
+            file = _locate_receipt(Path(scratch), region, key)
+            file.parent.mkdir(exist_ok=True)
+            write_new_file(file, known[key], is_temporary=True)
+        result.report = _finish_region(options, Path(scratch), as_json=True)
+        result.contents = {receipt.key: Path(receipt.file).read_bytes() for receipt in result.report.receipts}
+    return result
+
+
+def _locate_receipt(output: Path, region: str, key: str) -> Path:
+    # A multi-Region key has the same ID, but another receipt, in each region.
+    directory = output / region if key.startswith("mrk-") else output
+    return directory / f"{key}{shred_receipts.RECEIPT_SUFFIX}"
+
+
+def print_receipts(report: FinishReport) -> None:
+    """Print a line for each new receipt."""
+    for receipt in report.receipts:
+        print_lines(f"{', '.join(receipt.names) or receipt.key}  {receipt.status}  {receipt.file}")
+
+
+def print_outcome(total: FinishReport, place: str, output: Path, *, as_json: bool) -> int:
+    """Print what is left to do, and return the exit status."""
     if as_json:
         print_json(total)
     if total.waiting_for:
         print_message("run this command again after these steps:", *total.waiting_for)
     elif not total.receipts:
-        print_message(f"no erasure is pending in {', '.join(regions.values())}, and {output} lacks no receipt")
+        print_message(f"no erasure is pending in {place}, and {output} lacks no receipt")
     return ExitStatus.WAITING if total.waiting_for else ExitStatus.DONE
 
 
@@ -85,8 +153,7 @@ def _finish_region(options: drop.Options, output: Path, *, as_json: bool) -> Fin
     with chdir(options.data), redirect_stdout(sys.stderr):  # noqa: TID251 - the results of the backup and the drop are progress here
         report = _advance_erasures(options, output)
     if not as_json:
-        for receipt in report.receipts:
-            print_lines(f"{', '.join(receipt.names) or receipt.key}  {receipt.status}  {receipt.file}")
+        print_receipts(report)
     if report.receipts:
         last_drop = max(receipt.dropped_in_version for receipt in report.receipts)
         report.backups = copies.read_retained_backups(options.data, last_drop)
@@ -123,9 +190,7 @@ def _write_receipts(
     history = shred_receipts.index_states_by_hash(domain)
     remaining = []
     for erasure in erasures:
-        # A multi-Region key has the same ID, but another receipt, in each region.
-        directory = output / options.region if erasure.key.startswith("mrk-") else output
-        file = directory / f"{erasure.key}{shred_receipts.RECEIPT_SUFFIX}"
+        file = _locate_receipt(output, options.region, erasure.key)
         is_complete = has_complete_receipt(file, history)
         if erasure.is_recoverable(domain.state):
             remaining.append(erasure)

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import chdir
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -13,7 +14,8 @@ import msgspec
 from keystead import errors
 from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.settings.setup import take_backup_now
-from keystead.admin.domain import changes, documents, installation, requests, rotation
+from keystead.admin.domain import changes, documents, installation, rotation
+from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.erasure import copies
 from keystead.admin.erasure.steps import Step, choose_step, describe_wait, is_quorum_for_drop
@@ -22,20 +24,21 @@ from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.backup.state.continuous_files import read_policy
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_duration
-from keystead.core.domain.state import DomainState, derive_operator_id
+from keystead.core.domain.state import DomainState
 from keystead.core.protocols.coordination import RotationAction, RotationStatus
 from keystead.host.advice import complete_commands, format_command
 from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import confirm, print_message
 from keystead.identifiers import DomainKeyId
 from keystead.persistence.database import Database
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys.ended_keys import list_keys_with_material_under
 from keystead.primitives.openssh import OperatorKey
 
 T = TypeVar("T")
 
-_REQUEST_LIFETIME_MS: Final = 600_000
+QUESTION: Final = "Drop the old domain keys? Nobody can undo this."
 _POLL_INTERVAL_SECONDS: Final = 0.5
 _POLLS_BETWEEN_MESSAGES: Final = 600
 _MAX_POLLS_WITHOUT_PROGRESS: Final = 20
@@ -49,7 +52,9 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """An absolute path."""
     region: str
     operator: OperatorKey
-    confirmed: bool
+    """Begins rotations and asks for receipts, for which the coordinator's key is enough."""
+    approve: Callable[[DomainDirectory, change_request.DropDomainKey], change_request.ApprovedRequest | None]
+    """Returns None if the drop lacks a quorum."""
     wait: bool
 
 
@@ -153,15 +158,13 @@ def _drop_old_keys(options: Options) -> str:
     if not old:  # a quorum has just dropped them
         return ""
     _print_consequences(options, state, status, old)
-    if not is_quorum_for_drop(state, derive_operator_id(options.operator.public_key)):
-        return f"a quorum must sign the drop: {format_command('domain', 'request', 'drop-domain-key', old[0].hex())}"
-    if not options.confirmed and not confirm("Drop the old domain keys? Nobody can undo this."):
-        raise errors.ForbiddenError(
-            "no domain key was dropped, because you did not confirm", "type yes on a terminal, or add --yes"
-        )
-    _require_no_lost_changes(options.data)
     for key in old:
-        _drop_domain_key(options, key)
+        domain = documents.read_domain(documents.DomainDocumentLocation(data=options.data))
+        approved = options.approve(domain, _build_drop(options, domain.state, key))
+        if approved is None:
+            return f"a quorum must sign the drop: {format_command('domain', 'request', 'drop-domain-key', key.hex())}"
+        _require_no_lost_changes(options.data)
+        installation.install_approved_request(options.data, approved, options.operator, None, as_json=False)
     if not _back_up(options.data):
         print_message(f"take a backup with the new root secrets now: {format_backup_command(options.data)}")
     return ""
@@ -196,14 +199,27 @@ def _list_doomed_keys(old: Sequence[bytes]) -> list[Erasure]:
     return [erasure for erasure in erasures if erasure.key in doomed or not erasure.domain_keys]
 
 
-def _drop_domain_key(options: Options, key: bytes) -> None:
-    domain = documents.read_domain(documents.DomainDocumentLocation(data=options.data))
+def _build_drop(options: Options, state: DomainState, key: bytes) -> change_request.DropDomainKey:
     try:
-        change = changes.build_change_to_drop_domain_key(domain.state, LocalServicesClient(options.data), key.hex(), ())
+        return changes.build_change_to_drop_domain_key(state, LocalServicesClient(options.data), key.hex(), ())
     except (errors.Refusal, errors.PeerUnavailable) as error:
         command = format_command("domain", "request", "drop-domain-key", key.hex())
         raise errors.UnreachableError(f"cannot drop the domain key: {error}", f"try again, or use {command}") from None
-    encoded = change_request.CODEC.encode(requests.build_request(domain, change, _REQUEST_LIFETIME_MS))
-    signature = change_request.sign_request(encoded, derive_operator_id(options.operator.public_key), options.operator)
-    approved = change_request.ApprovedRequest(encoded, (signature,))
-    installation.install_approved_request(options.data, approved, options.operator, None, as_json=False)
+
+
+def approve_on_host(
+    approval: Approval, directory: Path, region: str, domain: DomainDirectory, change: change_request.DropDomainKey
+) -> change_request.ApprovedRequest | None:
+    """Ask for confirmation, and sign a drop. ``directory`` is where the operator has run the command."""
+    if not approval.yes and not confirm(QUESTION):
+        if not any(is_quorum_for_drop(domain.state, operator.id) for operator in domain.state.operators):
+            return None
+        raise errors.ForbiddenError(
+            "no domain key was dropped, because you did not confirm", "type yes on a terminal, or add --yes"
+        )
+    try:
+        with chdir(directory):
+            return approval.approve(domain, change, f"{region}-")
+    except SignaturesMissingError as missing:
+        missing.print_next_steps()
+        return None

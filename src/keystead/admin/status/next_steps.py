@@ -12,7 +12,7 @@ from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, Rot
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryError
 from keystead.host import service_names
-from keystead.host.advice import format_kubectl_command, is_cluster_selected
+from keystead.host.advice import format_kubectl_command, format_remote_command, is_cluster_selected
 from keystead.host.data_directory import LOG_DIRECTORY
 from keystead.host.endpoint import SHARED_USER_ISOLATION
 from keystead.output.formatting import format_command
@@ -169,6 +169,9 @@ def _find_host_problems(disconnected_hosts: Collection[str], data: Path) -> Iter
     # hosts.
     names = sorted(disconnected_hosts)
     lost = format_command("domain", "request", "remove-host", "--lost", *names, data=data)
+    if not is_cluster_selected():
+        remove = format_remote_command("host", "remove", "--lost", *names, "--via", "USER@HOST", "--key", "FILE")
+        lost = f"{remove} on your own computer, which also gets past a rotation; or without SSH: {lost}"
     if len(names) == 1:
         yield Problem(
             f"{names[0]} is not connected",

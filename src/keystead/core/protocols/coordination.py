@@ -125,9 +125,14 @@ def sign_rotation_command(
     ``status`` describes the latest rotation. The action BEGIN starts a new rotation, and all other actions apply to the
     latest one.
     """
-    number, orders = (status.number + 1, 0) if action is RotationAction.BEGIN else (status.number, status.orders)
-    written = ROTATION_COMMAND_CODEC.encode(RotationCommand(1, status.domain, number, orders, action, limit))
+    written = encode_rotation_command(status, action, limit)
     return SignedRotationCommand(written, operator, key.sign(ROTATION_SIGNATURE_NAMESPACE, written))
+
+
+def encode_rotation_command(status: RotationStatus, action: RotationAction, limit: int) -> bytes:
+    """Return the bytes that an operator signs."""
+    number, orders = (status.number + 1, 0) if action is RotationAction.BEGIN else (status.number, status.orders)
+    return ROTATION_COMMAND_CODEC.encode(RotationCommand(1, status.domain, number, orders, action, limit))
 
 
 def verify_rotation_command(request: SignedRotationCommand, public: OperatorPublicKey) -> RotationCommand:

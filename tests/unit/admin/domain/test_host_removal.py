@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.domain.host_removal import check_removal_request_size
+from keystead.admin.domain.host_removal import build_change_to_abandon_rotation_step, check_removal_request_size
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
     AddMember,
@@ -15,6 +15,7 @@ from keystead.core.domain.change_request import (
 from keystead.core.domain.quorum import iter_operators
 from keystead.core.domain.state import MemberRole, Permission
 from keystead.errors import ForbiddenError, FormatError
+from tests.simulators.modules import ModuleDomain
 from tests.simulators.parties import approve_request, make_domain_member, make_person
 from tests.simulators.three_hosts import ADA, SERVICES, Domain
 
@@ -115,3 +116,23 @@ def test_two_lost_hosts_leave_with_one_request(domain: Domain) -> None:
         check_removal_request_size(domain.state, removal, 3, Path("data"))
     assert "keystead domain request --data data recover host-c-module-1; then" in refused.value.next_step
     assert domain.remove("host-a", "host-b", lost=True) == FIRST_HOST_NAMES | list_names("host-b")
+
+
+@pytest.mark.parametrize("is_before_growing", [True, False])
+def test_a_service_without_a_host_name_is_the_first_hosts_if_that_was_alone(*, is_before_growing: bool) -> None:
+    domain, kmip = Domain(is_named=False), make_person("kmip", Permission.KMIP).operator
+    domain.change(AddOperator(kmip))
+    if is_before_growing:
+        domain.changes.insert(0, domain.changes.pop())
+    assert (kmip.id in domain.build("host-a").operators) == is_before_growing
+    assert kmip.id not in domain.build("host-b").operators
+
+
+def test_a_removal_abandons_only_a_genuine_step_of_a_rotation() -> None:
+    domain = ModuleDomain().install_domain_key()
+    step = domain.propose(change_request.AddDomainKey())
+    assert build_change_to_abandon_rotation_step(domain, step, ())
+    with pytest.raises(ForbiddenError, match="cannot be verified"):
+        build_change_to_abandon_rotation_step(domain, step[:-1] + bytes([step[-1] ^ 1]), ())
+    with pytest.raises(ForbiddenError, match="add-operator waits"):
+        build_change_to_abandon_rotation_step(domain, domain.propose(AddOperator(make_person("eve").operator)), ())

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from keystead.admin.domain import host_removal, requests, rotation_rights
+from keystead.admin.domain import host_removal, rotation_rights
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.provision.admission import sealed_settings, steps
 from keystead.admin.provision.admission.host_keys import HostKeys
@@ -24,7 +24,7 @@ def change_hosts(via: RemoteHost, approval: Approval, change: Callable[[RemoteDo
     approval.check_files()
     with TemporaryDirectory() as scratch:
         domain = RemoteDomain(via, approval, Path(scratch))
-        print_message(f"{domain.via_keys.name} belongs to the domain {domain.via_keys.domain}")
+        print_message(f"{domain.via_keys.name} belongs to the domain {domain.documents.domain.hex()}")
         request = None
         try:
             change(domain)
@@ -62,6 +62,7 @@ def add_hosts(domain: RemoteDomain, hosts: Sequence[RemoteHost], join_options: S
         print_message(f"waiting until {name} serves clients")
         host.call(steps.WaitUntilServing(name))
     for host in hosts:
+        print_message(f"waiting for the first backup of {host.destination}, if it takes any")
         host.call(steps.BackUp())
 
 
@@ -146,9 +147,9 @@ def remove_hosts(
         raise NotFoundError(str(error), "check the names") from None
     if not lost:
         domain.wait_for_members()
-    preview = requests.preview_request(documents, requests.build_request(documents, change, 0))
-    print_message(preview.summary, *preview.warnings)
-    domain.approval.confirm("Remove these hosts?")
+    domain.confirm(change, "Remove these hosts?")
+    if change.lost:
+        domain.unblock_removal(change.members)
     domain.install(change)
     print_message(
         f"next: take {', '.join(leaving)} out of the load balancer, and revoke their access to backups and archives",

@@ -10,6 +10,7 @@ from keystead.admin.provision.admission import steps
 from keystead.admin.provision.admission.host_keys import HostKeys
 from keystead.admin.provision.admission.ssh import Ssh
 from keystead.admin.provision.setup.production_host import is_valid_host_or_operator_name
+from keystead.core.protocols.coordination import RotationStatus, SignedRotationCommand
 from keystead.errors import NotFoundError, OperatorError, UsageError
 from keystead.host.config.production import LINK_PORT
 
@@ -45,9 +46,16 @@ class RemoteHost(msgspec.Struct, frozen=True):
     def call(self, step: steps.Step, result: Any = None) -> Any:  # noqa: ANN401 - any type that msgspec decodes
         """Run a step on the host, and return its result, which must have this type; raises OperatorError."""
         try:
-            output = self.ssh.run(self.destination, "host", "step", __version__, stdin=msgspec.json.encode(step))
+            output = self.ssh.run(
+                self.destination,
+                "host",
+                "step",
+                __version__,
+                stdin=msgspec.json.encode(step),
+                timeout_seconds=step.timeout_seconds,
+            )
         except UsageError as error:
-            if not isinstance(step, steps.Describe):  # which always comes first
+            if not isinstance(step, steps.Describe | steps.IdentifyDomain):  # which come first
                 raise
             raise UsageError(error.problem, f"install Keystead {__version__} on that host") from None
         try:
@@ -56,6 +64,11 @@ class RemoteHost(msgspec.Struct, frozen=True):
             raise OperatorError(
                 f"{self.destination} did not answer like Keystead: {error}", "check --ssh and --remote-command"
             ) from None
+
+    def rotate(self, order: SignedRotationCommand | None) -> RotationStatus:
+        """Send a rotation command, if there is one, and return the status of the rotation."""
+        status: RotationStatus = self.call(steps.ControlRotation(order), RotationStatus)
+        return status
 
     def find_keys(self) -> HostKeys | None:
         """Return the host's public keys; None if it is not set up."""

@@ -1,4 +1,4 @@
-"""The steps of ``keystead host add`` and ``remove`` on a host. Each can be repeated.
+"""The steps that a command with ``--via`` runs on a host. Each can be repeated.
 
 ``keystead host step`` reads one step as JSON, and prints its result. Both ends must have the same version, so these
 messages are not a stable format.
@@ -12,14 +12,17 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import ClassVar, Final, TypeAlias
 
 import msgspec
 
 from keystead import __version__
 from keystead.admin.backup.settings.inheritance import wait_for_first_backup
-from keystead.admin.domain import installation, signing
+from keystead.admin.backup.settings.setup import BACKUP_TIMEOUT_SECONDS
+from keystead.admin.domain import installation, rotation, signing
+from keystead.admin.erasure import command as erasure
 from keystead.admin.provision.admission import host_keys, sealed_settings
+from keystead.admin.provision.admission.ssh import COMMAND_TIMEOUT_SECONDS
 from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.setup import join_hosts
@@ -29,17 +32,23 @@ from keystead.admin.status.health import query_health
 from keystead.backup.state.plan import read_backup_plan
 from keystead.bootstrap.runtime.service_config import parse_tcp_address
 from keystead.core.domain.change_request import ApprovedRequest
-from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError, UsageError
+from keystead.core.domain.installation import AcceptedDomainToken, TokenInstallationStage
+from keystead.core.protocols.coordination import RotationStatus, SignedRotationCommand
+from keystead.errors import ForbiddenError, PeerUnavailable, RepositoryError, UnreachableError, UsageError
 from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import production
+from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_lines
+from keystead.persistence.domain.domain_tokens import SqlTokenRepository
+from keystead.persistence.engines.engine import open_database_context
 from keystead.transport.clients import coordinator_client
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork, parse_socket_path
 
 CONNECT_TIMEOUT_SECONDS: Final = 30.0
 FAILOVER_TIMEOUT_SECONDS: Final = 120.0
+INSTALL_TIMEOUT_SECONDS: Final = 120.0
 START_TIMEOUT_SECONDS: Final = 300.0
 """Includes the time to clone the database."""
 _POLL_INTERVAL_SECONDS: Final = 0.5
@@ -48,7 +57,8 @@ _SYSTEM_ROOT: Final = Path("/")
 
 
 class _Step(msgspec.Struct, frozen=True, tag=True, forbid_unknown_fields=True):
-    pass
+    timeout_seconds: ClassVar[float | None] = COMMAND_TIMEOUT_SECONDS
+    """How long the operator's computer waits for the result."""
 
 
 class Describe(_Step, frozen=True):
@@ -59,11 +69,21 @@ class Describe(_Step, frozen=True):
         return host_keys.read_host_keys(root) if host_keys.is_set_up(root) else None
 
 
+class IdentifyDomain(_Step, frozen=True):
+    """Return the domain's ID. Unlike ``Describe``, this works on a host that has no link."""
+
+    def run(self, root: Path) -> str:
+        """Run the step."""
+        return host_keys.read_domain_state(prepend_root_directory(root, production.STATE_DIRECTORY)).domain.hex()
+
+
 class ReadDocuments(_Step, frozen=True):
     """Return the domain's public documents, once no change is being installed."""
 
     needs_members: bool
     """Whether all modules must be reachable. A change that waits for a lost module would block its removal."""
+    accepts_blocked_change: bool = False
+    """Whether a change may be pending while a module is unreachable, so that the command can start or remove it."""
 
     def run(self, root: Path) -> dict[str, bytes]:
         """Run the step."""
@@ -82,7 +102,8 @@ class ReadDocuments(_Step, frozen=True):
             status = asyncio.run(coordinator_client.fetch_status(UnixNetwork(), f"unix:{path}"))
         except PeerUnavailable as error:
             return f"the coordinator does not respond: {error}"
-        if status.in_flight is not None:
+        is_blocked = not all(module.reachable for module in status.modules)
+        if status.in_flight is not None and not (is_blocked and self.accepts_blocked_change):
             return f"version {status.in_flight} of the domain is still being installed"
         domain = host_keys.read_domain_state(state)
         if domain.version < status.version:
@@ -94,6 +115,47 @@ class ReadDocuments(_Step, frozen=True):
         return ""
 
 
+class ReadPendingToken(_Step, frozen=True):
+    """Return the token that is being installed, if any. Only the database has it for every host."""
+
+    def run(self, root: Path) -> AcceptedDomainToken | None:
+        """Run the step."""
+        try:
+            tokens = asyncio.run(self._read_tokens(prepend_root_directory(root, production.STATE_DIRECTORY)))
+        except RepositoryError as error:
+            raise UnreachableError(f"cannot read the database: {error}", f"run {format_command('status')}") from None
+        return next((token for token in tokens if token.stage is not TokenInstallationStage.INSTALLED), None)
+
+    async def _read_tokens(self, state: Path) -> list[AcceptedDomainToken]:
+        async with open_database_context(locate_repository(state)) as database:
+            return await SqlTokenRepository(database).list_accepted_domain_tokens()
+
+
+class ControlRotation(_Step, frozen=True):
+    """Pass on an operator's command, if there is one, and return the status of the rotation."""
+
+    order: SignedRotationCommand | None
+
+    def run(self, root: Path) -> RotationStatus:
+        """Run the step."""
+        return rotation.exchange_with_coordinator(prepend_root_directory(root, production.STATE_DIRECTORY), self.order)
+
+
+class FinishErasures(_Step, frozen=True):
+    """Continue ``keystead shred finish`` up to the next drop that is not approved."""
+
+    timeout_seconds: ClassVar[float | None] = None  # a quorum chooses the retirement period
+    receipts: dict[str, bytes]
+    """Those that the operator has, by key ID."""
+    approved: ApprovedRequest | None
+    wait: bool
+
+    def run(self, root: Path) -> erasure.RemoteResult:
+        """Run the step."""
+        state = prepend_root_directory(root, production.STATE_DIRECTORY)
+        return erasure.continue_for_remote_operator(state, self.receipts, self.approved, wait=self.wait)
+
+
 class Install(_Step, frozen=True):
     """Install a change that a quorum has signed."""
 
@@ -103,7 +165,15 @@ class Install(_Step, frozen=True):
         """Run the step."""
         state = prepend_root_directory(root, production.STATE_DIRECTORY)
         submitter = signing.load_submitter_key(state, None)
-        installation.install_approved_request(state, self.approved, submitter, None, as_json=False)
+        try:
+            installation.install_approved_request(
+                state, self.approved, submitter, None, as_json=False, timeout_seconds=INSTALL_TIMEOUT_SECONDS
+            )
+        except TimeoutError:
+            raise UnreachableError(
+                "the change is still waiting for a module",
+                f"{format_command('domain', 'status')} shows which. Once its host is up, repeat your command",
+            ) from None
 
 
 class Invite(_Step, frozen=True):
@@ -233,6 +303,8 @@ class WaitUntilServing(_Step, frozen=True):
 class BackUp(_Step, frozen=True):
     """Wait for a full backup, if the host takes backups. Its stream of changes cannot be restored without one."""
 
+    timeout_seconds: ClassVar[float | None] = BACKUP_TIMEOUT_SECONDS + COMMAND_TIMEOUT_SECONDS
+
     def run(self, root: Path) -> None:
         """Run the step."""
         if root == _SYSTEM_ROOT and read_backup_plan(production.STATE_DIRECTORY) is not None:
@@ -241,7 +313,11 @@ class BackUp(_Step, frozen=True):
 
 Step: TypeAlias = (
     Describe
+    | IdentifyDomain
     | ReadDocuments
+    | ReadPendingToken
+    | ControlRotation
+    | FinishErasures
     | Install
     | Invite
     | StartModules

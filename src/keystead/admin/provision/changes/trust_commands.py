@@ -167,11 +167,12 @@ def _ask_hosts(targets: Targets, *words: str, stdin: str = "") -> list[TrustRepo
     reports = []
     for destination in targets.destinations:
         output = targets.ssh.run(destination, "host", "trust", *words, "--json", stdin=stdin.encode())
+        start = max(output.rfind(b'{\n  "'), 0)  # of the outermost object, after whatever a login script printed
         try:
-            reports.append(msgspec.json.decode(output, type=TrustReport))
+            reports.append(msgspec.json.decode(output[start:], type=TrustReport))
         except msgspec.DecodeError as error:
             raise OperatorError(
-                f"cannot read the response of {destination}: {error}", "check that its login scripts print nothing"
+                f"cannot read the response of {destination}: {error}", "check --ssh and --remote-command"
             ) from None
     return reports
 

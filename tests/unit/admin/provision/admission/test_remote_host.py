@@ -41,6 +41,7 @@ def test_a_destination_cannot_be_an_option_of_ssh() -> None:
     ("script", "error", "words"),
     [
         ("echo Permission denied. >&2; exit 255", UnreachableError, "to b failed: Permission denied;"),
+        ("echo Banner >&2; echo sudo: a password is required >&2; exit 1", ForbiddenError, "^b: sudo: .*NOPASSWD"),
         ("exit 127", NotFoundError, "--remote-command"),
         ("echo No such command >&2; exit 2", UsageError, "install Keystead"),
         (r"printf 'keystead: no\n  wait\n' >&2; exit 3", ForbiddenError, "b: no; on that host: wait"),
@@ -54,5 +55,21 @@ def test_a_failure_names_the_host_and_the_remedy(script: str, error: type[Except
 
 
 def test_a_host_cannot_control_the_operators_terminal(capsys: pytest.CaptureFixture[str]) -> None:
-    make_ssh(r"printf '\033[2J' >&2").run("b")
+    make_ssh(r"printf 'keystead: \033[2J' >&2").run("b")
     assert "\x1b" not in capsys.readouterr().err
+
+
+def test_a_silent_host_is_given_up() -> None:
+    with pytest.raises(UnreachableError, match="has not finished"):
+        make_ssh("exec sleep 600").run("b", timeout_seconds=0.01)
+
+
+def test_messages_appear_while_the_command_runs_and_banners_never(tmp_path, monkeypatch) -> None:
+    shown = tmp_path / "shown"
+    monkeypatch.setattr("keystead.admin.provision.admission.ssh.PROGRESS_INTERVAL_SECONDS", 0.01)
+    script = f"echo Banner >&2; echo keystead: working >&2; until grep -q working {shown}; do sleep 0.01; done"
+    with shown.open("w") as file, monkeypatch.context() as patch:
+        patch.setattr("sys.stderr", file)
+        make_ssh(script).run("b")
+    assert [shown.read_text().count(text) for text in ("Banner", "working")] == [0, 1]
+    assert "still waiting for b" in shown.read_text()
