@@ -247,6 +247,8 @@ def show_audit_records(
     if terminal.stream_lines(map(format_entry, search.iter_entries())):
         require_intact_trails(trails)
         search.explain_missing_records(archive)
+        if not (archive or directories):
+            _warn_of_restore(data, audit_filter.since)
         search.explain_codes()
         if options.access_key:
             search.explain_access_keys()
@@ -254,6 +256,13 @@ def show_audit_records(
             for region, directory in _find_other_regions(data).items():
                 terminal.print_message(f"this host's trails of {region} were not searched; use --data {directory}")
     return terminal.ExitStatus.DONE
+
+
+def _warn_of_restore(data: Path, since: int) -> None:
+    with suppress(OSError):  # the user may be able to read only the trails
+        time = read_restore_point(data_directory.find_shared_services_directory(data)).time
+        if time > since:
+            terminal.print_message(f"this host was restored at {format_time(time)}; for earlier records, add --archive")
 
 
 def _choose_line_format(data: Path, *, as_json: bool) -> Callable[[AuditEntry], str]:
@@ -597,8 +606,8 @@ def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collectio
     """Return the IDs of the modules or services that may have signed the audit trail with this name.
 
     An authentication service's trail may be signed by any past or present authentication service. A module's trail may
-    be signed by any module that ever had this name. For an unknown name, all past and present modules and
-    authentication services are accepted.
+    be signed by any module that ever had this name, alone or after that of a host. For an unknown name, all past and
+    present modules and authentication services are accepted.
     """
     services: set[Author] = {
         party.id for state in states for party in state.operators if Permission.VOUCH in party.permissions
@@ -606,7 +615,10 @@ def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collectio
     if name.startswith(service_names.AUTHENTICATION_SERVICE):
         return services
     members = [member for state in states for member in state.members]
-    return {party.id for party in members if party.name == name} or services.union([party.id for party in members])
+    if all(party.name != name for party in members):
+        return services.union([party.id for party in members])
+    # Every host has a directory module-1, but only the first host's member can have that name.
+    return {party.id for party in members if party.name == name or party.name.endswith(f"-{name}")}
 
 
 def _format_summary(trail: StoredTrail) -> Iterator[str]:

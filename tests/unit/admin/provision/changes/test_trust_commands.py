@@ -17,7 +17,12 @@ from tests.unit.admin.provision.changes.tls_hosts import ALL, TlsHost
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 # Stands in for ssh. A destination is the root directory of a host.
-OPTIONS = ["--ssh", """sh -c 'eval "$1 --root $0"'""", "--remote-command", f"{sys.executable} -m keystead"]
+OPTIONS = [
+    "--ssh",
+    """sh -c 'echo Welcome; eval "$1 --root $0"'""",
+    "--remote-command",
+    f"{sys.executable} -m keystead",
+]
 
 
 @pytest.fixture
