@@ -108,7 +108,9 @@ def block_domain_with_a_rotation(host: Host) -> list[str]:
     return re.findall("keystead host (remove .*?) --via", str(read_status_json(host.state)["problems"]))[0].split()
 
 
-def test_an_erasure_is_finished_with_keys_that_are_not_on_the_host(hosts: list[Host]) -> None:
+def test_an_erasure_is_finished_with_keys_that_are_not_on_the_host(
+    hosts: list[Host], monkeypatch: pytest.MonkeyPatch
+) -> None:
     host, folder = hosts[0], hosts[0].root.parent
     report = host.provision("init", "--operator-key", str(folder / "ada"), "--operator-key", str(folder / "ben"))
     file = host.configuration / "coordinator.toml"
@@ -116,11 +118,14 @@ def test_an_erasure_is_finished_with_keys_that_are_not_on_the_host(hosts: list[H
     host.start()
     client = host.create_client(report)
     key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
+    monkeypatch.setenv("AWS_ENDPOINT_URL_KMS", client.meta.endpoint_url)
+    for name in ("access_key_id", "secret_access_key", "region"):
+        monkeypatch.setenv(f"AWS_{name.upper()}", report[name])
     data = ("--data", str(host.state))
     signers = [f"--sign-with={folder / name}" for name in ("ada", "ben")]
     for words in (
-        ("key", "allow", key, "shred", *data),
-        ("key", "shred", key, "--yes", *data),
+        ("key", "allow", key, "shred"),
+        ("key", "shred", key, "--yes"),
         ("domain", "request", *data, *signers, "change-parameters", "--retirement", "1s"),
     ):
         result = run_keystead_command(*words)
