@@ -262,8 +262,8 @@ _EVENT_MISTAKES = {
     ),
     "other accounts see the caller's access key": Mistake(
         "core/audit/accounts.py",
-        "blocks.PARAMETERS_CONTEXT_KEY}",
-        'blocks.PARAMETERS_CONTEXT_KEY, "access-key"}',
+        "blocks.PARAMETERS_CONTEXT_KEY,",
+        'blocks.PARAMETERS_CONTEXT_KEY, "access-key",',
         "unit/services/event_reader/whole/test_access_keys.py",
     ),
 }
