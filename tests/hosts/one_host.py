@@ -1,5 +1,7 @@
 """Creates a domain on one host with the command of ``systemd.md``, and adds a module to it."""
 
+import re
+
 from tests.acceptance.production_hosts import retry_until_success
 from tests.hosts import pages
 from tests.hosts.joining import approve, wait_for_status
@@ -24,16 +26,17 @@ def read_domain_id(host: Machine) -> str:
     return host.run("cat /var/lib/keystead/module-1/pin")
 
 
-def add_module(site: Site, host: Machine, settings: str = "", starting: str = "") -> None:
-    """Add a third module, optionally with additional configuration lines and another start command."""
-    adding = pages.read_commands("add-and-remove-modules.md", "With systemd or another service manager")
-    *preparing, identifying, request = [one for one in adding if "link" not in one]
-    start = next(place for place, one in enumerate(preparing) if one.startswith("systemctl"))
-    site.type_command(host, "\n".join(preparing[:start]))
-    for line in settings.splitlines():
-        host.run(f"sed -i '/^{line.split()[0]} = /d' /etc/keystead/module-3.toml")
-    host.prepend("/etc/keystead/module-3.toml", settings)
-    site.type_command(host, "\n".join([preparing[0], starting or preparing[start], *preparing[start + 1 :]]))
-    retry_until_success(lambda: site.type_command(host, identifying))
-    approve(site, host, request, OPERATOR_KEYS)
+def start_module(host: Machine, command: str = "") -> str:
+    """Start another module, and return the command that requests its addition with the fingerprint from its log."""
+    command = command or pages.read_commands("add-and-remove-modules.md", "With systemd or another service manager")[0]
+    printed = host.try_run(command).stdout
+    advice = re.search(r"(journalctl -u \S+), .* --fingerprint (\S+)", printed)
+    assert advice, printed
+    retry_until_success(lambda: host.run(f"{advice[1]} | grep -F {advice[2]}"))
+    return f"{command} --fingerprint {advice[2]}"
+
+
+def add_module(site: Site, host: Machine, command: str = "") -> None:
+    """Add a third module, optionally with another command than the guide's."""
+    approve(site, host, start_module(host, command), OPERATOR_KEYS)
     wait_for_status(host, "3, 3 of them live")

@@ -121,14 +121,8 @@ def test_a_host_is_set_up_with_hsms_and_gets_another_one(site: Site) -> None:
     site.add_serving_host(host)
     old = Ciphertext(site, Origin="AWS_CLOUDHSM", CustomKeyStoreId="hsm")
 
-    making, of_module = pages.read_blocks(HSM_PAGE, "Add a module with an HSM under systemd")
-    example = host.read(f"{images.CHECKOUT}/deploy/systemd/configuration/device-1.toml").decode()
-    host.write("/etc/keystead/device-3.toml", "domain_keys = true\n" + example.replace("device-1", "device-3"))
-    site.type_command(host, making)
-    host.write("/var/lib/keystead/device-3/domain", host.read("/var/lib/keystead/module-1/pin"))
-    add_module(
-        site, host, of_module, pages.find_inline_code(HSM_PAGE, "Add a module with an HSM under systemd", "systemctl")
-    )
+    host.run("cp first.toml third.toml")
+    add_module(site, host, *pages.read_commands(HSM_PAGE, "Add a module with an HSM under systemd"))
     assert site.type_command(host, "keystead domain show").count("slot pkcs11 with domain keys") == 3
     host.lose_power()
     host.boot()
@@ -140,7 +134,7 @@ def test_a_module_stores_its_root_secret_in_the_memory_of_other_modules(site: Si
     host = set_up_host(site)
     old = Ciphertext(site)
     page = ("keep-root-secrets-in-memory.md", "With systemd or another service manager")
-    add_module(site, host, *pages.read_blocks(*page), pages.find_inline_code(*page, "systemctl"))
+    add_module(site, host, *pages.read_commands(*page))
     assert "module-3  active  slot memory" in site.type_command(host, "keystead domain show")
     wait_until(lambda: "root secret kept" in host.run("journalctl -u keystead-module@3"))
     host.run("systemctl restart keystead-module@3")
@@ -172,7 +166,7 @@ def test_a_host_gets_a_key_store_service(site: Site) -> None:
     old.require_decrypted()
 
 
-def test_status_names_key_stores_that_continuous_backups_miss_until_they_are_in_the_database(site: Site) -> None:
+def test_key_stores_that_are_added_later_are_in_continuous_backups(site: Site) -> None:
     site.share_directories("/mnt/backup", "/mnt/archive")
     host = own_database.create_machine(site, "host-a")
     init, setup = pages.read_commands("production.md", "3. Set up the host")
@@ -180,10 +174,6 @@ def test_status_names_key_stores_that_continuous_backups_miss_until_they_are_in_
     site.add_serving_host(host)
     add_key_store_service(site, host)
     old = make_hsm_ciphertext(site)
-    assert "continuous backups miss" in host.try_run("keystead status --check").stdout
-
-    setting = host.run("grep '^register =' /etc/keystead/authentication.toml")
-    host.prepend("/etc/keystead/keystores.toml", setting.replace("authentication", "keystores"))
     host.run("systemctl restart keystead-keystores")
     old.require_decrypted()
     assert "continuous backups miss" not in host.try_run("keystead status --check").stdout
@@ -206,6 +196,7 @@ def test_the_key_store_service_of_another_host_takes_over(site: Site) -> None:
         host.run("""sed -i '/^key_stores = /s|]|, "/etc/keystead/other.pub"]|' /etc/keystead/module-*.toml""")
         passwords = "/var/lib/keystead/keystores/pgpass"
         host.write(passwords, "*:*:*:keystead_key_stores:of key stores\n", 0o600, "keystead-keystores")
+        host.run("sed -i '/^register = /d' /etc/keystead/keystores.toml")
         host.prepend(
             "/etc/keystead/keystores.toml",
             f'register = "{site.format_database_url("keystead_key_stores")}&passfile={passwords}"',

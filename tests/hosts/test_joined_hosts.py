@@ -8,7 +8,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.hosts import joining, pages
 from tests.hosts.joining import approve, find_printed_command, wait_for_status
-from tests.hosts.one_host import read_domain_id
+from tests.hosts.one_host import read_domain_id, start_module
 from tests.hosts.pages import substitute
 from tests.hosts.site import BALANCER, Ciphertext, Site
 
@@ -65,14 +65,9 @@ def test_a_host_joins_with_the_commands_that_are_printed_and_gets_another_module
     site.add_serving_host(second)
     old.require_decrypted()
 
-    *starting, identifying, request = pages.read_commands(
-        "add-and-remove-modules.md", "With systemd or another service manager"
-    )
-    site.type_command(second, substitute("\n".join(starting), {'"module-2", ': ""}))
-    retry_until_success(lambda: site.type_command(second, identifying))
     for name in ("ada", "cy"):
         first.copy(name, second)
-    approve(site, second, substitute(request, {"add-module ": "add-module host-b-"}))
+    approve(site, second, start_module(second))
     wait_for_status(first, "4, 4 of them live")
     old.require_decrypted()
 

@@ -7,6 +7,7 @@ import typer
 
 from keystead.cli import host
 from keystead.cli.host import AuditKeep, IdentityTlsCert, IdentityTlsKey, RootOption
+from keystead.cli.ignored_options import list_given_options
 from keystead.cli.options import DEFAULT_REQUEST_LIFETIME, ExpiresOption, JsonOption, OutputOption, SignWithOption
 from keystead.host import service_names
 from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
@@ -45,6 +46,7 @@ def add_storage_service(
 
 @app.command("identity")
 def add_identity_service(
+    context: typer.Context,
     *,
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
@@ -64,12 +66,14 @@ def add_identity_service(
         root=root,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
+        given=list_given_options(context),
     )
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
 @app.command("kmip")
 def add_kmip_service(  # noqa: PLR0913, options of a command
+    context: typer.Context,
     *,
     kmip_port: host.KmipPort = None,
     kmip_tls_name: host.KmipTlsName = None,
@@ -87,7 +91,8 @@ def add_kmip_service(  # noqa: PLR0913, options of a command
 
     settings = host.parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=True)
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
-    service = ServiceOptions(service_name=service_names.KMIP_SERVICE, root=root, kmip=settings)
+    given = list_given_options(context)
+    service = ServiceOptions(service_name=service_names.KMIP_SERVICE, root=root, kmip=settings, given=given)
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
@@ -96,9 +101,8 @@ def add_audit_event_reader(*, root: RootOption = Path("/"), as_json: JsonOption 
     """Add the event reader, so that accounts can look up who used their keys. Restarts the modules one at a time."""
     from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
-    raise typer.Exit(
-        add_service(ServiceOptions(service_name=service_names.EVENT_READER_SERVICE, root=root), None, as_json=as_json)
-    )
+    service = ServiceOptions(service_name=service_names.EVENT_READER_SERVICE, root=root, events=True)
+    raise typer.Exit(add_service(service, None, as_json=as_json))
 
 
 @app.command("fetcher")
@@ -122,6 +126,7 @@ def add_issuer_key_fetcher(
 
 @app.command("audit")
 def add_audit_archiver(
+    context: typer.Context,
     *,
     audit_archive: Annotated[
         list[str],
@@ -142,6 +147,7 @@ def add_audit_archiver(
         root=root,
         audit_archives=tuple(audit_archive),
         audit_keep=audit_keep,
+        given=list_given_options(context),
     )
     raise typer.Exit(add_service(service, None, as_json=as_json))
 

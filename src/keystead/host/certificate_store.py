@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from keystead.core.key_text import normalize_key
 from keystead.errors import ForbiddenError, OperatorError
-from keystead.host.config import production, toml_io
-from keystead.host.config.service_table import SERVICES, TLS_KEY_FILE
+from keystead.host.config import production
+from keystead.host.config.service_table import TLS_KEY_FILE
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
 from keystead.host.small_files import read_certificate_file
@@ -69,8 +69,7 @@ class Certificates(msgspec.Struct, frozen=True):
 def read_servers(root: Path) -> dict[str, Any]:
     """Return the configurations of the host's services that clients connect to; raises OperatorError."""
     directory = _locate(root, production.CONFIGURATION_DIRECTORY)
-    files = {service: directory / f"{service}.toml" for service in (*HTTPS_SERVICES, KMIP_SERVICE)}
-    return {service: toml_io.load(file, SERVICES[service].schema) for service, file in files.items() if file.exists()}
+    return production.load_configurations(directory, (*HTTPS_SERVICES, KMIP_SERVICE))
 
 
 def uses_generated_files(service: str, server: Any) -> bool:  # noqa: ANN401 - of any server

@@ -12,6 +12,9 @@ from msgspec import structs
 from keystead import errors
 from keystead.admin.domain import changes, documents, peers
 from keystead.admin.domain.requests import RequestOptions, create_request_to_add_module, request_change
+from keystead.admin.provision.changes.add_module import start_module
+from keystead.admin.provision.layouts.systemd_units import format_unit_name
+from keystead.admin.provision.setup.production_host import lock_state_directory
 from keystead.core.domain.change_request import RemoveMember
 from keystead.core.domain.state import DomainState, MemberRole, compute_module_fingerprint
 from keystead.core.protocols.module_session.messages import (
@@ -21,7 +24,7 @@ from keystead.core.protocols.module_session.messages import (
     expect_response,
 )
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
-from keystead.host.config import schema, supervised
+from keystead.host.config import production, schema, supervised
 from keystead.host.config.module_schema import ROOT_SECRET_ID_BYTES, ROOT_SECRET_ID_FILE
 from keystead.host.service_names import (
     choose_new_module_name,
@@ -60,7 +63,25 @@ def add_module(
     )
     source, options = _make_paths_absolute(data, options)
     state = documents.read_domain(source).state
-    _chdir_to_data_directory(source.data)
+    directory = production.find_configuration_directory(data)
+    if directory is not None and endpoint.is_production_directory(data):
+        with lock_state_directory(source.data):
+            name, member = start_module(directory.parents[1], state, root_slot, hardware)
+        address, log = production.format_socket_address(name), f"journalctl -u {format_unit_name(name)}"
+    else:
+        name = member = _start_supervised_module(source.data, state, root_slot, hardware)
+        address, log = format_socket_address(name), str(_get_log_path(name))
+    actual_fingerprint = asyncio.run(_wait_for_fingerprint(name, address, log))
+    print_message(f"{name} is running; its fingerprint is {actual_fingerprint}")
+    _confirm_fingerprint(name, actual_fingerprint, fingerprint, log)
+    confirmed_options = structs.replace(options, fingerprints=(actual_fingerprint,))
+    return create_request_to_add_module(source, member, address, MemberRole.ACTIVE, confirmed_options)
+
+
+def _start_supervised_module(
+    data: Path, state: DomainState, root_slot: str | None, hardware: schema.HardwareSecurityModule | None
+) -> str:
+    _chdir_to_data_directory(data)
     name = _choose_module_name(state)
     system.HostDisk(locate_domain_id_file_of_module(name).parent).write(
         locate_domain_id_file_of_module(name).name, state.domain.hex().encode()
@@ -77,11 +98,7 @@ def add_module(
             "omit --root-slot and --device, or remove the module first: "
             f"{format_command('module', 'remove', name, data=data)}",
         )
-    actual_fingerprint = asyncio.run(_wait_for_fingerprint(name))
-    print_message(f"{name} is running; its fingerprint is {actual_fingerprint}")
-    _confirm_fingerprint(name, actual_fingerprint, fingerprint)
-    confirmed_options = structs.replace(options, fingerprints=(actual_fingerprint,))
-    return create_request_to_add_module(source, name, format_socket_address(name), MemberRole.ACTIVE, confirmed_options)
+    return name
 
 
 def remove_module(data: Path, name: str, options: RequestOptions) -> int:
@@ -148,21 +165,19 @@ def _is_member(state: DomainState, name: str) -> bool:
     return any(member.name == name for member in state.members)
 
 
-async def _wait_for_fingerprint(name: str) -> str:
+async def _wait_for_fingerprint(name: str, address: str, log: str) -> str:
     """Wait until a module responds, and return its fingerprint."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + MODULE_START_TIMEOUT_SECONDS
     while True:
         try:
-            return await asyncio.to_thread(fetch_fingerprint, format_socket_address(name))
+            return await asyncio.to_thread(fetch_fingerprint, address)
         except errors.OperatorError:
             if (problem := _read_device_error(name)) is not None:
                 raise errors.OperatorError(f"{name} is waiting for its HSM: {problem}", _RETRY_ADVICE) from None
             if loop.time() > deadline:
                 raise errors.UnreachableError(
-                    f"{name} does not respond",
-                    f"check that keystead up is running, and read {_get_log_path(name)}; "
-                    "then run the same command again",
+                    f"{name} does not respond", f"check that Keystead is running, and read {log}; {_RETRY_ADVICE}"
                 ) from None
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
@@ -181,10 +196,10 @@ def _get_log_path(name: str) -> Path:
     return (data_directory.LOG_DIRECTORY / f"{name}.log").absolute()
 
 
-def _confirm_fingerprint(name: str, actual: str, expected: str | None) -> None:
+def _confirm_fingerprint(name: str, actual: str, expected: str | None, log: str) -> None:
     """Compare the fingerprint with ``expected``, or else ask the user to confirm it; raises OperatorError."""
-    advice = f"compare it with the one in {_get_log_path(name)}, and run the same command again"
-    if expected is None and (confirmed := confirm(f"Is that the fingerprint in {_get_log_path(name)}?")) is not None:
+    advice = f"compare it with the one in {log}, and run the same command again"
+    if expected is None and (confirmed := confirm(f"Is that the fingerprint in {log}?")) is not None:
         expected = actual if confirmed else ""
     if expected is None:
         raise errors.OperatorError("the fingerprint was not confirmed", f"{advice} with --fingerprint {actual}")

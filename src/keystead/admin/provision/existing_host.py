@@ -6,13 +6,10 @@ from typing import Any
 
 from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.errors import NotFoundError
-from keystead.host import service_names
-from keystead.host.config import production, schema
-from keystead.host.config.module_schema import ModuleConfiguration
-from keystead.host.config.service_table import SINGLE_INSTANCE_SERVICES
-from keystead.host.config.toml_io import load
+from keystead.errors import ForbiddenError, NotFoundError
+from keystead.host.config import production
 from keystead.host.data_directory import DataDirectory
+from keystead.host.service_names import FRONT_END_SERVICE
 from keystead.host.state_volume import require_state_volume
 
 
@@ -20,7 +17,7 @@ def find_state_directory(root: Path) -> Path:
     """Return the data directory of the production host under ``root``; raises NotFoundError if there is none."""
     require_state_volume(root)
     state = prepend_root_directory(root, production.STATE_DIRECTORY)
-    front_end = _locate_configuration(root, service_names.FRONT_END_SERVICE)
+    front_end = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY / f"{FRONT_END_SERVICE}.toml")
     if DataDirectory(state).read_installation() is None or not front_end.exists():
         raise NotFoundError(
             f"there is no production host in {root}",
@@ -31,21 +28,9 @@ def find_state_directory(root: Path) -> Path:
 
 def read_configurations(root: Path) -> Mapping[str, Any]:
     """Return the configuration of each of the host's services, by name; raises OperatorError."""
-    types = {
-        service.name: service.schema
-        for service in SINGLE_INSTANCE_SERVICES
-        if service.name != service_names.DATABASE_AGENT_SERVICE
-    }
-    modules = service_names.read_module_list(prepend_root_directory(root, production.STATE_DIRECTORY))
-    types |= dict.fromkeys(modules, ModuleConfiguration)
-    paths = {name: _locate_configuration(root, name) for name in types}
-    return {name: load(path, types[name]) for name, path in paths.items() if path.exists()}
-
-
-def read_hsm_configurations(root: Path) -> list[schema.HardwareSecurityModule]:
-    """Return the hardware security modules that the host uses; raises OperatorError."""
-    files = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY).glob("device-*.toml")
-    return [load(file, schema.DeviceConfiguration) for file in files]
+    directory = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY)
+    services = production.list_configurable_services(prepend_root_directory(root, production.STATE_DIRECTORY))
+    return production.load_configurations(directory, services)
 
 
 def is_in_containers(root: Path) -> bool:
@@ -53,5 +38,7 @@ def is_in_containers(root: Path) -> bool:
     return root == Path("/") and not systemd_units.are_units_installed()
 
 
-def _locate_configuration(root: Path, service: str) -> Path:
-    return prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service}.toml"
+def require_units(root: Path) -> None:
+    """Raise ForbiddenError in a container, where a command cannot start another service."""
+    if is_in_containers(root):
+        raise ForbiddenError("this host has no systemd units", "for containers, follow docs/how-to/containers.md")

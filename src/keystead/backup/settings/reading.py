@@ -18,6 +18,8 @@ from keystead.errors import FormatError, NotFoundError, OperatorError
 from keystead.host import service_names as names
 from keystead.host.certificate_store import read_certificates, uses_generated_files
 from keystead.host.config import production, shared_fields
+from keystead.host.config.reconfigure import find_edits
+from keystead.host.config.toml_io import read_fields
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.endpoint import read_endpoint_file
 from keystead.host.safe_paths import read_regular_file, require_trusted_link
@@ -30,11 +32,18 @@ from keystead.primitives.certificates import extract_certificates
 def read_settings(root: Path) -> InstallationSettings:
     """Return the settings of the host below a directory; raises OperatorError, OSError."""
     data = _locate(root, production.STATE_DIRECTORY)
-    configurations = shared_fields.load_configurations(_locate(root, production.CONFIGURATION_DIRECTORY))
-    if names.FRONT_END_SERVICE not in configurations:
+    directory = _locate(root, production.CONFIGURATION_DIRECTORY)
+    current = production.load_configurations(directory, production.list_configurable_services(data))
+    if names.FRONT_END_SERVICE not in current:
         raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
+    configurations, edits = shared_fields.select_configurations(current), find_edits(current)
     host = configurations[names.FRONT_END_SERVICE].host
     services = {name: _read_service(root, name, configuration, host) for name, configuration in configurations.items()}
+    if not _has_service_users(root):  # in a container, the exporter listens on all addresses without any edit
+        edits.get(names.METRICS_SERVICE, {}).pop("host", None)
+    for name, fields in shared_fields.RESTORED_FIELDS.items():
+        if restored := {field: edits[name].pop(field) for field in fields if field in edits.get(name, ())}:
+            services[name] = ServiceSettings(restored)
     plan = read_backup_plan(data)
     return InstallationSettings(
         name=urlsplit(read_endpoint_file(data).url).hostname or "",
@@ -44,7 +53,7 @@ def read_settings(root: Path) -> InstallationSettings:
         # With the bucket's credentials, the finder of one backup could fetch all later changes.
         backups=None if plan is None else replace(plan, s3=None),
         recovery_key_fingerprints=recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints,
-        left_out=tuple(_list_left_out(root, configurations, services)),
+        left_out=(*_list_left_out(root, configurations, services), *_list_local_edits(edits, configurations)),
     )
 
 
@@ -115,10 +124,21 @@ def _list_left_out(
         for field, paths in list_operator_files(name, configuration).items():
             if field not in services[name].files:
                 yield f"{field} of the {name} service, which could not be read from {', '.join(paths)}"
-        if getattr(configuration, "bearer_token_files", None):
-            yield f"bearer_token_files of the {name} service"
     if _locate(root, production.KEY_STORE_BACKENDS_FILE).exists():
         yield f"the key store service, which needs the libraries in {production.KEY_STORE_BACKENDS_FILE}"
+
+
+def _list_local_edits(edits: Mapping[str, Any], configurations: Mapping[str, Any]) -> Iterator[str]:
+    for name, fields in edits.items():
+        service = name.partition("-")[0]
+        carried = {"host", *shared_fields.SHARED_FIELDS.get(service, ()), *value.FILE_FIELDS.get(service, ())}
+        source = read_fields(configurations[service]) if service in configurations else {}
+        if local := [field for field in fields if field not in carried or fields[field] != source.get(field)]:
+            yield f"{', '.join(local)} in {name}.toml"
+
+
+def _has_service_users(root: Path) -> bool:
+    return (root / "etc/passwd").exists() and "keystead-metrics" in production.read_unix_accounts(root).users
 
 
 def _locate(root: Path, path: Path | str) -> Path:

@@ -7,7 +7,7 @@ only its own files.
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from pathlib import Path
-from typing import Final, Literal
+from typing import Any, Final, Literal
 from urllib.parse import urlsplit
 
 import msgspec
@@ -17,6 +17,7 @@ from keystead.errors import NotFoundError
 from keystead.host import builtin_database, service_names
 from keystead.host.config import schema, service_table
 from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, HostSettings
+from keystead.host.config.toml_io import load
 
 CONFIGURATION_DIRECTORY: Final = Path("/etc/keystead")
 HOSTS_FILE: Final = CONFIGURATION_DIRECTORY / "hosts.toml"
@@ -40,7 +41,8 @@ HSM_PIN_FILE: Final = "pin"
 DOMAIN_ID_FILE_OF_HSM_SERVICE: Final = "domain"
 """File with the domain ID, in the directory of a device service."""
 CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "tls.pem"
-CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.FRONT_END_SERVICE / "tls.key"
+FRONT_END_DIRECTORY: Final = STATE_DIRECTORY / service_names.FRONT_END_SERVICE
+CERTIFICATE_KEY_FILE: Final = FRONT_END_DIRECTORY / "tls.key"
 STORAGE_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.STORAGE_SERVICE / CERTIFICATE_KEY_FILE.name
 TRUST_FILE: Final = CONFIGURATION_DIRECTORY / "trust.pem"
 """The certificates that clients must trust to reach every service of every host."""
@@ -232,9 +234,10 @@ class ProductionSettings(HostSettings, frozen=True, kw_only=True):
         """Return the SQLite path or PostgreSQL URL with which a service opens the key database."""
         if self.database is None:
             return str(SQLITE_FILE)
-        return add_credentials_to_url(
-            self.database, STATE_DIRECTORY / service_name if self.has_database_credentials else None
-        )
+        directory = STATE_DIRECTORY / service_name
+        # An existing host's URL is that of its front end, whose credential files no other service can read.
+        url = self.database.replace(f"={FRONT_END_DIRECTORY}/", f"={directory}/")
+        return add_credentials_to_url(url, directory if self.has_database_credentials else None)
 
 
 def find_configuration_directory(data: Path) -> Path | None:
@@ -245,6 +248,19 @@ def find_configuration_directory(data: Path) -> Path | None:
         if path_parts[-len(state) :] == state
         else None
     )
+
+
+def load_configurations(directory: Path, services: Iterable[str]) -> dict[str, Any]:
+    """Return the configurations of those of the services that have one; raises OperatorError."""
+    files = {name: directory / f"{name}.toml" for name in services}
+    return {name: load(file, SERVICES[name.partition("-")[0]].schema) for name, file in files.items() if file.exists()}
+
+
+def list_configurable_services(state: Path) -> list[str]:
+    """Return the services that ``build_configurations`` can configure on the host with this data directory."""
+    modules = service_names.read_module_list(state)
+    single = [entry.name for entry in SINGLE_INSTANCE_SERVICES if entry.name != service_names.DATABASE_AGENT_SERVICE]
+    return [*single, *map(service_names.format_device_service_name, modules), *modules]
 
 
 def add_credentials_to_url(url: str, directory: Path | None) -> str:
@@ -341,8 +357,9 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
         )
     if choices.key_stores:
         authentication = format_socket_address(service_names.AUTHENTICATION_SERVICE)
+        registry_url = "" if choices.database is None else choices.locate_repository(service_names.KEY_STORE_SERVICE)
         by_name[service_names.KEY_STORE_SERVICE] = service_table.configure_key_stores(
-            choices, choices.key_stores, region, "", paths, authentication
+            choices, choices.key_stores, region, registry_url, paths, authentication
         )
     enabled = [service for service in SINGLE_INSTANCE_SERVICES if service.is_enabled(choices)]
     by_name |= {
@@ -375,8 +392,9 @@ def _derive_storage_service_settings(choices: ProductionSettings) -> ProductionS
     """Return the settings for the storage service, which has its own port and cannot read the front end's files."""
     if choices.tls_cert == CERTIFICATE_FILE:
         choices = replace(choices, tls_cert=locate_public_certificate(service_names.STORAGE_SERVICE))
-    key = STORAGE_CERTIFICATE_KEY_FILE if choices.tls_key == CERTIFICATE_KEY_FILE else choices.tls_key
-    return replace(choices, port=STORAGE_PORT, tls_key=key)
+    if choices.tls_key and choices.tls_key.parent == FRONT_END_DIRECTORY:
+        choices = replace(choices, tls_key=STORAGE_CERTIFICATE_KEY_FILE)
+    return replace(choices, port=STORAGE_PORT)
 
 
 def configure_link_service(

@@ -495,6 +495,7 @@ _SERVICE_DEFINITIONS: Final = (
         enabled_by="key_stores",
         user_id=7605,
         socket_group_id=7615,
+        uses_database=True,
         publishes_key=True,
         has_state=True,
         is_per_region=True,

@@ -1,8 +1,4 @@
-"""The configuration fields that belong to the installation, and are therefore the same on all of its hosts.
-
-Backups carry these fields, new hosts inherit them, and ``keystead status`` compares them. Every other field belongs to
-one host.
-"""
+"""The configuration fields that a host takes from another (ADR 0112). Every field that is not listed here is local."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,48 +11,47 @@ from keystead.core.common_metrics import Sample
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.host import service_names as names
-from keystead.host.config.service_table import SERVICES
-from keystead.host.config.toml_io import load
+from keystead.host.config.production import load_configurations
+from keystead.host.config.toml_io import read_fields
 from keystead.primitives.digest import sha256
 
 _RETENTION: Final = ("audit_keep", "audit_share")
 _LISTENER: Final = ("port", "trusted_proxies")
+_KEY_SERVER: Final = (*_LISTENER, "request_quotas", "standby_seconds")
 SHARED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     names.SECURITY_MODULE: _RETENTION,
     names.COORDINATOR_SERVICE: ("notify", "notify_after", "rotation_age", "rotation_operations", "rotation_settle"),
     names.AUTHENTICATION_SERVICE: (*_RETENTION, "longest_presigned_url", "request_quotas"),
-    names.FRONT_END_SERVICE: (*_LISTENER, "request_quotas", "most_keys"),
-    names.STORAGE_SERVICE: (*_LISTENER, "request_quotas", "object_store", "object_store_region", "domain_name"),
+    names.FRONT_END_SERVICE: (*_KEY_SERVER, "most_keys", "front_ends"),
+    names.STORAGE_SERVICE: (*_KEY_SERVER, "object_store", "object_store_region", "domain_name"),
     names.IDENTITY_SERVICE: (*_LISTENER, "names"),
-    names.KMIP_SERVICE: (
-        *_LISTENER,
-        "request_quotas",
-        "most_keys",
-        "max_objects_per_client",
-        "max_connections_per_client",
-    ),
+    names.KMIP_SERVICE: (*_KEY_SERVER, "most_keys", "max_objects_per_client", "max_connections_per_client"),
     names.JWKS_FETCHER_SERVICE: ("hosts",),
     names.AUDIT_ARCHIVER_SERVICE: ("destinations", "compress"),
     names.EVENT_READER_SERVICE: ("keep", "share"),
 }
+"""Restored and added hosts inherit these, and ``keystead status`` compares them."""
+RESTORED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {names.METRICS_SERVICE: ("host", "port")}
+"""Only a restored host inherits edits of these."""
 _TRUST_FILES: Final = ("trust.pem", "kmip-trust.pem")
 _DIGEST_BYTES: Final = 6
 """A sample holds this many exactly. The digests reveal mistakes, and authenticate nothing."""
 
 
-def load_configurations(directory: Path) -> dict[str, Any]:
-    """Return the configurations that have shared fields. The first module stands for all. Raises OperatorError."""
-    configurations = {}
-    for service in SHARED_FIELDS:
-        pattern = f"{service}-*.toml" if service == names.SECURITY_MODULE else f"{service}.toml"
-        if file := min(directory.glob(pattern), default=None):
-            configurations[service] = load(file, SERVICES[service].schema)
-    return configurations
+def select_configurations(current: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the configurations that have shared fields. The first module stands for all."""
+    by_service = {name.partition("-")[0]: current[name] for name in sorted(current, reverse=True)}
+    return {service: by_service[service] for service in SHARED_FIELDS if service in by_service}
 
 
 def select_shared_fields(service: str, configuration: msgspec.Struct) -> dict[str, Any]:
-    """Return the shared fields of a configuration, as values that JSON can hold."""
-    fields = {field: getattr(configuration, field) for field in SHARED_FIELDS[service]}
+    """Return the shared fields of a configuration."""
+    return {field: value for field, value in encode_fields(configuration).items() if field in SHARED_FIELDS[service]}
+
+
+def encode_fields(configuration: msgspec.Struct) -> dict[str, Any]:
+    """Return the fields of a configuration, as values that JSON can hold."""
+    fields = read_fields(configuration)
     if "request_quotas" in fields:  # JSON has no number for inf
         fields["request_quotas"] = {name: str(rate) for name, rate in fields["request_quotas"].items()}
     return fields
@@ -64,8 +59,9 @@ def select_shared_fields(service: str, configuration: msgspec.Struct) -> dict[st
 
 def summarize_settings(directory: Path) -> MonitoringReport:
     """Return a digest of each shared setting in a configuration directory, which needs no privileges."""
+    first_module = min((file.stem for file in directory.glob("module-*.toml")), default="module-1")
     try:
-        configurations = load_configurations(directory)
+        configurations = select_configurations(load_configurations(directory, [first_module, *SHARED_FIELDS]))
     except OperatorError:
         return MonitoringReport("a configuration file cannot be read", ())
     values = {}

@@ -41,10 +41,20 @@ def decode(encoded: bytes, path: Path, schema_type: type[Configuration]) -> Conf
         raise OperatorError(f"{path}: {error}", "see docs/reference/configuration.md for the fields") from None
 
 
-def replace_fields(configuration: Configuration, fields: dict[str, Any]) -> Configuration:
-    """Return a configuration with other values; raises OperatorError if its schema rejects one."""
+def read_fields(configuration: msgspec.Struct) -> dict[str, Any]:
+    """Return the fields of a configuration and of its first region. ``regions`` has only the further ones."""
+    fields: dict[str, Any] = msgspec.to_builtins(configuration)
+    return fields | fields["regions"].pop(0) if fields.get("regions") else fields
+
+
+def replace_fields(configuration: Configuration, changes: dict[str, Any]) -> Configuration:
+    """Change some of the values that ``read_fields`` returns; raises OperatorError if the schema rejects one."""
+    fields = read_fields(configuration) | changes
+    if regions := getattr(configuration, "regions", None):
+        first_region = {name: fields.pop(name) for name in regions[0].__struct_fields__}
+        fields["regions"] = [first_region, *fields["regions"]]
     try:
-        return msgspec.convert(msgspec.to_builtins(configuration) | fields, type=type(configuration), strict=False)
+        return msgspec.convert(fields, type=type(configuration), strict=False)
     except msgspec.ValidationError as error:
         raise OperatorError(f"a setting is invalid: {error}", "see docs/reference/configuration.md") from None
 

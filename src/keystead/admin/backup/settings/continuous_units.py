@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.layouts.systemd_units import quote_path
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
 from keystead.errors import ForbiddenError, UsageError
@@ -112,7 +113,7 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
     units provide the coordinator with readable copies of both.
     """
     # The dash lets the coordinator start while the directory is missing.
-    access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"
+    access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={quote_path(f'-{directory}')}\n"
     drop_in = f"{_GENERATED_FILE_COMMENT}[Service]\n{access}{_SUPPLEMENTARY_GROUPS_LINE if has_copies else ''}"
     systemd_units.write_public_file(_DROP_IN_FILE, drop_in)
     if has_copies:
@@ -171,8 +172,3 @@ def _restart_coordinator() -> None:
 
 def _format_name_of_copying_unit(service: str) -> str:
     return f"keystead-register-copy-{service}.service"
-
-
-def _quote_for_unit(path: str) -> str:
-    escaped = path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
-    return f'"{escaped}"'

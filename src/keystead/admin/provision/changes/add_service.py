@@ -7,7 +7,7 @@ approve.
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, cast
 from urllib.parse import parse_qsl, urlsplit
 
 import msgspec
@@ -20,13 +20,14 @@ from keystead.admin.provision import existing_host, up
 from keystead.admin.provision.changes import service_files, service_restarts
 from keystead.admin.provision.database import database_users
 from keystead.admin.provision.layouts import systemd_units
-from keystead.admin.provision.layouts.deployment_targets import SystemdTarget
+from keystead.admin.provision.layouts.deployment_targets import allow_archives
 from keystead.admin.provision.setup import production_host
 from keystead.admin.provision.setup.certificate_choice import provide_pair
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.backup.full.create import require_installation
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.domain.change_request import AddOperator
 from keystead.core.domain.fingerprints import compute_operator_fingerprint
@@ -35,15 +36,13 @@ from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host import endpoint, service_names
 from keystead.host.certificate_store import HTTPS_SERVICES, publish_trust
-from keystead.host.config import added_service, production, schema
+from keystead.host.config import production, schema
+from keystead.host.config.reconfigure import reconfigure
 from keystead.host.config.service_table import SERVICES, HostSettings
-from keystead.host.config.toml_io import load, replace_fields
-from keystead.host.data_directory import DataDirectory
+from keystead.host.config.toml_io import load
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.primitives.openssh import OperatorPublicKey
-
-_FRONT_END_DIRECTORY: Final = production.STATE_DIRECTORY / service_names.FRONT_END_SERVICE
 
 
 class ServiceOptions(HostSettings, frozen=True, kw_only=True):
@@ -54,6 +53,7 @@ class ServiceOptions(HostSettings, frozen=True, kw_only=True):
     object_store: ObjectStoreAccess | None = None
     identity_tls_cert: Path | None = None
     identity_tls_key: Path | None = None
+    given: frozenset[str] = frozenset()
     fields: dict[str, Any] = msgspec.field(default_factory=dict)
     """Inherited values for the service's configuration."""
 
@@ -81,7 +81,6 @@ class _ExistingHost(msgspec.Struct, frozen=True):
     """Empty if the host is not joined with other hosts."""
     configurations: Mapping[str, msgspec.Struct]
     domain: DomainState
-    endpoints: endpoint.Endpoint
 
     @property
     def front_end(self) -> schema.CryptographyConfiguration:
@@ -102,27 +101,26 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         production_host.check_certificates_readable(
             replace(options, tls_key=None) if _find_private_tls_key(host) else options
         )
-        settings, desired = _plan_configurations(host, service, options)
-        is_running = host.root == Path("/") and service_restarts.is_host_running()
-        left_to_operator = _list_modules_to_restart_manually(host, dependents) if is_running else []
-        dependents = [name for name in dependents if name not in left_to_operator]
+        desired = _plan_configurations(host, service, options)
+        is_running = service_restarts.is_host_running(host.root)
         if is_running:
             service_restarts.require_ready(dependents)
         public_key = _write_secrets(host, service_name, options)
-        SystemdTarget().finish_setup(options, settings)
-        for name, configuration in desired.items():
-            service_files.write_configuration(host.root, name, host.configurations.get(name), configuration)
+        allow_archives(host.root, options.audit_archives)
+        service_files.write_configurations(host.root, host.configurations, desired)
         publish_trust(host.root)
         endpoint.write_endpoint_file(host.state, endpoint.read_endpoint_file(host.state))  # for a rollback
         if is_running:
-            service_restarts.start_service(service_name, dependents)
+            service_restarts.restart_services(host.root, [*dependents, service_name])
         else:
             print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
     if service_name in host.configurations:
         print_message(f"this host already had the {service_name} service, which keeps its configuration")
     request_full_backup(host.state)
-    _report_unapplied_options(host, options)
-    _report_manual_steps(host, left_to_operator)
+    if options.given:
+        report_unapplied_options(options, require_installation(host.state), is_new=False)
+    for problem in find_key_store_problems(host.state):
+        print_message(f"warning: {problem.what}: {problem.next_step}")
     if (
         approval is not None
         and public_key is not None
@@ -134,53 +132,13 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
     return ExitStatus.DONE
 
 
-def _report_manual_steps(host: _ExistingHost, modules_to_restart: list[str]) -> None:
-    for problem in find_key_store_problems(host.state):
-        print_message(f"warning: {problem.what}: {problem.next_step}")
-    if modules_to_restart:
-        print_message(
-            f"next: restart {', '.join(map(systemd_units.format_unit_name, modules_to_restart))} one after another, as "
-            "docs/how-to/keep-root-secrets-in-memory.md says"
-        )
-
-
-def _report_unapplied_options(host: _ExistingHost, options: HostOptions) -> None:
-    """Name the options that had no effect, because the host already had the service."""
-    values = {
-        "--audit-keep": options.audit_keep != HostSettings().audit_keep,
-        "--identity-tls-cert": options.identity_tls_cert,
-        "--identity-tls-key": options.identity_tls_key,
-        "--kmip-port": options.kmip and options.kmip.port != schema.KMIP_PORT,
-        "--kmip-tls-name": options.kmip and options.kmip.tls_names,
-        "--kmip-tls-cert": options.kmip and options.kmip.tls_cert,
-        "--kmip-tls-key": options.kmip and options.kmip.tls_key,
-    }
-    given = frozenset(filter(values.get, values))
-    if given and (installation := DataDirectory(host.state).read_installation()) is not None:
-        report_unapplied_options(replace(options, given=given), installation, is_new=False)
-
-
-def _list_modules_to_restart_manually(host: _ExistingHost, dependents: list[str]) -> list[str]:
-    """Return the modules in ``dependents`` that the operator must restart by hand.
-
-    That is all of them if any module has its root secret only in memory, and otherwise none. Such modules hold copies
-    of each other's root secrets. After a restart, module A reports ready before it has received its copy of B's secret
-    again. Restarting B at that moment could lose B's secret.
-    """
-    modules = [service_name for service_name in dependents if service_names.is_security_module_name(service_name)]
-    return modules if any(getattr(host.configurations[name], "root_slot", "") == "memory" for name in modules) else []
-
-
 def _read_host_configuration(root: Path) -> _ExistingHost:
     state = existing_host.find_state_directory(root)
-    if existing_host.is_in_containers(root):
-        raise ForbiddenError(
-            "this host has no systemd units", "if Keystead runs in containers, follow docs/how-to/containers.md"
-        )
+    existing_host.require_units(root)
     configurations = existing_host.read_configurations(root)
     domain = read_domain(DomainDocumentLocation(data=state)).state
     name = find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR_SERVICE), "name", "")
-    return _ExistingHost(root, state, name, configurations, domain, endpoint.read_endpoint_file(state))
+    return _ExistingHost(root, state, name, configurations, domain)
 
 
 def find_host_name(state: Path, domain: DomainState) -> str:
@@ -203,13 +161,8 @@ def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOpt
     certificate, key = (None if path is None else Path(path) for path in (front_end.tls_cert, front_end.tls_key))
     is_generated = certificate == production.CERTIFICATE_FILE
     return HostOptions(
-        layout=production.DeploymentLayout.SYSTEMD,
         root=host.root,
-        region=None,
-        account_id=None,
-        modules=0,
-        database=None,
-        database_password=None,
+        given=service.given,
         host=front_end.host,
         port=front_end.port,
         public_name=endpoint.read_public_name(host.state),
@@ -226,49 +179,26 @@ def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOpt
     )
 
 
-def _plan_configurations(
-    host: _ExistingHost, service: ServiceOptions, options: HostOptions
-) -> tuple[production.ProductionSettings, dict[str, msgspec.Struct]]:
-    """Return the host's settings with the new service, and the configurations to write; raises OperatorError."""
-    service_name, front_end, region = service.service_name, host.front_end, host.front_end.regions[0]
-    storage = (
-        None
-        if service_name == service_names.STORAGE_SERVICE
-        else host.configurations.get(service_names.STORAGE_SERVICE)
-    )
-    previous_settings = production.ProductionSettings(
-        domain=region.domain,
-        region=region.region,
-        modules={name: False for name in host.configurations if service_names.is_security_module_name(name)},
-        name=host.name,
-        host=front_end.host,
-        tls_cert=None if front_end.tls_cert is None else Path(front_end.tls_cert),
-        tls_key=production.CERTIFICATE_KEY_FILE if _find_private_tls_key(host) else options.tls_key,
-        known_as=urlsplit(host.endpoints.url).hostname or "localhost",
-        object_store=getattr(storage, "object_store", None),
-    )
+def _plan_configurations(host: _ExistingHost, service: ServiceOptions, options: HostOptions) -> dict[str, Any]:
+    """Return the configurations to write; raises OperatorError."""
+    service_name, changes = service.service_name, service.select_changed_settings()
+    # Without the service's own file, a repeated command completes the files of the others.
+    others = {name: entry for name, entry in host.configurations.items() if name != service_name}
+    overrides = {service_name: service.fields}
+    if "--audit-keep" in service.given:
+        days = service.audit_keep
+        overrides |= {name: {"audit_keep": days} for name in others if hasattr(others[name], "audit_keep")}
+    if service.object_store is not None:
+        changes |= {"object_store": service.object_store.url, "known_as": options.public_name or "localhost"}
+    if options.identity:
+        changes["identity"] = production_host.choose_identity_service_certificate(options)
     if service_name == service_names.KEY_STORE_SERVICE:
         _check_key_store_backends(host.root)
-    settings = replace(
-        previous_settings,
-        object_store=previous_settings.object_store if service.object_store is None else service.object_store.url,
-        identity=production_host.choose_identity_service_certificate(options) if options.identity else None,
-        events=service_name == service_names.EVENT_READER_SERVICE,
-        key_stores=production.KEY_STORE_BACKENDS_FILE if service_name == service_names.KEY_STORE_SERVICE else None,
-        **service.select_changed_settings(),
-    )
-    desired = added_service.configure_host_for_new_service(
-        service_name, host.configurations, previous_settings, settings
-    )
-    if SERVICES[service_name].uses_database:
-        if service_name != service_names.STORAGE_SERVICE:  # only that service shares the front end's key stores
-            region = replace(region, key_stores="", remote_key_stores=[], events="", remote_events=[])
-        repository = _plan_database_access(host, service_name)[0]
-        desired[service_name] = replace(desired[service_name], regions=[replace(region, repository=repository)])
-    desired[service_name] = replace_fields(desired[service_name], service.fields)
+        changes["key_stores"] = production.KEY_STORE_BACKENDS_FILE
+    desired = reconfigure(others, overrides, **changes)
     if service_name in host.configurations:
         _require_unchanged_service_setting(service_name, host.configurations[service_name], desired.pop(service_name))
-    return settings, desired
+    return desired
 
 
 def _check_key_store_backends(root: Path) -> None:
@@ -298,15 +228,7 @@ def _require_unchanged_service_setting(service_name: str, current: msgspec.Struc
 def _find_private_tls_key(host: _ExistingHost) -> Path | None:
     """Return the front end's TLS key if it is in the front end's directory, which other services cannot read."""
     key = host.front_end.tls_key
-    return Path(key) if key is not None and Path(key).parent == _FRONT_END_DIRECTORY else None
-
-
-def _plan_database_access(host: _ExistingHost, service_name: str) -> tuple[str, set[Path]]:
-    """Return the database URL for a new service, and the credential files to copy to it from the front end."""
-    url = host.front_end.regions[0].repository
-    named = {Path(value) for _, value in parse_qsl(urlsplit(url).query)}
-    credentials = {path for path in named if path.parent == _FRONT_END_DIRECTORY}
-    return url.replace(f"={_FRONT_END_DIRECTORY}/", f"={production.STATE_DIRECTORY / service_name}/"), credentials
+    return Path(key) if key is not None and Path(key).parent == production.FRONT_END_DIRECTORY else None
 
 
 def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions) -> OperatorPublicKey | None:
@@ -333,8 +255,9 @@ def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions)
 
 
 def _grant_database_access(host: _ExistingHost, service_name: str) -> None:
-    for source in _plan_database_access(host, service_name)[1]:
-        _copy_if_missing(host, source, service_name, source.name)
+    for _, value in parse_qsl(urlsplit(host.front_end.regions[0].repository).query):
+        if (source := Path(value)).parent == production.FRONT_END_DIRECTORY:
+            _copy_if_missing(host, source, service_name, source.name)
     if host.root == Path("/"):  # the built-in cluster runs only there
         database_users.issue_missing_certificates([service_name])
 

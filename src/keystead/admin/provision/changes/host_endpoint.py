@@ -16,13 +16,13 @@ from keystead.admin.provision.changes import service_files, service_restarts
 from keystead.admin.provision.setup import certificate_checks
 from keystead.admin.provision.setup.certificate_choice import plan_pairs
 from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.admin.status.health import query_health
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import certificate_store, endpoint, listener
 from keystead.host.advice import format_command
 from keystead.host.certificate_store import HTTPS_SERVICES, uses_generated_files
 from keystead.host.config import production
+from keystead.host.config.reconfigure import reconfigure
 from keystead.host.config.service_table import TLS_KEY_FILE
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
 from keystead.host.small_files import read_certificate_file
@@ -81,7 +81,9 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
     names = options.tls_names
     if options.tls_cert is not None:
         names = up.read_certificate_names(prepend_root_directory(root, options.tls_cert))
-    desired = _plan_configurations(current, options, names)
+    changed = _plan_configurations(current, options, names)
+    servers = (STORAGE_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, FRONT_END_SERVICE)
+    desired = {name: changed.get(name, current[name]) for name in servers if name in current}
     _check_configurations(root, current, desired)
     chain = certificate_store.read_chains(root).get(FRONT_END_SERVICE)
     up.check_public_name(options.public_name, names or (read_subject_names(chain) if chain else ()))
@@ -93,16 +95,15 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
     elif names:
         chosen = listener.choose_public_host_name(desired[FRONT_END_SERVICE].host, names, public_name)
         _ensure_identity_certificate(root, desired, names, chosen, options)
+    service_files.write_configurations(root, current, changed)
     for name, configuration in desired.items():
-        if configuration != current[name]:
-            service_files.write_configuration(root, name, current[name], configuration)
         if configuration.host != current[name].host:
             print_message(f"the {name} service now listens on {configuration.host} instead of {current[name].host}")
     certificate_store.publish_trust(root)
     if options.public_name:
         _record_public_name(state, options.public_name)
     request_full_backup(state)
-    restart_services(root, list(desired))
+    service_restarts.restart_services(root, list(desired))
 
 
 def _check_options(root: Path, options: EndpointOptions, current: Mapping[str, Any]) -> None:
@@ -129,55 +130,40 @@ def _check_options(root: Path, options: EndpointOptions, current: Mapping[str, A
 
 
 def _plan_configurations(current: Mapping[str, Any], options: EndpointOptions, names: Sequence[str]) -> dict[str, Any]:
-    """Return the new configurations. A service keeps an address or certificate that differs from the front end's."""
-    before = current[FRONT_END_SERVICE]
-    front_end = replace(before, host=options.host or before.host, port=options.port or before.port)
-    if options.tls_names:
-        front_end = _set_certificate(front_end, production.CERTIFICATE_FILE, production.CERTIFICATE_KEY_FILE)
-    elif options.tls_cert is not None:
-        front_end = _set_certificate(front_end, options.tls_cert, options.tls_key)
-    desired = {}
-    for name in (STORAGE_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE):
-        if name in current:
-            follows = current[name].host == before.host
-            desired[name] = replace(current[name], host=front_end.host) if follows else current[name]
-
-    storage = desired.get(STORAGE_SERVICE)
-    if storage is not None and (storage.tls_cert == before.tls_cert or uses_generated_files(STORAGE_SERVICE, storage)):
-        desired[STORAGE_SERVICE] = _plan_storage_service(storage, options, names)
-    if IDENTITY_SERVICE in desired:
-        desired[IDENTITY_SERVICE] = _plan_identity_service(desired[IDENTITY_SERVICE], options, names)
-    # The front end comes last. Until its file is written, a repeated command sees which services followed it.
-    return desired | {FRONT_END_SERVICE: front_end}
-
-
-def _plan_storage_service(storage: Any, options: EndpointOptions, names: Sequence[str]) -> Any:  # noqa: ANN401 - as read
-    if options.tls_names:
-        certificate = production.locate_public_certificate(STORAGE_SERVICE)
-        storage = _set_certificate(storage, certificate, production.STORAGE_CERTIFICATE_KEY_FILE)
-    elif options.tls_cert is not None:
-        storage = _set_certificate(storage, options.tls_cert, options.tls_key)
-    name = options.public_name or storage.domain_name
-    return replace(storage, domain_name=listener.choose_public_host_name(storage.host, names, name) if names else name)
-
-
-def _plan_identity_service(identity: Any, options: EndpointOptions, names: Sequence[str]) -> Any:  # noqa: ANN401 - as read
-    if options.identity_tls_cert is not None:
-        return _set_certificate(identity, options.identity_tls_cert, options.identity_tls_key)
-    name = options.public_name
-    if names and identity.tls_cert in {None, str(production.IDENTITY_CERTIFICATE_FILE)}:
-        identity = _set_certificate(
-            identity, production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
+    """Return the configurations to write. A service keeps an address or certificate that is not the front end's."""
+    front_end, storage = current[FRONT_END_SERVICE], current.get(STORAGE_SERVICE)
+    host = options.host or front_end.host
+    overrides = {FRONT_END_SERVICE: _choose_certificate(FRONT_END_SERVICE, options)}
+    if storage is not None and (
+        storage.tls_cert == front_end.tls_cert or uses_generated_files(STORAGE_SERVICE, storage)
+    ):
+        name = options.public_name or storage.domain_name
+        overrides[STORAGE_SERVICE] = _choose_certificate(STORAGE_SERVICE, options)
+        overrides[STORAGE_SERVICE]["domain_name"] = (
+            listener.choose_public_host_name(host, names, name) if names else name
         )
-        name = listener.choose_public_host_name(identity.host, names, name)
-    if not name or not identity.names:  # without a list, it accepts every name
-        return identity
-    url = listener.format_url(name, identity.port, None)
-    return replace(identity, names=list(dict.fromkeys((*identity.names, url.removeprefix("http://")))))
+    if IDENTITY_SERVICE in current:
+        overrides[IDENTITY_SERVICE] = _plan_identity_service(current[IDENTITY_SERVICE], options, host, names)
+    return reconfigure(current, overrides, host=host, port=options.port or front_end.port)
 
 
-def _set_certificate(configuration: Any, certificate: object, key: object) -> Any:  # noqa: ANN401 - of any server
-    return replace(configuration, tls_cert=str(certificate), tls_key=str(key))
+def _plan_identity_service(identity: Any, options: EndpointOptions, host: str, names: Sequence[str]) -> dict[str, Any]:  # noqa: ANN401 - as read
+    if options.identity_tls_cert is not None:
+        return {"tls_cert": str(options.identity_tls_cert), "tls_key": str(options.identity_tls_key)}
+    fields, name = {}, options.public_name
+    if names and identity.tls_cert in {None, str(production.IDENTITY_CERTIFICATE_FILE)}:
+        fields = service_files.name_generated_files(IDENTITY_SERVICE)
+        name = listener.choose_public_host_name(host, names, name)
+    if name and identity.names:  # without a list, it accepts every name
+        url = listener.format_url(name, identity.port, None)
+        fields["names"] = list(dict.fromkeys((*identity.names, url.removeprefix("http://"))))
+    return fields
+
+
+def _choose_certificate(service: str, options: EndpointOptions) -> dict[str, Any]:
+    if options.tls_names:
+        return service_files.name_generated_files(service)
+    return {"tls_cert": str(options.tls_cert), "tls_key": str(options.tls_key)} if options.tls_cert else {}
 
 
 def _check_configurations(root: Path, current: Mapping[str, Any], desired: Mapping[str, Any]) -> None:
@@ -287,13 +273,3 @@ def _record_public_name(state: Path, name: str) -> None:
     current = endpoint.read_endpoint_file(state)
     url = listener.format_url(name, urlsplit(current.url).port or 0, production.CERTIFICATE_FILE)
     endpoint.write_endpoint_file(state, replace(current, url=url, storage="", identity=""))
-
-
-def restart_services(root: Path, services: Sequence[str]) -> None:
-    """Restart the services of a running host, or say which containers to restart."""
-    if existing_host.is_in_containers(root):
-        print_message(f"next: restart these containers: {', '.join(services)}")
-    elif root == Path("/") and service_restarts.is_host_running():
-        for name in services:
-            was_ready = query_health(production.CONFIGURATION_DIRECTORY / f"{name}.toml").ready
-            service_restarts.restart_and_wait(name, must_be_ready=was_ready)

@@ -6,10 +6,8 @@ Certificates are replaced in three steps, so that clients can be updated in betw
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import host_endpoint, service_files
+from keystead.admin.provision.changes import service_files, service_restarts
 from keystead.admin.provision.setup.certificate_choice import issue_pairs, plan_pairs
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError
@@ -17,6 +15,7 @@ from keystead.host import certificate_store
 from keystead.host.advice import SHARING_WITHOUT_SSH, format_command, format_remote_command
 from keystead.host.certificate_store import HTTPS_SERVICES, Certificates, Trust
 from keystead.host.config import production
+from keystead.host.config.reconfigure import reconfigure
 from keystead.host.service_names import FRONT_END_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.terminal import print_message
@@ -118,11 +117,12 @@ def _read_generated_servers(root: Path) -> set[str]:
 
 
 def _install_pairs(root: Path, pairs: Mapping[str, KeyPair]) -> None:
-    servers = certificate_store.read_servers(root)
+    current = existing_host.read_configurations(root)
     for service in sorted(_read_generated_servers(root) & pairs.keys()):
         service_files.install_pair(root, service, pairs[service])
         certificate = str(production.locate_public_certificate(service))
-        if servers[service].tls_cert != certificate:  # a storage service that shared the front end's certificate
-            desired = replace(servers[service], tls_cert=certificate)
-            service_files.write_configuration(root, service, servers[service], desired)
-            host_endpoint.restart_services(root, [service])
+        if current[service].tls_cert != certificate:  # a storage service that shared the front end's certificate
+            service_files.write_configurations(
+                root, current, reconfigure(current, {service: {"tls_cert": certificate}})
+            )
+            service_restarts.restart_services(root, [service])

@@ -1,8 +1,10 @@
 """Writes the files of a service that is added to a production host. Each function may be repeated."""
 
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 import msgspec
 
@@ -15,6 +17,7 @@ from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError
 from keystead.host import open_directories, service_names
 from keystead.host.config import production, toml_io
+from keystead.host.config.reconfigure import find_edits
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 from keystead.host.config.toml_edits import edit_text
 from keystead.host.system import HostDisk
@@ -77,6 +80,12 @@ def install_pair(root: Path, service: str, pair: KeyPair) -> None:
     write_public_file(root, production.locate_public_certificate(service), pair.chain)
 
 
+def name_generated_files(service: str) -> dict[str, Any]:
+    """Return the configuration fields with which a service uses the files of ``install_pair``."""
+    key = production.STATE_DIRECTORY / service / TLS_KEY_FILE
+    return {"tls_cert": str(production.locate_public_certificate(service)), "tls_key": str(key)}
+
+
 def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ...]) -> None:
     """Give a service a TLS certificate if it has none, and copy it to a world-readable location."""
     path = prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE)
@@ -88,10 +97,21 @@ def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ..
     install_pair(root, service, provide_pair(root, service, names, must_be_new=was_removed))
 
 
-def write_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> None:
-    """Write a service's configuration."""
-    text = render_configuration(root, service, current, desired)
-    write_public_file(root, production.CONFIGURATION_DIRECTORY / f"{service}.toml", text.encode())
+def write_configurations(root: Path, current: Mapping[str, Any], desired: Mapping[str, Any]) -> None:
+    """Write the result of ``reconfigure``, and name the edits that it replaces."""
+    edits = find_edits(current)
+    for name, configuration in desired.items():
+        text = render_configuration(root, name, current.get(name), configuration)
+        write_public_file(root, production.CONFIGURATION_DIRECTORY / f"{name}.toml", text.encode())
+        fields = toml_io.read_fields(configuration)
+        if replaced := [field for field, value in edits.get(name, {}).items() if _is_lost(value, fields[field])]:
+            print_message(f"replaced this host's setting of {', '.join(replaced)} in {name}.toml")
+
+
+def _is_lost(old: Any, new: Any) -> bool:  # noqa: ANN401 - of any field
+    if isinstance(old, dict):
+        return not old.items() <= new.items()
+    return any(item not in new for item in old) if isinstance(old, list) else old != new
 
 
 def render_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> str:

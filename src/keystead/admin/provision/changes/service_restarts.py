@@ -1,14 +1,18 @@
-"""Starts a service that was added to a systemd host, and restarts the services that depend on it."""
+"""Restarts the services of a production host whose configuration has changed."""
 
 import time
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
+from keystead.admin.provision import existing_host
 from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.status.health import HealthReport, query_health
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.config import production
+from keystead.host.config.reconfigure import derive_settings
 from keystead.host.config.service_table import SERVICES
+from keystead.host.service_names import is_security_module_name
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 
@@ -21,14 +25,10 @@ def list_dependent_services(service: str, configured: Sequence[str]) -> list[str
     return [name for kind in SERVICES[service].dependents for name in configured if name.partition("-")[0] == kind]
 
 
-def is_host_running() -> bool:
-    """Return whether systemd is currently running the services of this host."""
-    return (
-        systemd_units.run_command(
-            "systemctl", "show", "--property=ActiveState", "--value", systemd_units.TARGET_UNIT
-        ).strip()
-        == "active"
-    )
+def is_host_running(root: Path = Path("/")) -> bool:
+    """Return whether systemd is currently running the services of the host under ``root``."""
+    command = ("systemctl", "show", "--property=ActiveState", "--value", systemd_units.TARGET_UNIT)
+    return root == Path("/") and systemd_units.run_command(*command).strip() == "active"
 
 
 def require_ready(dependents: Sequence[str]) -> None:
@@ -46,14 +46,19 @@ def require_ready(dependents: Sequence[str]) -> None:
             )
 
 
-def start_service(service: str, dependents: Sequence[str]) -> None:
-    """Start a newly added service; raises OperatorError.
-
-    The existing services that will use it (``dependents``) are restarted first, one at a time.
-    """
-    for service_name in dependents:
-        restart_and_wait(service_name, must_be_ready=True)
-    restart_and_wait(service, must_be_ready=False)  # it may wait for the quorum's approval
+def restart_services(root: Path, services: Sequence[str]) -> None:
+    """Restart services of a running host one at a time, or tell the operator to; raises OperatorError."""
+    if existing_host.is_in_containers(root):
+        print_message(f"next: restart these containers: {', '.join(services)}")
+    elif is_host_running(root):
+        # A module reports ready before it holds the others' root secrets again, so the next restart could lose one.
+        has_memory_slot = any(derive_settings(existing_host.read_configurations(root)).modules.values())
+        manual = [name for name in services if has_memory_slot and is_security_module_name(name)]
+        readiness = {name: _read_health(name).ready for name in services if name not in manual}
+        for name, was_ready in readiness.items():
+            restart_and_wait(name, must_be_ready=was_ready)
+        if units := ", ".join(map(systemd_units.format_unit_name, manual)):
+            print_message(f"next: restart {units} in turn, as docs/how-to/keep-root-secrets-in-memory.md says")
 
 
 def restart_and_wait(service_name: str, *, must_be_ready: bool) -> None:

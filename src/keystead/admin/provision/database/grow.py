@@ -32,8 +32,9 @@ from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
 from keystead.host import builtin_database, service_names
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.config import production
-from keystead.host.config.grown_host import configure_grown_host
-from keystead.host.data_directory import GROWTH_DIRECTORY, Installation
+from keystead.host.config.reconfigure import derive_settings, reconfigure
+from keystead.host.config.toml_io import read_fields
+from keystead.host.data_directory import GROWTH_DIRECTORY
 from keystead.host.system import fsync_directory
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.persistence.engines import engine
@@ -62,16 +63,7 @@ def grow_host(name: str, address: str, database: str | None, password: Path | No
     host_upgrade.require_units_run_this_program()
     database = database or builtin_database.DATABASE_URL
     options = HostOptions(
-        layout=production.DeploymentLayout.SYSTEMD,
-        root=_ROOT,
-        region=None,
-        account_id=None,
-        modules=0,
-        database=database,
-        database_password=password,
-        name=name,
-        address=address,
-        start=True,
+        root=_ROOT, database=database, database_password=password, name=name, address=address, start=True
     )
     switch = DatabaseSwitch(_ROOT)
     with production_host.lock_host(options):
@@ -97,33 +89,33 @@ def _has_switched() -> bool:
     return require_installation(_STATE).repository is not None
 
 
-def _build_settings(installation: Installation, options: HostOptions) -> production.ProductionSettings:
-    return production.ProductionSettings(
-        domain=installation.domain,
-        region=installation.region,
-        modules=dict.fromkeys(service_names.read_module_list(_STATE), False),
-        database=installation.repository or options.database,
-        has_database_credentials=options.has_database_credentials,
-        name=options.name,
-        address=options.address,
-    )
+def plan_configurations(current: Mapping[str, Any], options: HostOptions) -> dict[str, Any]:
+    """Return the configurations to write; raises ForbiddenError if a service does not use the host's SQLite file."""
+    for service, configuration in current.items():
+        for field, expected in (("repository", str(production.SQLITE_FILE)), ("register", "")):
+            if read_fields(configuration).get(field, expected) != expected:
+                raise ForbiddenError(
+                    f"{field} in {service}.toml names another database than {production.SQLITE_FILE}",
+                    f'only that file can be converted; move the data there, and set {field} = "{expected}"',
+                )
+    changes = {name: getattr(options, name) for name in ("database", "has_database_credentials", "name", "address")}
+    return reconfigure(current, {service_names.COORDINATOR_SERVICE: {"name": options.name}}, **changes)
 
 
 def _convert(options: HostOptions, switch: DatabaseSwitch) -> None:
     """Prepare the new database while the host serves, and then switch to it."""
     installation, current = require_installation(_STATE), existing_host.read_configurations(_ROOT)
-    settings = _build_settings(installation, options)
-    changed = configure_grown_host(current, settings)
     switch.require_old_database()  # before any other copy of the keys is discarded
+    changed = plan_configurations(current, options)
     _check_host(options)
     if _WORK_DIRECTORY.exists():
         _discard_preparations(switch)
     database_setup.require_no_server()
     _WORK_DIRECTORY.mkdir(mode=0o700)
     fsync_directory(_WORK_DIRECTORY.parent)
-    url = settings.locate_repository(service_names.COORDINATOR_SERVICE)
+    url = changed[service_names.COORDINATOR_SERVICE].repository
     # As after ``keystead init``, the record has the credentials of the user as which some commands run.
-    switched = replace(installation, repository=settings.locate_repository(service_names.AUTHENTICATION_SERVICE))
+    switched = replace(installation, repository=changed[service_names.AUTHENTICATION_SERVICE].register)
     try:
         print_message("preparing the new database; keys can be used meanwhile")
         _prepare_database(options, installation.domain, url, current.keys() & SERVICES_WITH_DATABASE_ACCESS)
@@ -225,7 +217,7 @@ def _finish(options: HostOptions, switch: DatabaseSwitch) -> None:
     """Start the link, and remove what only the old database needed."""
     switch.install_staged_files()
     production_host.start_services(options, wait=True)
-    deployment_targets.SystemdTarget().finish_setup(options, _build_settings(require_installation(_STATE), options))
+    deployment_targets.SystemdTarget().finish_setup(options, derive_settings(existing_host.read_configurations(_ROOT)))
     _sync_file_systems()
     _remove_gate(switch)
     switch.remove_old_database()

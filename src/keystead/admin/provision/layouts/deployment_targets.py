@@ -390,20 +390,16 @@ def _write_configurations(options: HostOptions, settings: production.ProductionS
 
 def allow_archives(root: Path, destinations: Sequence[str], *, replaces: bool = False) -> None:
     """Let the archiver's user and unit write to the directories among its destinations, and reload systemd."""
+    directories = " ".join(systemd_units.quote_path(path) for path in destinations if "://" not in path)
     archive_directories.prepare_directories(destinations, root)
     if replaces:
         install_files.prepend_root_directory(root, Path(_ARCHIVER_SYSTEMD_OVERRIDE_PATH)).unlink(missing_ok=True)
-    if directories := " ".join(_quote_for_systemd(path) for path in destinations if "://" not in path):
+    if directories:
         _write_drop_in(
             root, _ARCHIVER_SYSTEMD_OVERRIDE_PATH, _ARCHIVER_SYSTEMD_OVERRIDE.format(directories=directories)
         )
     if root == Path("/"):
         systemd_units.reload_systemd()
-
-
-def _quote_for_systemd(path: str) -> str:
-    escaped = path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
-    return f'"{escaped}"'
 
 
 def _write_drop_in(root: Path, location: str, text: str) -> None:

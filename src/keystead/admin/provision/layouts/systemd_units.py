@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 import keystead
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host import service_names
 from keystead.host.system import HostDisk
 
@@ -80,6 +80,14 @@ def write_public_file(path: Path, text: str) -> None:
     """Write a world-readable file, and create its directory if necessary."""
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     HostDisk(path.parent, public=True).write(path.name, text.encode())
+
+
+def quote_path(path: str) -> str:
+    """Return a path as one word of a unit; raises UsageError if it could start another line there."""
+    if not path.isprintable():
+        raise UsageError(f"the path {path!r} has a character that cannot be printed", "choose another directory")
+    escaped = path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
+    return f'"{escaped}"'
 
 
 def reload_systemd() -> None:

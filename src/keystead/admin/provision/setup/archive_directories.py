@@ -24,8 +24,9 @@ _SHARED_MODE_BITS: Final = stat.S_IRWXG | stat.S_ISVTX
 
 def check_directories(destinations: Iterable[str], root: Path) -> None:
     """Raise OperatorError for a directory that the archiver could not see."""
-    for directory in _list_directories(destinations, root) if root == Path("/") else ():
-        if systemd_units.is_hidden_from_units(directory):
+    for directory in _list_directories(destinations, root):
+        systemd_units.quote_path(str(directory))
+        if root == Path("/") and systemd_units.is_hidden_from_units(directory):
             raise UsageError(f"the archiver cannot see {directory}", "choose another directory, such as /mnt/archive")
 
 

@@ -15,13 +15,13 @@ from keystead.host.data_directory import Installation
 class HostOptions(HostSettings, frozen=True, kw_only=True):
     """The command-line options that ``keystead init`` and ``keystead join`` share."""
 
-    layout: production.DeploymentLayout
+    layout: production.DeploymentLayout = production.DeploymentLayout.SYSTEMD
     root: Path
-    region: str | None
-    account_id: str | None
-    modules: int
-    database: str | None
-    database_password: Path | None
+    region: str | None = None
+    account_id: str | None = None
+    modules: int = 0
+    database: str | None = None
+    database_password: Path | None = None
     tls_names: tuple[str, ...] = ()
     """Host names for a new certificate."""
     devices: tuple[Path, ...] = ()

@@ -7,7 +7,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import host_endpoint, host_trust, service_files
+from keystead.admin.provision.changes import host_trust, service_files, service_restarts
 from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup import inherited_files
@@ -17,13 +17,12 @@ from keystead.admin.provision.setup.option_table import list_given_choices
 from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
 from keystead.backup.settings.value import SECRET_FILES, InstallationSettings
 from keystead.backup.state.continuous_files import request_full_backup
-from keystead.errors import OperatorError
-from keystead.host import certificate_store, listener
+from keystead.host import certificate_store
 from keystead.host import service_names as names
 from keystead.host.advice import format_command
 from keystead.host.certificate_store import HTTPS_SERVICES, Certificates
 from keystead.host.config.service_table import SERVICES, TlsServerSettings
-from keystead.host.config.shared_fields import SHARED_FIELDS
+from keystead.host.config.shared_fields import RESTORED_FIELDS, SHARED_FIELDS, encode_fields
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 
@@ -58,14 +57,9 @@ def inherit_options(options: HostOptions, settings: InstallationSettings) -> Hos
 
 def _choose_listen_address(former: str, options: HostOptions) -> str:
     """Return the same address if this host has it. One interface never turns into all of them."""
-    if inherited_files.is_on_every_host(former):
-        return former
-    for candidate in filter(None, (former, options.address.rpartition(":")[0].strip("[]"))):
-        try:
-            listener.bind_listener(candidate, 0).close()
-        except OperatorError:
-            continue
-        return candidate
+    for candidate in (former, options.address.rpartition(":")[0].strip("[]")):
+        if inherited_files.has_address(candidate):
+            return candidate
     print_message(
         f"warning: this host lacks the address {former}, so it listens on {options.host}",
         f"next: {format_command('host', 'endpoint', '--host', 'ADDRESS', root=options.root)}",
@@ -117,12 +111,13 @@ def apply_settings(root: Path, settings: InstallationSettings) -> list[str]:
     """
     if settings.certificates is not None and not certificate_store.read_chains(root):
         certificate_store.adopt_certificates(root, settings.certificates)
-    changed = inherited_files.write_settings(root, settings)
+    changed = inherited_files.write_settings(root, settings.without_services(*RESTORED_FIELDS))
     if settings.certificates is not None:
         host_trust.inherit_certificates(root, settings.certificates)
-    _restart_services(root, changed)
+    if changed:
+        service_restarts.restart_services(root, changed)
     added = add_missing_services(root, settings)
-    report_left_out(settings)
+    report_left_out(root, settings)
     if changed:
         request_full_backup(existing_host.find_state_directory(root))
     return added
@@ -137,7 +132,7 @@ def add_missing_services(root: Path, settings: InstallationSettings) -> list[str
         return []
     for name in missing:
         paths = inherited_files.write_files(root, name, settings, None)
-        chosen = {} if name == names.EVENT_READER_SERVICE else _choose_service_options(settings, name)
+        chosen = _choose_service_options(settings, name)
         if name == names.STORAGE_SERVICE:
             url = settings.services[name].fields["object_store"]
             chosen["object_store"] = ObjectStoreAccess(url, prepend_root_directory(root, SECRET_FILES[name]))
@@ -160,7 +155,7 @@ def prepare_restored_host(root: Path, incoming: Path, settings: InstallationSett
 def complete_restored_host(options: HostOptions, settings: InstallationSettings) -> None:
     """Write the settings that no option stands for, on a host that has not started yet."""
     root, certificates = options.root, settings.certificates
-    inherited_files.write_settings(root, settings)
+    inherited_files.write_settings(root, drop_overridden(settings, options))
     if certificates is not None and not certificates.names and not options.tls_names:
         # The setup has generated a whole set in place of the operator's certificate, which no client trusts.
         for service in certificates.pairs.keys() & certificate_store.read_servers(root).keys() & {*HTTPS_SERVICES}:
@@ -168,20 +163,14 @@ def complete_restored_host(options: HostOptions, settings: InstallationSettings)
         HostDisk(options.state_directory).remove(certificate_store.STORE_FILE)
         certificate_store.adopt_certificates(root, certificates)
     certificate_store.publish_trust(root)
-    report_left_out(settings)
+    report_left_out(root, settings)
 
 
-def report_left_out(settings: InstallationSettings) -> None:
-    """Name what the other host had, and could not pass on."""
+def report_left_out(root: Path, settings: InstallationSettings) -> None:
+    """Name what the other host could not pass on, and what this host has not taken."""
     for item in settings.left_out:
         print_message(f"warning: this host does not inherit {item}")
-
-
-def _restart_services(root: Path, services: list[str]) -> None:
-    configurations = existing_host.read_configurations(root)
-    modules = list(filter(names.is_security_module_name, services))
-    if any(configurations[module].root_slot == "memory" for module in modules):
-        print_message(f"next: restart {', '.join(modules)}, as docs/how-to/keep-root-secrets-in-memory.md says")
-        services = [service for service in services if service not in modules]
-    if services:
-        host_endpoint.restart_services(root, services)
+    for name, configuration in existing_host.read_configurations(root).items():
+        own, other = encode_fields(configuration), settings.services.get(name.partition("-")[0])
+        if other and (fields := [field for field, value in other.fields.items() if own.get(field) != value]):
+            print_message(f"warning: this host does not inherit {', '.join(fields)} in {name}.toml")

@@ -14,10 +14,11 @@ from keystead.admin.provision.layouts.deployment_targets import allow_archives
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.settings.reading import list_operator_files
 from keystead.backup.settings.value import FILE_FIELDS, PRIVATE_KEY_FIELDS, SECRET_FILES, InstallationSettings
+from keystead.errors import OperatorError
 from keystead.host import listener
-from keystead.host.config import production, toml_io
-from keystead.host.config.service_table import TLS_KEY_FILE
-from keystead.host.config.shared_fields import SHARED_FIELDS
+from keystead.host.config import production
+from keystead.host.config.reconfigure import reconfigure
+from keystead.host.config.shared_fields import RESTORED_FIELDS, SHARED_FIELDS
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_names import AUDIT_ARCHIVER_SERVICE
 from keystead.host.system import HostDisk
@@ -26,37 +27,46 @@ from keystead.host.terminal import print_message
 
 def write_settings(root: Path, settings: InstallationSettings) -> list[str]:
     """Apply the settings to the services that the host has, and return those that must restart."""
-    changed = []
-    for name, current in existing_host.read_configurations(root).items():
+    current = existing_host.read_configurations(root)
+    overrides, changed = {}, set()
+    for name, configuration in current.items():
         service = name.partition("-")[0]
-        if service not in settings.services or service not in SHARED_FIELDS:
+        if service not in settings.services or service not in {*SHARED_FIELDS, *RESTORED_FIELDS}:
             continue
         before = _read_files(root, service)
-        fields = select_fields(service, settings) | write_files(root, service, settings, current)
-        if _has_chosen_port(current):
-            fields.pop("port", None)
-        desired = toml_io.replace_fields(current, fields)
-        if service == AUDIT_ARCHIVER_SERVICE and desired.destinations != current.destinations:
-            allow_archives(root, desired.destinations, replaces=True)
-        if desired != current:
-            service_files.write_configuration(root, name, current, desired)
-        if desired != current or before != _read_files(root, service):
-            changed.append(name)
-    return changed
+        overrides[name] = select_fields(service, settings) | write_files(root, service, settings, configuration)
+        if service in SHARED_FIELDS and _has_chosen_port(configuration):
+            overrides[name].pop("port", None)
+        if before != _read_files(root, service):
+            changed.add(service)
+    desired = reconfigure(current, overrides)
+    archiver = desired.get(AUDIT_ARCHIVER_SERVICE)
+    if archiver and archiver.destinations != current[AUDIT_ARCHIVER_SERVICE].destinations:
+        allow_archives(root, archiver.destinations, replaces=True)
+    service_files.write_configurations(root, current, desired)
+    return [name for name in current if name in desired or name.partition("-")[0] in changed]
 
 
 def select_fields(service: str, settings: InstallationSettings) -> dict[str, Any]:
     """Return the configuration fields that a service inherits."""
-    inherited = settings.services[service]
-    fields = {name: value for name, value in inherited.fields.items() if name in SHARED_FIELDS[service]}
+    inherited, allowed = settings.services[service], {**SHARED_FIELDS, **RESTORED_FIELDS}[service]
+    fields = {name: value for name, value in inherited.fields.items() if name in allowed}
     if inherited.listens_on:  # it must not follow the front end to a wider network
-        fields["host"] = inherited.listens_on if is_on_every_host(inherited.listens_on) else "127.0.0.1"
+        fields["host"] = inherited.listens_on
+    if "host" in fields and not has_address(str(fields["host"])):
+        print_message(f"warning: this host lacks the address {fields['host']}, so host in {service}.toml is 127.0.0.1")
+        fields["host"] = "127.0.0.1"
     return fields
 
 
-def is_on_every_host(address: str) -> bool:
-    """Return whether a listen address means the same on another host."""
-    return address in {"0.0.0.0", "::"} or listener.is_loopback(address)  # noqa: S104 - only compared
+def has_address(address: str) -> bool:
+    """Return whether a service can listen on an address. An empty one, which would mean all of them, does not count."""
+    try:
+        if address not in {"", "0.0.0.0", "::"}:  # noqa: S104 - only compared
+            listener.bind_listener(address, 0).close()
+    except OperatorError:
+        return False
+    return bool(address)
 
 
 def write_files(
@@ -85,8 +95,7 @@ def write_files(
     pair = None if settings.certificates is None else settings.certificates.pairs.get(service)
     if inherited.has_tls and pair is not None and not fields and getattr(current, "tls_cert", None) is None:
         service_files.install_pair(root, service, pair)
-        fields["tls_cert"] = str(production.locate_public_certificate(service))
-        fields["tls_key"] = str(production.STATE_DIRECTORY / service / TLS_KEY_FILE)
+        return service_files.name_generated_files(service)
     return fields
 
 

@@ -139,10 +139,9 @@ def _install_existing_data(
         completed = keep_existing_services(incoming.path, options)
     inherit.prepare_restored_host(options.root, incoming.path, settings)
     host = production_host.install_host(incoming, completed)
-    settings = inherit.drop_overridden(settings, options)
     if settings.services:
         inherit.complete_restored_host(options, settings)
-    take_over.hold_back(settings, options)
+    take_over.hold_back(inherit.drop_overridden(settings, options), options)
     if settings.services or settings.backups:
         lost_hosts.advise_removal(options.state_directory)
     return host

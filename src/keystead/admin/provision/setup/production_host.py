@@ -78,7 +78,7 @@ def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
         *install_files.STATE_DIRECTORIES.values(),
     ):
         accounts.look_up_ids(directory.user, directory.group)
-    with _lock_state_directory(options.state_directory) as state:
+    with lock_state_directory(options.state_directory) as state:
         _delete_used_staging_directory(state / _STAGING_DIRECTORY_NAME_AFTER_INSTALL)
         incoming = DataDirectory(state / production.INSTALL_STAGING_DIRECTORY)
         install_files.take_ownership(incoming.path)
@@ -339,7 +339,7 @@ def _check_tls_server(name: str, server: TlsServerSettings, options: HostOptions
 
 
 @contextmanager
-def _lock_state_directory(state: Path) -> Iterator[Path]:
+def lock_state_directory(state: Path) -> Iterator[Path]:
     """Create the state directory if necessary, and lock it against other commands."""
     try:
         state.mkdir(mode=0o755, parents=True, exist_ok=True)
@@ -550,6 +550,6 @@ def write_database_password(incoming: Path, source: Path, services: Iterable[str
 
 
 def build_pgpass_content(source: Path) -> bytes:
-    """Return the content of a PostgreSQL password file for the password in ``source``."""
-    password = decode_text(files.read_document(source)).rstrip("\r\n")
+    """Return the content of a PostgreSQL password file for the password in the first line of ``source``."""
+    password = decode_text(files.read_document(source)).partition("\n")[0].rstrip("\r")
     return f"*:*:*:*:{password}\n".encode()  # not escaped: asyncpg takes the rest of the line as it is

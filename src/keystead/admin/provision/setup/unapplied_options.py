@@ -22,6 +22,7 @@ from keystead.core.domain.quorum import OperatorThreshold
 from keystead.errors import OperatorError
 from keystead.host import service_names as names
 from keystead.host.config import production
+from keystead.host.config.reconfigure import derive_settings
 from keystead.host.config.schema import HardwareSecurityModule
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE
 from keystead.host.data_directory import Installation
@@ -149,7 +150,7 @@ def _compare_modules(options: HostOptions, configurations: Mapping[str, Any]) ->
         is_followed = all(getattr(module, field) == getattr(options, field) for module in modules.values())
         yield Comparison(option, is_followed, _suggest_editing(field, *modules))
     requested = {_identify_hsm(names.read_hsm_configuration(file)) for file in options.devices}
-    used = {_identify_hsm(hsm) for hsm in existing_host.read_hsm_configurations(options.root)}
+    used = {_identify_hsm(hsm) for hsm in derive_settings(configurations).devices.values()}
     yield Comparison("--device", requested == used, "see docs/how-to/hardware-security-modules.md")
 
 
@@ -158,6 +159,8 @@ def _compare_other_hosts(
 ) -> Iterator[Comparison]:
     link = configurations.get(names.HOST_LINK_SERVICE)
     moving = "set the host up again from a backup, as 'PostgreSQL' in docs/how-to/systemd.md says"
+    if installation.repository is None and DEPLOYMENT_TARGETS[options.layout].has_units:
+        moving = f"to move to PostgreSQL, see {format_command('host', 'grow', '--help')}"
     name = getattr(configurations.get(names.COORDINATOR_SERVICE), "name", "")
     yield Comparison("--name", link is not None and name in {options.name, ""}, moving)
     editing = moving if link is None else f"to apply: set address in {production.CONFIGURATION_DIRECTORY}/link.toml"

@@ -108,16 +108,29 @@ def test_manual_configuration_edits_are_preserved() -> None:
     assert (folder / "metrics.toml.former").read_text() == inline
 
 
-def test_key_stores_that_continuous_backups_would_miss_are_reported(capsys: pytest.CaptureFixture[str]) -> None:
+def test_key_stores_are_in_the_database_that_continuous_backups_read(capsys: pytest.CaptureFixture[str]) -> None:
     root = make_host("host")
     (root / "etc/keystead/key-stores.toml").touch()
     assert run_add_service(root, "keystores") == 0
-    assert "continuous backups miss" in capsys.readouterr().err
+    password = "var/lib/keystead/keystores/pgpass"
+    assert read_configurations(root)["keystores"]["register"] == f"{DATABASE}&passfile=/{password}"
+    assert "of the database" in (root / password).read_text()
+    assert "continuous backups miss" not in capsys.readouterr().err
 
     file = root / "etc/keystead/keystores.toml"
-    file.write_text(f'register = "{DATABASE}"\n{file.read_text()}')
+    file.write_text(file.read_text().replace("register =", "# register ="))
     assert run_add_service(root, "keystores") == 0
-    assert "continuous backups miss" not in capsys.readouterr().err
+    assert "continuous backups miss" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("options", "days"), [((), 5), (("--audit-keep", "30"), 30)])
+def test_only_an_explicit_option_replaces_an_edit(options, days, capsys) -> None:
+    root = make_host("host")
+    file = root / "etc/keystead/module-2.toml"
+    file.write_text(f"audit_keep = 5\n{file.read_text()}")
+    assert run_add_service(root, "audit", "--audit-archive", "/archive", *options) == 0
+    assert read_configurations(root)["module-2"]["audit_keep"] == days
+    assert ("audit_keep in module-2.toml" in capsys.readouterr().err) == bool(options)
 
 
 def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> None:
@@ -146,6 +159,7 @@ def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> 
         (("kmip", "--kmip-port", "7600"), "cannot use port 7600, because the front end uses it"),
         (("audit", "--audit-archive", "relative"), "absolute path"),
         (("fetcher", "--issuer-host", "other.example"), "already has the fetcher service"),
+        (("audit", "--audit-archive", "/archive\nUser=root"), "cannot be printed"),
         (("keystores",), "key-stores.toml"),
     ],
 )

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.changes.host_cores import replace_cores_field, set_cpu_core_count
+from keystead.admin.provision.changes.host_cores import set_cpu_core_count
 from keystead.errors import NotFoundError, OperatorError
 from keystead.host.config.schema import AuthenticationConfiguration, CryptographyConfiguration
 from keystead.host.config.toml_io import load
@@ -38,14 +38,12 @@ def test_only_the_cores_line_changes(root: Path, capfd: pytest.CaptureFixture[st
     assert load(folder / "authentication.toml", AuthenticationConfiguration).cores == 13
 
 
-def test_an_older_file_gets_the_line_before_its_other_fields() -> None:
-    """A field after the first table would belong to that. One of the same name there is another one."""
-    assert (
-        replace_cores_field('# Ours.\nport = 1\n[table]\ncores = "red"\n', 4)
-        == '# Ours.\ncores = 4\nport = 1\n[table]\ncores = "red"\n'
-    )
-    assert replace_cores_field("# Ours.\n[table]\nport = 1\n", 4) == "# Ours.\ncores = 4\n[table]\nport = 1\n"
-    assert replace_cores_field("", 4) == "cores = 4\n"
+def test_the_number_replaces_an_edit_and_says_so(root: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    file = root / "etc/keystead/authentication.toml"
+    file.write_text(file.read_text().replace("cores = 0\n", ""))
+    set_cpu_core_count(root, 0, as_json=False)
+    assert load(file, AuthenticationConfiguration).cores == 0
+    assert "cores in authentication.toml" in capfd.readouterr().err
 
 
 def test_nothing_changes_if_one_file_is_damaged_or_none_is_there(root: Path, tmp_path: Path) -> None:

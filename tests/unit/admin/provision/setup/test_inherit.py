@@ -205,3 +205,58 @@ def test_a_production_backup_that_is_restored_elsewhere_names_the_staging_direct
     assert run(f"backup --data {original / STATE} --to {new}/backup --with-root-slots") == 0
     assert run(f"restore {new}/backup --data {new}/data") == 0
     assert f"restore again with --data /{STATE}/incoming" in capsys.readouterr().err
+
+
+def edit_fields_of_each_class(root: Path) -> None:
+    file = root / "etc/keystead/cryptography.toml"
+    file.write_text(f"front_ends = 0\n{file.read_text()}standby_seconds = 0\n")
+    edit_configuration(root, "metrics", 'host = "127.0.0.2"')
+    edit_configuration(root, "module-2", 'partners = "/etc/partners.toml"\naudit_share = 0.1')
+
+
+def test_a_restore_keeps_shared_and_restored_edits_and_names_only_the_others(original, new, capsys):
+    edit_fields_of_each_class(original)
+    assert run(f"init --take-over --root {restore_host(original, new)}") == 0
+    found, expected = read_configurations(new), read_configurations(original)
+    assert [name for name in expected if found[name] != expected[name]] == ["module-2"]
+    named = re.findall("(?:does not inherit|setting of) (.*)", capsys.readouterr().err)
+    assert named == ["partners, audit_share in module-2.toml"]
+
+
+def test_an_added_host_takes_only_shared_edits_and_names_those_that_it_loses(original, new, capsys):
+    shutil.copytree(original, new, symlinks=True, dirs_exist_ok=True)
+    edit_fields_of_each_class(original)
+    assert "standby_seconds in cryptography.toml" in compare(original, new)
+    edit_configuration(new, "coordinator", "rotation_age = 5")
+    apply_settings(new, read_settings(original))
+    assert compare(original, new) == []
+    assert read_configurations(new)["metrics"].host == "127.0.0.1"
+    printed = capsys.readouterr().err
+    assert "does not inherit host in metrics.toml" in printed
+    assert "replaced this host's setting of rotation_age in coordinator.toml" in printed
+
+
+@pytest.mark.parametrize("address", ["192.0.2.77", ""])
+def test_a_missing_metrics_address_does_not_become_every_address(original, new, address):
+    edit_configuration(original, "metrics", f'host = "{address}"')
+    assert run(f"init --root {restore_host(original, new)}") == 0
+    assert read_configurations(new)["metrics"].host == "127.0.0.1"
+
+
+def test_the_metrics_address_of_a_container_is_not_carried(original):
+    edit_configuration(original, "metrics", 'host = "0.0.0.0"')
+    (original / "etc/passwd").write_text("root:x:0:0::/:\n")
+    assert "metrics" not in read_settings(original).services
+
+
+def test_settings_of_other_versions_restore_and_unknown_fields_are_named(original, new, capsys):
+    file = restore_host(original, new) / STATE / "incoming/settings.json"
+    content = json.loads(file.read_text())
+    for service in content["services"].values():
+        for field in ("standby_seconds", "front_ends", "compress"):  # version 0.6 lacks them
+            service["fields"].pop(field, None)
+    content["services"]["cryptography"]["fields"] |= {"domain": "00", "future": 1}
+    file.write_text(json.dumps(content))
+    assert run(f"init --take-over --root {new}") == 0
+    assert read_configurations(new) == read_configurations(original)
+    assert "does not inherit domain, future in cryptography.toml" in capsys.readouterr().err
