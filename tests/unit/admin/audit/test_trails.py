@@ -487,3 +487,22 @@ def test_a_search_reads_only_its_period_even_if_the_clock_was_wrong(tmp_path, wr
     numbers = [entry.number for entry in StoredTrail("", tmp_path / "audit").read_entries(to_time(7), to_time(13))]
     assert {7, 8, 9, 12, 13} <= set(numbers)
     assert numbers[-1] == 14
+
+
+def test_an_emptied_directory_in_an_archive_fails_verification(shell, archive):
+    next(archive.glob("*-2/*")).unlink()
+    assert "--allow-missing-start" in shell("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
+
+
+@pytest.mark.parametrize(("source", "reason"), [("module-1", "contains part 1"), ("module-2", "another module's")])
+def test_a_misplaced_file_is_named_and_its_records_are_not_shown(shell, data, source, reason):
+    (data / "module-1/audit/2.log").write_bytes((data / source / "audit/1.log").read_bytes())
+    assert reason in shell("verify", ending=ExitStatus.FAILED)
+    assert shell.verify_trails("--acknowledge")[0]["breaks"] == [[2, 2]]
+    assert shell.list_shown_requests() == [1, 2, 3, 4]
+
+
+def test_the_file_after_a_damaged_one_is_still_read(shell, data):
+    make_byte_changer((3).to_bytes(16, "big"))(data / "module-1/audit")
+    shell("verify", "--acknowledge")
+    assert shell.list_shown_requests() == [1, 2, 4, 5, 6]

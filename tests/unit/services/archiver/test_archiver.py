@@ -495,3 +495,12 @@ def test_new_archives_are_compressed_from_level_7(world: World, levels, compress
     world.advance_past_retention()
     world.update()
     assert len(world.module.host.log.files) == 1
+
+
+def test_a_file_that_was_pruned_too_early_stays_and_is_reported(world: World) -> None:
+    world.update()
+    world.advance_past_retention()
+    world.list_archived_files()["trail"][0].unlink()
+    with pytest.raises(TrailBroken, match="audit file 1 is missing in the archive"):
+        world.update(world.removal)
+    assert world.removal.blocked_part == min(world.module.host.log.files) == 1
