@@ -145,9 +145,9 @@ class _WatchedLog:
         self._log = log
         self._history = history
         self._loop = loop
-        self.get_newest_file_number = log.get_newest_file_number
-        self.read = log.read
-        self.start_file = log.start_file
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._log, name)
 
     def append(self, content: bytes) -> None:
         """Append, and record what was written."""
