@@ -40,7 +40,9 @@ def plan_pairs(known: Mapping[str, KeyPair], service: str, names: Sequence[str],
     return issue_pairs({service: names}, now)
 
 
-def provide_pair(root: Path, service: str, names: Sequence[str], *, must_be_new: bool = False) -> KeyPair:
+def provide_pair(
+    root: Path, service: str, names: Sequence[str], *, must_be_new: bool = False, announces: bool = True
+) -> KeyPair:
     """Return the pair that a service should install, after storing it and adding it to the trust file."""
     current = certificate_store.read_certificates(root)
     pairs = dict(current.pairs)
@@ -48,10 +50,22 @@ def provide_pair(root: Path, service: str, names: Sequence[str], *, must_be_new:
         pairs.pop(service, None)
     pairs |= plan_pairs(pairs, service, names, HostClock().now())
     certificate_store.adopt_certificates(root, replace(current, pairs=pairs))
-    trusted = current.trust.everything
-    if service in HTTPS_SERVICES and trusted and not select_anchors(trusted, pairs[service].chain):
-        print_message(f"the {service} service has a new certificate: give {production.TRUST_FILE} to every client")
+    if announces:
+        _announce_if_untrusted(service, pairs[service].chain, current.trust.everything)
     return pairs[service]
+
+
+def announce_new_certificates(root: Path, trusted: bytes) -> None:
+    """Name each service whose generated certificate the clients of a restored host do not trust."""
+    servers = certificate_store.read_servers(root)
+    for service, chain in certificate_store.read_chains(root).items():
+        if certificate_store.uses_generated_files(service, servers[service]) and find_anchor(chain):
+            _announce_if_untrusted(service, chain, trusted)
+
+
+def _announce_if_untrusted(service: str, chain: bytes, trusted: bytes) -> None:
+    if service in HTTPS_SERVICES and trusted and not select_anchors(trusted, chain):
+        print_message(f"the {service} service has a new certificate: give {production.TRUST_FILE} to every client")
 
 
 def recover_pairs(root: Path, incoming: Path, names: Sequence[str]) -> None:

@@ -10,6 +10,7 @@ from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup import inherit, lost_hosts, production_host, take_over
+from keystead.admin.provision.setup.certificate_choice import announce_new_certificates
 from keystead.admin.provision.setup.existing_services import keep_existing_services
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
@@ -141,6 +142,8 @@ def _install_existing_data(
     host = production_host.install_host(incoming, completed)
     if settings.services:
         inherit.complete_restored_host(options, settings)
+    if settings.certificates is not None:  # only now has the operator's certificate replaced the generated one
+        announce_new_certificates(options.root, settings.certificates.trust.everything)
     take_over.hold_back(inherit.drop_overridden(settings, options), options)
     if settings.services or settings.backups:
         lost_hosts.advise_removal(options.state_directory)

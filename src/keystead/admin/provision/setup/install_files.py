@@ -129,7 +129,7 @@ def ensure_https_certificates(names: Sequence[str], incoming: Path, root: Path) 
         certificate = prepend_root_directory(root, production.locate_public_certificate(service))
         is_installed = prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_KEY_FILE).exists()
         if (incoming / service).is_dir() and not (is_installed and certificate.exists()):
-            pair = certificate_choice.provide_pair(root, service, names)
+            pair = certificate_choice.provide_pair(root, service, names, announces=False)
             HostDisk(incoming / service).write(TLS_KEY_FILE, pair.key)
             HostDisk(certificate.parent, public=True).write(certificate.name, pair.chain)
 
@@ -145,7 +145,7 @@ def ensure_tls_server_certificate(service: str, names: Sequence[str], incoming: 
     disk = HostDisk(incoming / service)
     certificate = disk.read(TLS_CERTIFICATE_FILE)
     if certificate is None:
-        pair = certificate_choice.provide_pair(root, service, names)
+        pair = certificate_choice.provide_pair(root, service, names, announces=False)
         certificate = pair.chain
         disk.write(TLS_KEY_FILE, pair.key)
         disk.write(TLS_CERTIFICATE_FILE, certificate)  # last: it marks the pair as complete
