@@ -27,6 +27,7 @@ from keystead.core.audit.blocks import (
 from keystead.core.audit.event_counts import CounterKey, count_records
 from keystead.core.audit.lookup import list_lookup_attributes
 from keystead.core.audit.reading import iter_entries
+from keystead.core.journal import compute_next_batch_length
 from keystead.core.ports import LogDiskUsage
 from keystead.core.protocols.event_counts import CountQuery
 from keystead.core.protocols.proof import decode_caller_claims
@@ -76,6 +77,7 @@ _CLOCK_STEP_SCHEMA: Final = """
 _MIN_CLOCK_STEP_MS: Final = 60_000
 _CORRUPTION_ERRORS: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 _BATCH_ROWS: Final = 1_000
+_KEPT_WAL_BYTES: Final = 4 * 1024 * 1024
 _MAX_INTEGER: Final = 2**53 - 1
 
 
@@ -107,6 +109,9 @@ class EventIndex:
 
     def _open_file(self) -> sqlite3.Connection:
         database = sqlite3.connect(self._file, isolation_level=None)
+        # Some builds overwrite deleted pages, so that deleting events would need as much space as they take.
+        database.execute("PRAGMA secure_delete = FAST")
+        database.execute(f"PRAGMA journal_size_limit = {_KEPT_WAL_BYTES}")
         database.execute("PRAGMA journal_mode = WAL")
         database.execute("PRAGMA synchronous = NORMAL")
         if database.execute("PRAGMA user_version").fetchone() == (1,):
@@ -122,6 +127,7 @@ class EventIndex:
         for path in self._file.parent.glob(f"{self._file.name}*"):
             path.unlink()
         with sqlite3.connect(self._file) as database:
+            database.execute("PRAGMA auto_vacuum = FULL")  # gives the space of deleted events to the audit trails
             database.executescript(_SCHEMA_V1)
         database.close()
         return self._open_file()
@@ -446,11 +452,14 @@ class EventIndex:
 
     def remove_oldest(self, now: int = _MAX_INTEGER, has_expired: Callable[[int], bool] = lambda _: True) -> None:
         """Delete one batch of the oldest records, up to the first whose time has not expired."""
+        sizes = self._database.execute(
+            "SELECT length(content) FROM uses ORDER BY id LIMIT ?", (_BATCH_ROWS,)
+        ).fetchall()
         rows = self._database.execute(
             "SELECT uses.id, accounts.id, trails.id, module, before, uncounted, time, content FROM uses "
             "JOIN accounts ON accounts.id = uses.account JOIN trails ON trails.id = trail "
             "ORDER BY uses.id LIMIT ?",
-            (_BATCH_ROWS,),
+            (compute_next_batch_length(size for (size,) in sizes),),
         ).fetchall()
         with self._database:
             self._database.execute("BEGIN")

@@ -39,7 +39,8 @@ from keystead.services.event_reader.follower import Reporter, TrailFollower
 from keystead.transport.unix import MAX_MESSAGE_BYTES
 
 POLL_INTERVAL_SECONDS: Final = 1.0
-CLEANUP_INTERVAL_SECONDS: Final = 60.0
+CLEANUP_INTERVAL_SECONDS: Final = 1.0
+"""Short, because requests with large encryption contexts can add gigabytes in a minute."""
 """How often to check whether the index has exceeded its age or size limit."""
 CATCH_UP_TIMEOUT_SECONDS: Final = 2.0
 """How long a query waits for a module and its newest events."""

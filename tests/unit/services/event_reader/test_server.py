@@ -3,6 +3,7 @@
 import asyncio
 import json
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -442,6 +443,21 @@ def finish_upgrade(lookup: EventLookupHost) -> None:
     """Have a coordinator tell the modules the newest format level."""
     for host in lookup.hosts.values():
         host.call(UseFormatLevel(MAX_SUPPORTED_FORMAT_LEVEL))
+
+
+def test_removing_events_needs_little_space_and_returns_theirs(lookup: EventLookupHost) -> None:
+    key = lookup.create_key()
+    for _ in range(400):
+        lookup.use("Encrypt", {"KeyId": key, "Plaintext": "QQ==", "EncryptionContext": {"text": "x" * 7000}}, key)
+    lookup.look_up()
+    file = lookup.folder / "events.sqlite"
+    with closing(sqlite3.connect(file)) as database:
+        database.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+        size = file.stat().st_size
+        lookup.index.remove_oldest()
+        assert file.with_suffix(".sqlite-wal").stat().st_size < 2_000_000
+        database.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+    assert file.stat().st_size < size - 900_000
 
 
 def test_the_oldest_events_are_removed_first(lookup: EventLookupHost) -> None:
