@@ -19,6 +19,7 @@ from tests.acceptance.service import query_repository, running_keystead
 
 _LOAD_SECONDS: Final = 130
 """Covers two audit files and two backup segments, which each take a little more than a minute."""
+_DISK_BYTES: Final = 20_000_000_000
 _DAY_SECONDS: Final = 86_400
 
 
@@ -54,9 +55,11 @@ def measure_rate(rate: int) -> list[Figure]:
         Figure(name=f"{prefix}: {part}", value=size * _DAY_SECONDS / _LOAD_SECONDS / 1e6, unit="MB a day")
         for part, size in (growth | {"archive": archived_bytes}).items()
     ]
+    disk_days = _DISK_BYTES / growth["audit trails"] * _LOAD_SECONDS / _DAY_SECONDS
     goal = "at most 150 bytes" if rate == 20 else ""
     return [
         *figures,
+        Figure(name=f"{prefix}: 20 GB without an archive last", value=disk_days, unit="days"),
         Figure(name=f"{prefix}: archive for a request", value=archived_bytes / count, unit="bytes", goal=goal),
         Figure(name=f"{prefix}: backup segments in {_LOAD_SECONDS} s", value=segments, unit="files"),
     ]
@@ -84,7 +87,8 @@ async def _send_evenly(port: int, requests: list[bytes], rate: int) -> None:
 def _measure_sizes(folder: Path) -> dict[str, int]:
     data = folder / "data"
     return {
-        "audit trails": _sum_sizes(data, "module-*/audit/*.log"),
+        # The newest file is extended with zeros ahead of time.
+        "audit trails": sum(len(file.read_bytes().rstrip(b"\0")) for file in data.glob("module-*/audit/*.log")),
         "event index": sum(map(_measure_database, data.glob("events/*.sqlite"))),
         "journal": query_repository(data, "SELECT max(total_bytes) FROM journal")[0][0],
         "backup segments": _sum_sizes(folder, "target/*/*.segment"),
