@@ -9,7 +9,7 @@ import pytest
 from keystead.admin.backup.commands import inspect_backup, restore_to_directory, take_backup
 from keystead.admin.domain.operators import generate_key
 from keystead.admin.domain.signing import load_submitter_key
-from keystead.admin.provision.setup.production_host import _lock_state_directory
+from keystead.admin.provision.setup.production_host import lock_state_directory
 from keystead.backup.full import create
 from keystead.backup.full.create import _copy_files, create_backup
 from keystead.backup.settings.reading import _read_file
@@ -237,5 +237,5 @@ def test_the_link_of_another_user_to_a_directory_is_not_followed(
 
 def test_a_host_is_not_set_up_in_the_directory_of_another_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.geteuid", lambda: tmp_path.stat().st_uid + 1)
-    with pytest.raises(ForbiddenError, match="run the command as that user"), _lock_state_directory(tmp_path):
+    with pytest.raises(ForbiddenError, match="run the command as that user"), lock_state_directory(tmp_path):
         pass
