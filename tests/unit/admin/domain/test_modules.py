@@ -20,8 +20,8 @@ DISPLAYED_FINGERPRINT = "0123 4567 89ab cdef"
 
 def test_the_right_fingerprint_is_accepted_with_any_spacing() -> None:
     """White space in the fingerprint is ignored."""
-    _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, DISPLAYED_FINGERPRINT)
-    _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, "0123456789abcdef")
+    _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, DISPLAYED_FINGERPRINT, "module-3.log")
+    _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, "0123456789abcdef", "module-3.log")
 
 
 @pytest.mark.parametrize("said", [None, "", "0123", "0123456789abcdee"])
@@ -29,7 +29,7 @@ def test_a_wrong_fingerprint_is_rejected(said: str | None, monkeypatch: pytest.M
     """Neither no answer nor a part of the fingerprint is accepted."""
     monkeypatch.setattr("sys.stdin.isatty", lambda: False)
     with pytest.raises(OperatorError, match="fingerprint"):
-        _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, said)
+        _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, said, "module-3.log")
 
 
 def test_the_request_for_a_module_is_written_to_the_working_directory(
@@ -40,7 +40,7 @@ def test_the_request_for_a_module_is_written_to_the_working_directory(
 
     shown = compute_module_fingerprint(member.identity, member.sealing, member.slot)
 
-    async def answered(_: str) -> str:
+    async def answered(*_: str) -> str:
         return shown
 
     monkeypatch.setattr(modules, "_wait_for_fingerprint", answered)
