@@ -88,6 +88,8 @@ async def _serve_while_holding_lease(
     randomness = SystemRandomness()
     fetch_keys = _create_encryption_key_fetcher(configuration, domain)
     if not configuration.register:
+        if disk.read(sharing.UNSHARED_MARKER_FILE) is None:
+            disk.write(sharing.UNSHARED_MARKER_FILE, b"")
         await _serve_key_stores(
             configuration, domain, sharing.open_registry(disk, randomness), fetch_keys, stopped, sample_sources
         )
@@ -97,6 +99,7 @@ async def _serve_while_holding_lease(
         engine.open_database(configuration.register), shared_store.KEY_STORE_REGISTRY_NAME, holder, is_contended=True
     )
     try:
+        await sharing.protect_unshared_registry(disk, lease, randomness)
         acquire_task = asyncio.create_task(
             _acquire_lease(lease, sharing.open_registry(disk, randomness).file, fetch_keys)
         )

@@ -24,6 +24,8 @@ KeyFetcher: TypeAlias = Callable[[], Awaitable[Sequence[Secret]]]
 """Returns the registry's encryption keys, newest first; empty if none exist yet. Raises PeerUnavailable, Refusal."""
 _OPEN_RETRY_INTERVAL_SECONDS: Final = 1.0
 _KEY_POLL_INTERVAL_SECONDS: Final = 2.0
+UNSHARED_MARKER_FILE: Final = "key-stores.unshared"
+"""Exists from a start without a database until the first start with one."""
 
 
 def open_registry(disk: Disk, randomness: Randomness) -> KeyStoreRegistry:
@@ -32,6 +34,28 @@ def open_registry(disk: Disk, randomness: Randomness) -> KeyStoreRegistry:
         return KeyStoreRegistry(disk, randomness)
     except Refusal as error:
         raise OperatorError(f"the key store registry cannot be read: {error}", "restore a backup") from None
+
+
+async def protect_unshared_registry(disk: Disk, database: Database, randomness: Randomness) -> None:
+    """Raise OperatorError if the database's registry would replace key stores that only this host has ever had."""
+    registry = open_registry(disk, randomness)
+    if disk.read(UNSHARED_MARKER_FILE) is None:
+        return
+    try:
+        stored = await fetch_encrypted_file(database, KEY_STORE_REGISTRY_NAME)
+    except RepositoryError as error:
+        raise OperatorError(f"cannot read the database: {error}", "check its server", is_transient=True) from None
+    if registry.stores and stored is not None and _supersedes(stored, registry.file):
+        raise OperatorError(
+            "the database's list of custom key stores would replace the different list of this host",
+            "choose one of them: see docs/how-to/custom-key-stores.md#under-systemd",
+        )
+    disk.remove(UNSHARED_MARKER_FILE)
+
+
+def _supersedes(stored: bytes, file: SealedFile) -> bool:
+    is_older = file.parse_generation_number(stored) < file.parse_generation_number(file.ciphertext)
+    return stored != file.ciphertext and not is_older
 
 
 async def update_local_registry_from_database(file: SealedFile, database: Database, fetch_keys: KeyFetcher) -> None:
@@ -45,11 +69,7 @@ async def update_local_registry_from_database(file: SealedFile, database: Databa
         PeerUnavailable, RepositoryError: the keys or the database's copy cannot be fetched.
     """
     stored = await fetch_encrypted_file(database, KEY_STORE_REGISTRY_NAME)
-    if (
-        stored is None
-        or stored == file.ciphertext
-        or file.parse_generation_number(stored) < file.parse_generation_number(file.ciphertext)
-    ):
+    if stored is None or not _supersedes(stored, file):
         return
     try:
         file.replace_with_copy_from_peer(stored)

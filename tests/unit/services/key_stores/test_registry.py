@@ -15,7 +15,12 @@ from keystead.identifiers import AccountId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
 from keystead.services.key_stores.registry import KeyStoreRegistry
-from keystead.services.key_stores.sharing import load_shared_key_store_registry, update_local_registry_from_database
+from keystead.services.key_stores.sharing import (
+    UNSHARED_MARKER_FILE,
+    load_shared_key_store_registry,
+    protect_unshared_registry,
+    update_local_registry_from_database,
+)
 from keystead.transport.clients.registry_keys_client import KeyFetcherForKeyStoreRegistry
 from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk
@@ -80,6 +85,27 @@ class Hosts:
 def list_store_names(register):
     """Return the names of the key stores in a register."""
     return {one.name for one in register.stores.values()}
+
+
+def test_a_list_that_was_never_shared_is_not_replaced():
+    hosts = Hosts()
+    alone = hosts.make_service(hosts.first)
+    alone.disk.write(UNSHARED_MARKER_FILE, b"")
+    KeyStoreRegistry(alone.disk, SEEDED_RANDOMNESS).put(make_key_store("payments"))
+
+    async def scenario():
+        no_row = hosts.shared.row
+        other = await hosts.make_service(hosts.second).start()
+        other.put(make_key_store("trial"))
+        await other.publish_changes_to_other_hosts()
+        with pytest.raises(OperatorError, match="would replace"):
+            await protect_unshared_registry(alone.disk, hosts.shared, SEEDED_RANDOMNESS)
+        hosts.shared.row = no_row
+        await protect_unshared_registry(alone.disk, hosts.shared, SEEDED_RANDOMNESS)
+        assert alone.disk.read(UNSHARED_MARKER_FILE) is None
+        assert list_store_names(await alone.start()) == {"payments"}
+
+    asyncio.run(scenario())
 
 
 def test_another_host_opens_the_key_stores():
