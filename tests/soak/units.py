@@ -48,7 +48,12 @@ ONE_UNIT_PER_TEST = (
     "cluster/test_kmip_pods.py",
     "cluster/test_changes.py",
 )
-LONG_STORIES = ("cluster/test_life_of_pods.py", "hosts/test_whole_life.py", "hosts/test_upgrades.py")
+LONG_STORIES = (
+    "cluster/test_life_of_pods.py",
+    "hosts/test_whole_life.py",
+    "hosts/test_upgrades.py",
+    "acceptance/faults/test_year.py",
+)
 """Each step of these tests needs all earlier ones, so they get twice the time instead of being split."""
 IN_MEMORY_DIRECTORIES = ("model/", "properties/", "simulation/")
 POSTGRESQL_DIRECTORIES = ("acceptance/", "conformance/", "operators/", "scenarios/")
