@@ -23,6 +23,7 @@ from keystead.backup.state import full_files, state_files
 from keystead.backup.state.full_files import Catalog
 from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.full_store import VERSIONING_REASON, FullBackupStore
+from keystead.backup.target.targets import is_lack_of_space
 from keystead.core import metrics
 from keystead.core.backoff import Backoff
 from keystead.core.backup import catalog as backup_catalog
@@ -96,7 +97,10 @@ class FullBackups:
                 try:
                     await self.run_round(shipper, policy, is_up_to_date=is_up_to_date())
                 except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
-                    await self._report_failure(shipper, policy, describe_failure(error))
+                    # If the next round makes room, an operator who waits for this backup still gets it.
+                    can_make_room = is_lack_of_space(error) and self._is_expiry_due(shipper, policy)
+                    if shipper.was_rolled_back or not can_make_room:
+                        await self._report_failure(shipper, policy, describe_failure(error))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def run_round(self, shipper: JournalShipper, policy: BackupPolicy, *, is_up_to_date: bool = True) -> None:
@@ -109,7 +113,7 @@ class FullBackups:
         # A new chain can mean that the target has lost segments, and then it may have lost full backups too.
         chain = shipper.chain
         is_check_due = chain != self._checked_chain or self._context.clock.monotonic() >= self._next_check
-        is_check_due |= any(entry.id not in self._tried_ids for entry in self._select_expired(shipper, policy))
+        is_check_due |= self._is_expiry_due(shipper, policy)
         if (await self._has_newest_backup_come_or_gone(shipper) or is_check_due) and not shipper.was_rolled_back:
             await self._read_back(shipper)
             self._checked_chain = chain
@@ -217,6 +221,9 @@ class FullBackups:
                 self._context.report("full_backup_lost", file=f"{entry.stream_id}/{entry.name}")
             entries.insert(0, replace(entry, is_damaged=not is_found))
         await self._save(replace(catalog, entries=tuple(entries)))
+
+    def _is_expiry_due(self, shipper: JournalShipper, policy: BackupPolicy) -> bool:
+        return any(entry.id not in self._tried_ids for entry in self._select_expired(shipper, policy))
 
     def _select_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> list[BackupEntry]:
         entries = self._get_catalog(shipper).entries

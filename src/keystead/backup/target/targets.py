@@ -247,7 +247,7 @@ class SegmentStore:
         return StoredSegment(SegmentReference(number, sha256(stored)), segment)
 
 
-def is_lack_of_space(error: OSError | PeerUnavailable) -> bool:
+def is_lack_of_space(error: Exception) -> bool:
     """Whether a target has refused a file because it is full."""
     if isinstance(error, OSError):
         return error.errno in {errno.ENOSPC, errno.EDQUOT}

@@ -167,3 +167,28 @@ def test_skipped_time_expires_one_backup_and_only_in_a_full_target(host, monkeyp
     for _ in range(2):
         host.run(host.backups.run_round(host.shipper, host.policy, is_up_to_date=False))
     assert len(list(host.stream.glob("*.age"))) == left
+
+
+def test_an_ordered_backup_does_not_fail_while_expiry_can_make_room(host, monkeypatch):
+    oldest = min(host.stream.glob("*.age"))
+    host.back_up(keep=1)
+    upload = DirectoryTarget.upload
+
+    def upload_if_room(*arguments):
+        if oldest.exists():
+            raise OSError(errno.ENOSPC, "No space left on device")
+        upload(*arguments)
+
+    monkeypatch.setattr(DirectoryTarget, "upload", upload_if_room)
+    monkeypatch.setattr(host.backups, "_measure_age", lambda *_: 0)
+    host.clock.offset += 20 * DAY_MS
+    continuous_files.write_policy(host.data, replace(host.policy, order="now"))
+
+    async def wait_for_backup():
+        task = asyncio.create_task(host.backups.run(lambda: host.shipper, lambda: True))
+        while (catalog := continuous_files.read_catalog(host.data)).entries[-1].order != "now":
+            assert not catalog.failure
+            await asyncio.sleep(0.05)
+        task.cancel()
+
+    host.run(wait_for_backup())
