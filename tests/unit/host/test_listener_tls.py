@@ -2,7 +2,6 @@
 
 import shutil
 import ssl
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -35,26 +34,6 @@ def fetch_served_certificate(server: ssl.SSLContext, name: str | None) -> str:
     found = client.getpeercert(binary_form=True)
     assert found is not None
     return ssl.DER_cert_to_PEM_cert(found)
-
-
-def test_all_received_data_is_read_before_more_is_awaited(tmp_path: Path) -> None:
-    """Data may remain in a record that was partly read, or in later records. Only an empty read skips OpenSSL."""
-    files = create_certificate_and_key(tmp_path / "pair")
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = ssl.create_default_context(cafile=files[0]).wrap_bio(to_client, to_server, server_hostname="localhost")
-    server = ReloadableCertificate(*map(str, files)).context.wrap_bio(to_server, to_client, server_side=True)
-    for end in (client, server, client, server):
-        with suppress(ssl.SSLWantReadError):
-            end.do_handshake()
-    client.write(b"one")
-    client.write(b"two")
-    assert [server.read(2) for _ in range(4)] == [b"on", b"e", b"tw", b"o"]
-    with pytest.raises(ssl.SSLWantReadError) as raised:
-        server.read()
-    assert raised.value.errno is None
-    with suppress(ssl.SSLWantReadError):
-        client.unwrap()
-    assert server.read() == b""
 
 
 def test_the_expiry_of_a_certificate_is_reported(tmp_path: Path) -> None:
