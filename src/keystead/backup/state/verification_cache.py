@@ -1,4 +1,4 @@
-"""Spares commands and backups the verification of domain versions that they have verified before (ADR 0111).
+"""Spares commands and backups the verification of domain versions that they have verified before (ADR 0109).
 
 Every rotation adds three versions, and makes all later ones larger. Services do not use this cache.
 """

@@ -1,4 +1,4 @@
-"""Changes the configuration of a production host, which is the generated one plus the operator's edits (ADR 0112)."""
+"""Changes the configuration of a production host, which is the generated one plus the operator's edits (ADR 0110)."""
 
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The configuration fields that a host takes from another (ADR 0112). Every field that is not listed here is local."""
+"""The configuration fields that a host takes from another (ADR 0110). Every field that is not listed here is local."""
 
 from collections.abc import Mapping
 from contextlib import suppress
