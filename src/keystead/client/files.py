@@ -67,7 +67,8 @@ def decrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
     except errors.FormatError as error:
         result = "discard any output" if is_stream(options.output) else "no file was written"
         raise errors.OperatorError(
-            f"cannot decrypt {describe_source(options.source)}: {error}", f"{result}; get an intact copy of the input"
+            f"cannot decrypt {describe_source(options.source)}: {error}",
+            f"{result}; if the input is damaged, get an intact copy",
         ) from None
 
 

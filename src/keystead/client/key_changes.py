@@ -1,9 +1,11 @@
 """The subcommands of ``keystead key`` that create or change a key."""
 
 import json
+import sys
+import warnings
 from base64 import b64decode
 from collections.abc import Callable, Mapping
-from getpass import getpass
+from getpass import GetPassWarning, getpass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,7 +21,7 @@ from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
 from keystead.core.keys import specs
 from keystead.core.text import decode_text
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, format_remote_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
@@ -112,7 +114,7 @@ def create_named_key(
             raise build_name_taken_error(key.name) from None
         if f"kms:CreateAlias on resource: {metadata['Arn']}" in str(error):
             # The service's message suggests an identity policy, which would let the caller name every key.
-            print_message("with the job create, pass a --policy that allows you kms:CreateAlias and kms:PutKeyPolicy")
+            print_message("with only the job create, use the API as examples/tenants.py does, or ask an administrator")
         raise
     except errors.OperatorError:
         print_message(f"{metadata['Arn']} was created, but may have no name")
@@ -145,7 +147,8 @@ def _discard_key_without_alias(client: "KmsClient", arn: str, cause: errors.Serv
     try:
         client.request("ScheduleKeyDeletion", KeyId=arn, PendingWindowInDays=_MIN_DELETION_WINDOW_DAYS)
     except (errors.ServiceError, errors.OperatorError):
-        print_message(f"the unused key {arn} remains without a name")
+        command = format_remote_command("key", "delete", arn)  # without the profile that has just failed
+        print_message(f"the unused key {arn} remains without a name", f"an administrator can delete it: {command}")
     else:
         print_message(f"the unused key {arn} is scheduled for deletion")
 
@@ -291,11 +294,20 @@ def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, 
 
 
 def ask_passphrase(file: Path) -> bytes:
-    """Ask for the passphrase of a private key, without showing it."""
+    """Ask for the passphrase of a private key, without showing it; raises ForbiddenError if none is given."""
     try:
-        return getpass(f"Passphrase for {str(file)!r}: ").encode()
+        with warnings.catch_warnings(action="error", category=GetPassWarning):
+            passphrase = getpass(f"Passphrase for {str(file)!r}: ")
+    except GetPassWarning:  # there is no terminal
+        passphrase = sys.stdin.readline().removesuffix("\n") if sys.stdin else ""
     except EOFError:
-        return b""
+        passphrase = ""
+    if not passphrase:
+        raise errors.ForbiddenError(
+            f"{file} is encrypted, and no passphrase was given",
+            "type it on a terminal; without a terminal, pass it on standard input",
+        )
+    return passphrase.encode()
 
 
 def _require_permission(client: "KmsClient", key: str, key_id: str, action: str, permission: str = "") -> None:
@@ -335,7 +347,10 @@ def _infer_usage(spec: str | None) -> str | None:
     """Return the only usage of a key spec; None if the service must judge the spec. Raises UsageError."""
     usages = list(specs.ALGORITHMS.get(spec or "", ()))
     if specs.ENCRYPT_DECRYPT in usages and len(usages) > 1:
-        print_message(f"the key will encrypt and decrypt; for a key that signs, add --usage {specs.SIGN_VERIFY}")
+        print_message(
+            "the key will encrypt and decrypt, which cannot be changed",
+            f"for a key that signs, repeat this with another name and --usage {specs.SIGN_VERIFY}",
+        )
         return specs.ENCRYPT_DECRYPT
     if len(usages) > 1:
         raise errors.UsageError(f"the spec {spec} has several usages", f"add --usage {' or --usage '.join(usages)}")

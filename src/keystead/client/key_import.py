@@ -91,6 +91,10 @@ def rotate_to_material(options: ConnectionOptions, key: str, file: Path, encodin
 def _parse_file(file: Path, content: bytes, spec: str | None, encoding: str | None) -> tuple[str, bytes]:
     try:
         return parse_material(content, spec, encoding, partial(key_changes.ask_passphrase, file))
+    except owner_keys.EncryptedKeyError as error:
+        raise errors.ForbiddenError(
+            f"cannot import {file}: {error}", "correct this and try again; delete any decrypted copy afterwards"
+        ) from None
     except errors.FormatError as error:
         raise errors.ForbiddenError(
             f"cannot import {file}: {error}",
@@ -132,7 +136,7 @@ def parse_material(
     try:
         found, material = owner_keys.convert_private_key_to_der(normalize_key(content), read_passphrase)
     except errors.FormatError as error:
-        if b"-----BEGIN" in content:
+        if b"-----BEGIN" in content or isinstance(error, owner_keys.EncryptedKeyError):
             raise
         raise errors.FormatError(f"{error} (it has {_describe_size(readings)})") from None
     if found not in specs.ALGORITHMS or spec not in {None, found}:

@@ -25,6 +25,7 @@ from keystead.host.advice import format_command
 from keystead.primitives.randomness import SystemRandomness
 
 _HEADER_WORD_PATTERN: Final = re.compile(r"[!-~]+")
+_READING_OPERATION_PREFIXES: Final = ("Check", "Count", "Describe", "Get", "List", "Search")
 _MAX_THROTTLED_ATTEMPTS: Final = 8
 _INITIAL_RETRY_DELAY_SECONDS: Final = 0.2
 _MAX_RETRY_DELAY_SECONDS: Final = 2.0
@@ -83,12 +84,12 @@ class KmsClient:
         backoff = Backoff(_INITIAL_RETRY_DELAY_SECONDS, _MAX_RETRY_DELAY_SECONDS, jitter=SystemRandomness())
         for _ in range(_MAX_THROTTLED_ATTEMPTS - 1):
             try:
-                return self._decode(self.call(operation, body))
+                return self._decode(operation, self.call(operation, body))
             except ServiceError as error:
                 if error.code != "ThrottlingException":
                     raise
             time.sleep(backoff.next_delay())
-        return self._decode(self.call(operation, body))
+        return self._decode(operation, self.call(operation, body))
 
     def list_all(self, operation: str, member: str, **members: object) -> list[dict[str, Any]]:
         """Call a paginated operation, and return the items in the response field ``member`` from all pages.
@@ -116,7 +117,7 @@ class KmsClient:
         message = f"the service rejected the request: {fields['Code']}: {fields.get('Message', '')}"
         raise ForbiddenError(message, "check the credentials and the region of the profile")
 
-    def _decode(self, response: HttpResponse) -> dict[str, Any]:
+    def _decode(self, operation: str, response: HttpResponse) -> dict[str, Any]:
         try:
             members = json.loads(response.body or b"{}")
         except (ValueError, RecursionError):
@@ -127,8 +128,7 @@ class KmsClient:
             raise ServiceError(str(members["__type"]), members.get("message") or members.get("Message"))
         if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:  # from a load balancer
             raise UnreachableError(
-                f"{self.endpoint} responded with HTTP status {response.status}",
-                "a requested change may still have been made: check before you retry",
+                f"{self.endpoint} responded with HTTP status {response.status}", _suggest_retry(operation)
             )
         raise self._build_wrong_endpoint_error()
 
@@ -159,7 +159,7 @@ class KmsClient:
             )
             raise UnreachableError(f"{self.endpoint} does not respond", advice) from None
         except exceptions.BotoCoreError:
-            advice = "a requested change may still have been made: check before you retry"
+            advice = _suggest_retry(headers.get("X-Amz-Target", "GetCallerIdentity"))
             raise UnreachableError(f"{self.endpoint} does not respond", advice) from None
         return HttpResponse(response.status_code, response.content)
 
@@ -172,6 +172,12 @@ class KmsClient:
             raise ForbiddenError(
                 "the profile provides no credentials", "run aws sts get-caller-identity to see why"
             ) from None
+
+
+def _suggest_retry(operation: str) -> str:
+    if operation.rpartition(".")[2].startswith(_READING_OPERATION_PREFIXES):
+        return "try again later, and check the endpoint: most commands work only with Keystead"
+    return "a requested change may still have been made: check before you retry"
 
 
 def _find_unusable_setting(credentials: Any, region: str) -> str | None:  # noqa: ANN401 - botocore has no types

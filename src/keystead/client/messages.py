@@ -30,7 +30,10 @@ _MAX_FRAME_BYTES: Final = 64 * 1024 * 1024
 MAX_DATA_KEYS: Final = 32
 """Each encrypted data key in a header can cost one request."""
 _MISSING_KEY_REASON: Final = "the resource does not exist in this Region"
-_BAD_HEADER_REASON: Final = "it is not a message of the AWS Encryption SDK, or its header is damaged or truncated"
+_BAD_HEADER_REASON: Final = (
+    "it is not a message of the AWS Encryption SDK, or its header is damaged or truncated; if it is a result of the "
+    "Encrypt operation, call Decrypt at the service that made it, such as AWS KMS (see docs/how-to/move-from-aws.md)"
+)
 _PUBLIC_KEY_CONTEXT_NAME: Final = "aws-crypto-public-key"
 
 

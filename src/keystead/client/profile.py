@@ -72,6 +72,9 @@ class AwsProfile:
             """None if there are none. botocore renews them before they expire."""
         # botocore checks few settings, and fails in many ways on the others.
         except (exceptions.BotoCoreError, OSError, ValueError, AttributeError, TypeError) as error:
+            if may_be_aws and isinstance(error, exceptions.ProfileNotFound):
+                advice = f"name a configured profile: {', '.join(session.available_profiles) or 'there is none yet'}"
+                raise NotFoundError(f"cannot use the AWS profile: {error}", advice) from None
             if names := ", ".join(self._list_malformed_settings()):
                 raise NotFoundError(f"cannot use the AWS profile: {error}", f"correct the setting {names}") from None
             raise NotFoundError(f"cannot use the AWS profile: {error}", suggest_setup()) from None

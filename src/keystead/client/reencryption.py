@@ -112,8 +112,12 @@ def _connect_services(connection: ConnectionOptions, changes: Changes) -> _Servi
 
 def _resolve_keys(client: KmsClient, keys: Sequence[str]) -> list[str]:
     """Return the ARNs of the keys, by which a repeated command recognizes the files that have moved."""
-    with explain_service_errors(client):
-        arns = [client.request("DescribeKey", KeyId=key)["KeyMetadata"]["Arn"] for key in keys]
+    try:
+        with explain_service_errors(client):
+            arns = [client.request("DescribeKey", KeyId=key)["KeyMetadata"]["Arn"] for key in keys]
+    except errors.NotFoundError as error:  # the usual advice names commands that AWS KMS cannot serve
+        advice = f"give --key the name or ARN of a key that exists at {client.endpoint} in {client.region}"
+        raise errors.NotFoundError(f"at the destination: {error.problem}", advice) from None
     return list(dict.fromkeys(arns))
 
 

@@ -21,6 +21,9 @@ def suggest_explanation(message: str) -> str:
     """Return the advice for the message of an AccessDeniedException."""
     match = _DENIAL_PATTERN.match(message)
     principal, action, resource = match.groups("") if match else ("NAME", "ACTION", "")
+    if action.endswith("Alias") and ":alias/" in resource:  # policy explain evaluates only keys
+        command = format_command("access", "list")
+        return f"you may not use this name; your administrator can see your name prefixes on the host: {command}"
     words = ["--principal", principal, "--action", action]
     if not resource.endswith("*"):
         words += ["--key", resource if ":key/" in resource else "KEY"]

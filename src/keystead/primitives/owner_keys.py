@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from importlib.util import find_spec
 from typing import Final
 
 from cryptography import x509
@@ -30,6 +31,10 @@ _SPECS_BY_CURVE: Final = {
     "secp521r1": "ECC_NIST_P521",
     "secp256k1": "ECC_SECG_P256K1",
 }
+
+
+class EncryptedKeyError(FormatError):
+    """A file has a private key, but it could not be decrypted."""
 
 
 def convert_public_key_to_der(encoded: bytes) -> bytes:
@@ -85,14 +90,18 @@ def _load_private_key(encoded: bytes, read_passphrase: Callable[[], bytes]) -> P
     try:
         return _parse_private_key(encoded, None)
     except TypeError:  # the library's error for a missing passphrase
-        pass
+        # bcrypt is not a dependency, because cryptography would also load it into every security module.
+        if _OPENSSH_MARKER in encoded and find_spec("bcrypt") is None:
+            raise EncryptedKeyError(
+                "an OpenSSH key with a passphrase cannot be read; ssh-keygen -p -N '' -f COPY decrypts a copy of it"
+            ) from None
     except ValueError:
         if not _PKCS12_PATTERN.match(encoded):  # for which the library has only this error
             raise FormatError(_describe_unreadable_file(encoded)) from None
     try:
         return _parse_private_key(encoded, read_passphrase())
     except (TypeError, ValueError):
-        raise FormatError("the key is encrypted, and the passphrase is wrong or the file is damaged") from None
+        raise EncryptedKeyError("the key is encrypted, and the passphrase is wrong or the file is damaged") from None
 
 
 def _parse_private_key(encoded: bytes, passphrase: bytes | None) -> PrivateKeyTypes:
@@ -105,10 +114,6 @@ def _parse_private_key(encoded: bytes, passphrase: bytes | None) -> PrivateKeyTy
             return serialization.load_der_private_key(encoded, passphrase)
         key, _, _ = pkcs12.load_key_and_certificates(encoded, passphrase)
     except UnsupportedAlgorithm as error:
-        if "bcrypt" in str(error):
-            raise FormatError(
-                "an encrypted OpenSSH key needs the Python package bcrypt, or a copy that ssh-keygen -p has decrypted"
-            ) from None
         raise FormatError(f"its algorithm is not supported: {error}") from None
     if key is None:
         raise FormatError("it is a PKCS #12 file without a private key")

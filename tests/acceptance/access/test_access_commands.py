@@ -342,7 +342,6 @@ def test_the_job_create_leads_to_no_other_key(run, key: str, user: str) -> None:
     principal = {"AWS": f"arn:aws:iam::000000000000:user/{user}"}
     policy = json.dumps({"Statement": {"Effect": "Allow", "Principal": principal, "Action": "kms:*", "Resource": "*"}})
     create = f"key create {user}/own --profile {user}"
-    assert "pass a --policy" in run(create, ExitStatus.REFUSED)
     Path("policy").write_text(policy)
     own = run(f"{create} --policy policy").strip()
     other = json.loads(run(f"key show {key} --json"))["arn"]
@@ -358,6 +357,34 @@ def test_the_job_create_leads_to_no_other_key(run, key: str, user: str) -> None:
         with pytest.raises(ServiceError, match="AccessDenied"):
             client.request(operation, **members)
     assert "keys that it created" in run(f"access revoke {user}")
+
+
+def test_the_advice_after_a_refused_name_works(run, user: str) -> None:
+    run(f"access grant {user} --key {user}/* --job create")
+    run(f"access import {user}.profile")
+    said = run(f"key create {user}/cli --profile {user}", ExitStatus.REFUSED)
+    assert "examples/tenants.py" in said
+    assert "PutKeyPolicy" not in said
+    run(said.partition("delete it: keystead ")[2].splitlines()[0] + " --yes")
+    said = run(f"key create other-{user} --profile {user}", ExitStatus.REFUSED)
+    assert f"{user}/*" in run(f"{read_last_advice(said)} --json")
+
+
+def test_revoking_a_prefix_says_what_remains(run, user: str) -> None:
+    run(f"access grant {user} --key {user}/* --job create --job encrypt")
+    mistyped = run(f"access revoke {user} --key {user}*")
+    assert "nothing for" in mistyped
+    assert f"{user}/*" in mistyped.partition("these jobs remain:")[2]
+    assert "ShredKey" in run(f"access revoke {user} --job create")
+    said = run(f"access revoke {user} --key {user}/*")
+    assert "ShredKey" in said
+    run(said.partition("remove it: keystead ")[2].splitlines()[0])
+    assert user not in run("principal list --json")
+
+
+def test_the_advice_for_a_key_that_signs_works_after_the_key_exists(run, key: str) -> None:
+    options = run(f"key create first-{key} --spec RSA_2048").partition("another name and ")[2].splitlines()[0]
+    assert "SIGN_VERIFY" in run(f"key create second-{key} --spec RSA_2048 {options} --json")
 
 
 def test_a_denial_names_the_command_that_explains_it(run, key: str, user: str) -> None:
@@ -418,7 +445,10 @@ def test_the_advice_unlocks_a_key_whose_last_administrator_was_removed(run, host
     assert grant in report
 
     run(f"principal remove {last}")
-    report = run(read_last_advice(run(f"access who {key}", ExitStatus.WAITING)))
+    locked = run(f"access who {key}", ExitStatus.WAITING)
+    assert "root (may have no access" in locked
+    assert "can give access to others" not in locked
+    report = run(read_last_advice(locked))
     connect_session(run, host, read_last_advice(report)).request("PutKeyPolicy", Policy=default, **change)
     assert "warning" not in run(f"principal remove {kind}/NAME")
 

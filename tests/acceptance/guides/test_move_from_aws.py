@@ -162,6 +162,16 @@ def test_the_error_for_a_foreign_file_leads_to_its_move(run, key, message) -> No
     assert run("decrypt a.enc --profile new") == "anvils"
 
 
+def test_the_advice_for_a_mistake_fits_the_other_service(run, old, old_key) -> None:
+    said = run("reencrypt a.enc --source-profile new --profile old --key missing", ExitStatus.NOT_FOUND)
+    assert "at the destination" in said
+    assert "key list" not in said
+    assert "only with Keystead" in run("key list --profile old", ExitStatus.UNREACHABLE)
+    assert "profile: old, new" in run("reencrypt a.enc --source-profile olld --profile new -k a", ExitStatus.NOT_FOUND)
+    Path("raw.bin").write_bytes(old.encrypt(KeyId=old_key, Plaintext=b"anvils")["CiphertextBlob"])
+    assert "AWS KMS" in run("decrypt raw.bin --profile new", ExitStatus.FAILED)
+
+
 def test_files_move_between_installations_with_the_same_account_and_region(run, key, tmp_path) -> None:
     Path("plain").write_text("anvils")
     with running_keystead(tmp_path / "data") as other:

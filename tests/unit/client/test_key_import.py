@@ -1,5 +1,11 @@
 """A key file is imported as what it is, or refused with what was found."""
 
+import getpass
+import io
+import shlex
+import subprocess
+from pathlib import Path
+
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519, x25519
 from cryptography.hazmat.primitives.serialization import (
@@ -11,8 +17,8 @@ from cryptography.hazmat.primitives.serialization import (
     pkcs12,
 )
 
-from keystead.client.key_import import parse_material
-from keystead.errors import FormatError
+from keystead.client.key_import import _parse_file, parse_material
+from keystead.errors import ForbiddenError, FormatError
 
 SECRET = bytes(range(200, 232))
 KEY = ed25519.Ed25519PrivateKey.from_private_bytes(SECRET)
@@ -60,3 +66,25 @@ def test_a_refusal_says_what_was_found(found):
 )
 def test_binary_files_and_declared_text_are_raw_material(content, encoding):
     assert parse_material(content, None, encoding, pytest.fail)[1] == content
+
+
+def test_an_encrypted_openssh_key_is_refused_without_a_question_and_read_as_advised(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-a", "1", "-N", "words", "-f", "COPY"], check=True)
+    advised = "ssh-keygen -p -N '' -f COPY"
+    with pytest.raises(FormatError, match=advised):
+        parse_material(Path("COPY").read_bytes(), None, None, pytest.fail)
+    subprocess.run([*shlex.split(advised), "-P", "words"], check=True)
+    assert parse_material(Path("COPY").read_bytes(), None, None, pytest.fail)[0] == "ECC_NIST_EDWARDS25519"
+
+
+def test_without_a_terminal_a_missing_passphrase_differs_from_a_wrong_one(monkeypatch, capsys):
+    monkeypatch.setattr("keystead.client.key_changes.getpass", vars(getpass)["fallback_getpass"])
+    monkeypatch.setattr("sys.stdin", io.StringIO("right\nwrong\n"))
+    content = KEY.private_bytes(Encoding.DER, PrivateFormat.PKCS8, BestAvailableEncryption(b"right"))
+    assert _parse_file(Path("key"), content, None, None)[1] == DER
+    for problem in ("passphrase is wrong", "no passphrase was given"):
+        with pytest.raises(ForbiddenError, match=problem) as refusal:
+            _parse_file(Path("key"), content, None, None)
+        assert "RSA" not in refusal.value.next_step
+    assert not capsys.readouterr().err

@@ -229,8 +229,12 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
 def _warn_of_other_access(identity: Identity, revoked: access_jobs.Access, remaining: access_jobs.Access) -> None:
     if "admin" in remaining.get(ALL_KEYS, ()):
         print_message("warning: the job admin still lets it use all keys")
-    if any(CREATE_JOB in jobs for jobs in revoked.values()):
-        print_message("warning: it wrote the policies of the keys that it created, which may still allow it access")
+    # The job create may have been revoked earlier, so this applies to every prefix.
+    if any(map(is_prefix, revoked)):
+        print_message(
+            "warning: it keeps what the keys' own policies allow: it may still destroy keys that it created (ShredKey)",
+            f"to end that, delete its access keys, or remove it: {format_command('principal', 'remove', identity.arn)}",
+        )
     if others := access_jobs.list_other_policies(identity):
         print_message(f"warning: these policies remain, and may still allow access: {', '.join(others)}")
 

@@ -84,7 +84,9 @@ def format_permissions(access: PrincipalAccess, key: KeyFacts) -> list[str]:
 
 def _format_heading(access: PrincipalAccess, key: KeyFacts) -> str:
     heading = format_principal(access.principal, key.account)
-    if access.delegates_with:
+    if key.metadata is not None and key.policy is None:
+        heading += " (may have no access: the key policy could not be read, so this assumes the default one)"
+    elif access.delegates_with:
         heading += f" (can give access to others: {_join_actions(access.delegates_with)})"
     return heading
 
