@@ -22,7 +22,7 @@ class VolumeMonitor:
         self._clock = clock
         self._measure_expiring = measure_expiring
         self._used = disk_growth.GrowthHistory()
-        self._expiring = disk_growth.GrowthHistory()
+        self._other_data = disk_growth.GrowthHistory()
         self.last_samples: list[Sample] = []
         """The last result of ``poll_in_thread``."""
 
@@ -50,13 +50,15 @@ class VolumeMonitor:
         size, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
         now = self._clock.now()
         self._used.record(size - free, now)
-        self._expiring.record(expiring, now)
+        # Forecasts need the growth of the other data, which is much steadier than that of data that expires.
+        self._other_data.record(size - free - expiring, now)
+        growth, other_growth = self._used.estimate_rate(), self._other_data.estimate_rate()
         lacks_inodes = disk.f_files and not disk.f_favail
         values = {
             disk_growth.VOLUME_SIZE_METRIC: size,
             disk_growth.VOLUME_FREE_METRIC: 0 if lacks_inodes else free,
-            disk_growth.VOLUME_GROWTH_METRIC: self._used.estimate_rate(),
+            disk_growth.VOLUME_GROWTH_METRIC: growth,
             disk_growth.EXPIRING_SIZE_METRIC: expiring,
-            disk_growth.EXPIRING_GROWTH_METRIC: self._expiring.estimate_rate(),
+            disk_growth.EXPIRING_GROWTH_METRIC: None if growth is None else growth - (other_growth or 0),
         }
         return [metric.sample(value, device) for metric, value in values.items() if value is not None]

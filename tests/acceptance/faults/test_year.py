@@ -161,6 +161,7 @@ def fill_the_disk(host: AgingHost) -> None:
     host.wait_for_check("will be full in", "archive")
     for _ in range(7):
         host.serve_for()
+    host.wait_for_check("the disk of")
     other_data = fill_file_system(host.data.parent)
 
     def is_reported_as_full() -> bool:

@@ -100,8 +100,9 @@ def _suggest_cure(volume: VolumeReport) -> str:
     if volume.name == ARCHIVE_VOLUME_NAME:
         return "prune the audit archive, or enlarge its disk (docs/how-to/audit-trail.md)"
     return (
-        "free space or enlarge the disk, but delete no audit file; they expire by themselves once "
-        "an archive on another disk has them (docs/how-to/audit-trail.md#archive-the-audit-trails)"
+        "enlarge the disk, or remove files that are not Keystead's. If audit files fill it, archive them to another "
+        "disk: they then go after --audit-keep days, or sooner if a trail exceeds the free space "
+        "(docs/how-to/audit-trail.md#archive-the-audit-trails)"
     )
 
 
