@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.errors import ForbiddenError
-from keystead.host.advice import is_among, is_cluster_selected
+from keystead.host.advice import COMMANDS_FOR_ALL_REGIONS, is_among, is_cluster_selected
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE, find_main_data_directory
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY, SHELL_DATA_VARIABLE
@@ -35,11 +35,13 @@ def read_shell_selection() -> Path | None:
 def find_redirection(command: str) -> Path | None:
     """Return the selected data directory, if a command without ``--data`` uses it instead of its default."""
     selected, default = read_shell_selection(), _choose_default_directory()
-    if selected is None or command in {"up", "init", "join", "restore"} or _is_same(selected, default):
+    if selected is None or command in {"up", "init", "join", "restore"}:
         return None
-    if command == "env" and _has_installation(default):  # this is how a shell selects another one
-        return None
-    return selected
+    if command == "env":  # this is how a shell selects another one
+        return None if _has_installation(default) else selected
+    if is_among(command, (*COMMANDS_FOR_ALL_REGIONS, "policy")):
+        selected = find_main_data_directory(selected)
+    return None if _is_same(selected, default) else selected
 
 
 def check_redirection(command: str, selected: Path) -> None:

@@ -29,7 +29,7 @@ _CLIENT_COMMANDS: Final = (
 )
 _CLUSTER_COMMANDS: Final = ("host admit",)
 _HOST_COMMANDS: Final = ("host", "init")
-_COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "objects repair", "principal", "signer", "up")
+COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "objects repair", "principal", "signer", "up")
 _COMMANDS_THAT_READ_DOCUMENTS: Final = (
     *("audit verify", "domain history", "domain request", "domain show", "operator gather", "operator show"),
     *("recovery attest", "recovery make", "recovery offer", "shred verify"),
@@ -140,7 +140,7 @@ def _choose_options(command: str, selection: Selection, data: Path | None, root:
         return () if root == Path("/") else ("--root", root)
     if data is None and selection.document_options and is_among(command, _COMMANDS_THAT_READ_DOCUMENTS):
         return selection.document_options
-    selected = selection.main_data if is_among(command, _COMMANDS_FOR_ALL_REGIONS) else selection.data
+    selected = selection.main_data if is_among(command, COMMANDS_FOR_ALL_REGIONS) else selection.data
     # A user who has named the default directory may have to, for example because $KEYSTEAD_DATA names another one.
     if selected is None and data in {None, DEFAULT_DATA_DIRECTORY}:
         return ()
