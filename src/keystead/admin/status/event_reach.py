@@ -7,7 +7,7 @@ from keystead.core.metrics import EVENT_INDEX_REACH_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.output.formatting import format_time
 
-_DAY_MS: Final = 86_400_000
+_MS_PER_UNIT: Final = {"days": 86_400_000, "hours": 3_600_000, "minutes": 60_000}
 
 
 def find_start_of_events(readers: Iterable[MonitoringReport]) -> int | None:
@@ -21,4 +21,7 @@ def describe_event_reach(since: int, now: int) -> str:
     """Return the text for ``keystead status``."""
     if not since:
         return "lookups reach the start of the audit trails"
-    return f"lookups reach back {(now - since) / _DAY_MS:.1f} days, to {format_time(since)}"
+    for unit, unit_ms in _MS_PER_UNIT.items():
+        if now - since >= unit_ms:
+            return f"lookups reach back {(now - since) / unit_ms:.1f} {unit}, to {format_time(since)}"
+    return f"lookups reach back less than a minute, to {format_time(since)}"

@@ -34,6 +34,7 @@ from keystead.host import builtin_database, data_directory, service_names
 from keystead.host.config import production
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
+    SHARED_USER_ISOLATION,
     Endpoint,
     fetch_component_health,
     read_endpoint_file,
@@ -244,9 +245,13 @@ async def _add_coordinator(services: ServiceFacts) -> ServiceFacts:
 
 
 async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFacts:
+    queried = [*_QUERIED_SERVICES, *service_names.read_module_list(Path())]
+    sockets = [_COORDINATOR_ADDRESS, *map(_find_monitoring_address, queried)]
+    if endpoint.isolation == SHARED_USER_ISOLATION and not any(map(is_listening, sockets)):
+        # This installation is stopped, so whatever answers on its port is another one.
+        return ServiceFacts(volumes=await _query_volumes({}))
     domain = await _query_domain_status()
     components = await _query_components(endpoint, endpoint.url)
-    queried = [*_QUERIED_SERVICES, *service_names.read_module_list(Path())]
     reports = await asyncio.gather(*map(_query_processes, queried))
     processes = dict(zip(queried, reports, strict=True))
     first = {service: processes[service][service] for service in processes}

@@ -3,6 +3,7 @@
 import asyncio
 from itertools import chain, repeat
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -11,7 +12,7 @@ from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host.config import production
-from keystead.host.endpoint import Endpoint, write_endpoint_file
+from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION, Endpoint, write_endpoint_file
 from keystead.host.service_names import (
     AUDIT_ARCHIVER_SERVICE,
     COORDINATOR_SERVICE,
@@ -47,3 +48,12 @@ def test_each_service_of_a_production_host_is_asked_where_it_listens(tmp_path, m
     link.symlink_to(production.RUNTIME_DIRECTORY / COORDINATOR_SERVICE / "socket")
     for service in facts._QUERIED_SERVICES:  # noqa: SLF001
         assert facts._find_monitoring_address(service) == production.format_monitoring_address(service)  # noqa: SLF001
+
+
+@pytest.mark.parametrize(
+    ("isolation", "is_serving"), [(SHARED_USER_ISOLATION, False), (SEPARATE_USERS_ISOLATION, True)]
+)
+def test_a_healthy_port_is_not_enough_under_keystead_up(tmp_path, monkeypatch, isolation, is_serving):
+    monkeypatch.setattr(facts, "fetch_component_health", AsyncMock(return_value={"modules": True}))
+    write_endpoint_file(tmp_path, Endpoint("http://127.0.0.1:0", "eu-central-1", isolation=isolation))
+    assert asyncio.run(facts.collect_facts(tmp_path)).services.is_serving == is_serving

@@ -56,11 +56,11 @@ def test_manually_added_services_are_checked() -> None:
     assert 'add events = "unix:events.sock" to [processes]' in warnings[0]
 
 
-@pytest.mark.parametrize("listening", ["front end", "coordinator", "nothing"])
+@pytest.mark.parametrize("listening", ["cryptography.monitoring", "coordinator", "nothing"])
 def test_a_slow_service_is_not_reported_as_stopped(tmp_path: Path, listening: str) -> None:
     with socket.socket() as front_end, listen_silently(f"run/{listening}.sock"):
         front_end.bind(("127.0.0.1", 0))
-        if listening == "front end":
+        if listening != "coordinator":  # without a socket of this installation, the port is another program's
             front_end.listen()
         endpoint.write_endpoint_file(tmp_path, endpoint.Endpoint(f"http://127.0.0.1:{front_end.getsockname()[1]}", "r"))
         report = judging.build_report(asyncio.run(facts.collect_facts(tmp_path)))

@@ -53,7 +53,9 @@ def test_the_service_is_queried_at_its_listening_address(tmp_path: Path, monkeyp
     monkeypatch.setattr(facts, "fetch_component_health", working_parts)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
-    write_endpoint_file(tmp_path, Endpoint("https://keys.example.com:7600", "eu-central-1", "127.0.0.1"))
+    write_endpoint_file(
+        tmp_path, Endpoint("https://keys.example.com:7600", "eu-central-1", "127.0.0.1", SEPARATE_USERS_ISOLATION)
+    )
     assert judging.build_report(asyncio.run(facts.collect_facts(tmp_path))).healthy
     assert asked == [("127.0.0.1", 7600)]
 
