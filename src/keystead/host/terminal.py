@@ -8,6 +8,7 @@ A service that cannot start writes the reason to a pipe that its supervisor read
 distinguish a startup error from a crash.
 """
 
+import errno
 import io
 import os
 import select
@@ -168,9 +169,9 @@ class _StartupErrorMessage(msgspec.Struct, frozen=True, array_like=True):
 def convert_os_error(error: OSError) -> errors.OperatorError:
     """Return the OperatorError for a file that cannot be used."""
     problem = f"cannot use {error.filename}: {error.strerror}" if error.filename else str(error)
-    return errors.OperatorError(
-        problem, "check that it exists, that this user may use it, and that the disk is not full"
-    )
+    if error.errno in {errno.ENOSPC, errno.EDQUOT}:
+        return errors.OperatorError(problem, "the disk is full: free some space or enlarge it, and try again")
+    return errors.OperatorError(problem, "check that it exists, and that this user may use it")
 
 
 def report_startup_error(descriptor: int, error: errors.OperatorError) -> None:

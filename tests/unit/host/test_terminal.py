@@ -1,5 +1,6 @@
 """Messages never block or stop a process, even if nobody reads them."""
 
+import errno
 import os
 import subprocess
 import sys
@@ -72,3 +73,8 @@ def test_messages_go_to_the_terminal_or_else_to_standard_error(
     monkeypatch.setattr(terminal, "_TERMINAL_DEVICE_PATH", tmp_path)
     assert not terminal.print_to_terminal("open the page")
     assert capsys.readouterr().err == "keystead: open the page\n"
+
+
+@pytest.mark.parametrize(("number", "advice"), [(errno.ENOSPC, "the disk is full"), (errno.ENOENT, "that it exists")])
+def test_the_advice_fits_the_file_error(number: int, advice: str) -> None:
+    assert advice in terminal.convert_os_error(OSError(number, os.strerror(number))).next_step

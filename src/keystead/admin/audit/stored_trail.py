@@ -18,7 +18,7 @@ from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, TrailBroken, UnreachableError
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
-from keystead.services.archiver.archives import decompress
+from keystead.services.archiver.archives import decompress, format_audit_file_name
 
 _AUDIT_FILE_PATTERN: Final = re.compile(r"([0-9]+)\.log|(0[0-9]{9})\.log\.gz")
 """Only archived files are compressed. Logrotate's ``1.log.gz`` is a renamed file."""
@@ -183,7 +183,11 @@ class StoredTrail:
                 self.record_count += 1
                 yield entry
         except Refusal as refusal:
-            self._add_break(number, number, str(refusal))
+            reason = str(refusal)
+            if number in self._archived:
+                reason += f" (the archived file {format_audit_file_name(number)}[.gz])"
+            # If the header is damaged, the reader is still in the previous file.
+            self._add_break(number, number, reason, part=number)
 
     def _compare_header(self, number: int, content: bytes) -> None:
         """Raise Refusal if a file is in the wrong place, and add a break if the previous file does not lead to it."""
@@ -207,11 +211,11 @@ class StoredTrail:
                 return
             yield from self.reader.read_appended(content)
 
-    def _add_break(self, first: int, last: int, reason: str) -> None:
+    def _add_break(self, first: int, last: int, reason: str, *, part: int = 0) -> None:
         # No later signature covers the records before a break, so anyone could have written the unsigned ones.
         if self._first_unsigned_part and self.reader.signed < self.reader.uses:
             first = min(first, self._first_unsigned_part)
-        place = f"part {self.reader.part or self.first_part} after use {self.reader.uses}"
+        place = f"part {part or self.reader.part or self.first_part} after use {self.reader.uses}"
         self._breaks.append(Break(first, last, f"broken in {place}: {reason}"))
         self._first_unsigned_part = 0
         self.reader.skip_break()

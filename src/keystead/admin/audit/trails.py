@@ -343,19 +343,29 @@ class AuditSearch:
         """Say if nothing matched or older files were missing, so that silence is not taken for "nobody"."""
         if archive:
             self._warn_of_unarchived_trails(archive)
-        if broken := ", ".join(trail.name for trail in self._trails if trail.broken_files):
+        if broken := self._format_writers([trail for trail in self._trails if trail.broken_files]):
             terminal.print_message(f"warning: records of {broken} may be missing: files were removed or damaged")
         if not self._has_matches:
-            names = ", ".join(trail.name for trail in self._trails) or "this archive"
+            names = self._format_writers(self._trails) or "this archive"
             terminal.print_message(
                 f"no record matches in the audit trails of {names}",
                 *(f"{option} names nothing in the records that were searched" for option in self._unmatched_options),
                 "check the spelling of the filters; other hosts and regions have their own audit trails",
             )
-        shortened = ", ".join(trail.name for trail in self._trails if trail.lacks_older_files)
+        shortened = self._format_writers([trail for trail in self._trails if trail.lacks_older_files])
         is_specific = self._filter.key or self._filter.principal or self._filter.access_keys
         if shortened and (is_specific or not self._has_matches):
-            terminal.print_message(f"older records of {shortened} are not here; to search them, add --archive")
+            if archive:
+                terminal.print_message(f"older records of {shortened} may have been pruned, or be in another archive")
+            else:
+                terminal.print_message(f"older records of {shortened} are not here; to search them, add --archive")
+
+    def _format_writers(self, trails: Sequence[StoredTrail]) -> str:
+        """Name each writer once, although the archive begins another trail under its ID after each break."""
+        local = [trail for trail in self._trails if trail.directory]
+        names_by_id = {(trail.reader.module or trail.extent.author).hex(): trail.name for trail in local}
+        writers = [trail.name if trail.directory else trail.name.partition("-")[0] for trail in trails]
+        return ", ".join(dict.fromkeys(names_by_id.get(writer, writer) for writer in writers))
 
     def _warn_of_unarchived_trails(self, archive: str) -> None:
         advice = "use the value of --audit-archive; the archiver copies new records within about a minute"
@@ -377,7 +387,7 @@ class AuditSearch:
             )
         if self._has_matches:
             terminal.print_message(
-                f"searched the audit trails of {', '.join(trail.name for trail in self._trails)}",
+                f"searched the audit trails of {self._format_writers(self._trails)}",
                 "other hosts have their own: search there, or in an --archive that they write to",
             )
         terminal.print_message("successful IAM and STS reads, and S3 requests that use no key, are not in audit trails")

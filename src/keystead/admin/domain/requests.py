@@ -189,7 +189,8 @@ def write_request(
     report = build_request_report(domain.state, request, preview)
     name = f"{domain.state.version + 1}-{format_request_kind(request.kind)}{files.REQUEST_SUFFIX}"
     target = options.output or options.output_directory / name
-    files.write_output(target, encoded)
+    advice = "choose another file with --output, which 'domain request' takes before its subcommand"
+    files.write_new_file(target, encoded, advice=advice)
     if options.as_json:
         print_json({"request": str(target), "changes": report})
     else:

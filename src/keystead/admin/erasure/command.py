@@ -21,7 +21,7 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_module_name
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import receipt as receipts
-from keystead.host.advice import complete_commands, select_region
+from keystead.host.advice import complete_commands, format_command, select_region
 from keystead.host.data_directory import read_region_installations
 from keystead.host.safe_paths import write_new_file
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -178,7 +178,10 @@ def _advance_erasures(options: drop.Options, output: Path) -> FinishReport:
             obstacle = "wait until the deleted keys can no longer be undeleted, or have their owners shred them"
         report.waiting_for.append(obstacle or "another rotation is needed")
     if survey.unidentified:
-        report.waiting_for.append(f"the records of {survey.unidentified} erased keys are damaged, or have just changed")
+        report.waiting_for.append(
+            f"the records of {survey.unidentified} erased keys are damaged, rolled back, or have just changed; "
+            f"if this persists, follow the advice of: {format_command('repository', 'losses')}"
+        )
     return report
 
 

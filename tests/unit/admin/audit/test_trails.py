@@ -1,6 +1,7 @@
 """``keystead audit`` on trails that modules wrote: selection, verification, and errors for broken trails."""
 
 import csv
+import gzip
 import json
 import subprocess
 import sys
@@ -506,3 +507,22 @@ def test_the_file_after_a_damaged_one_is_still_read(shell, data):
     make_byte_changer((3).to_bytes(16, "big"))(data / "module-1/audit")
     shell("verify", "--acknowledge")
     assert shell.list_shown_requests() == [1, 2, 4, 5, 6]
+
+
+def test_a_truncated_archive_file_is_named(shell: Shell, archive: Path) -> None:
+    file = archive / make_module_identity("module-1").id.hex() / format_audit_file_name(2)
+    file.with_suffix(".log.gz").write_bytes(gzip.compress(file.read_bytes())[:-100])
+    file.unlink()
+    message = shell("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
+    assert "broken in part 2" in message
+    assert file.name in message
+
+
+def test_a_search_of_a_pruned_archive_names_each_writer_once(data, archive, capsys) -> None:
+    writer = make_module_identity("module-1").id.hex()
+    (archive / writer / format_audit_file_name(1)).unlink()
+    assert run_cli(["audit", "show", "--data", str(data), "--archive", str(archive), "--principal", "user/nobody"]) == 0
+    messages = capsys.readouterr().err
+    assert "older records of module-1 may have been pruned" in messages
+    assert "add --archive" not in messages
+    assert "in the audit trails of module-1, module-2\n" in messages

@@ -40,3 +40,14 @@ def test_a_rule_that_is_not_repeated_is_shown_as_removed(sign_change) -> None:
 
 def test_attributes_of_an_unknown_id_are_shown_as_such(sign_change) -> None:
     assert "not added yet" in sign_change("set-attributes", "ab" * 16, "place=frankfurt")
+
+
+def test_a_repeated_request_says_where_the_output_option_belongs(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.chdir(tmp_path)
+    parties = Parties([ADA, BEN], ("module-1", "module-2"), RULES)
+    publish_genesis_document(HostDisk(tmp_path / "domain", public=True), parties.genesis)
+    command = ("domain", "request", "--domain-directory", "domain", "--domain", parties.state.domain.hex())
+    assert run_cli([*command, "add-domain-key"]) == 0
+    assert run_cli([*command, "add-domain-key"]) != 0
+    assert "before its subcommand" in capsys.readouterr().err
+    assert run_cli([*command, "--output", "second", "add-domain-key"]) == 0
