@@ -1,6 +1,7 @@
 """Recovery keys, which stay with operators, and the file in which a host lists them as recipients."""
 
 import os
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -152,5 +153,6 @@ def read_writer_keys(path: Path) -> WriterKeys:
 
 def write_writer_keys(data: Path, keys: WriterKeys) -> None:
     """Replace the writer's settings in a data directory; raises OSError."""
-    with act_as_owner(data):  # under 'keystead up', the writer runs as that user
+    # Under 'keystead up', the writer runs as the directory's owner. In a pod, this call creates the directory.
+    with act_as_owner(data) if data.exists() else nullcontext():
         HostDisk(data / KEYS_FILE.parent).write(KEYS_FILE.name, msgspec.json.encode(keys))
