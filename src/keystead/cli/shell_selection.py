@@ -66,6 +66,13 @@ def check_host_command(command: str) -> None:
         )
 
 
+def warn_about_further_region() -> None:
+    """Say that a command for all regions does not look up key names in the selected one."""
+    selected = read_shell_selection()
+    if selected is not None and selected != find_main_data_directory(selected):
+        print_message(f"warning: for keys in {selected.name}, this command needs --region {selected.name}")
+
+
 def _is_ambiguous_change(command: str, selected: Path, other: Path) -> bool:
     if is_among(command, READ_ONLY_COMMANDS):
         return False

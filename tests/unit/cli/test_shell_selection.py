@@ -79,10 +79,12 @@ def test_the_production_host_is_not_changed_against_the_selection(line):
         read_selection(build_cli(line.split()[0]), line.split())
 
 
-def test_a_selected_region_leaves_users_in_the_main_directory(selected, monkeypatch):
+def test_a_selected_region_leaves_users_in_the_main_directory(selected, monkeypatch, capsys):
     region = selected / "regions" / "eu-west-1"
     monkeypatch.setenv("KEYSTEAD_SHELL_DATA", str(region))
     assert [choose(line) for line in ("rotation begin", "env", "access revoke app")] == [region, region, selected]
+    read_selection(build_cli("access"), ["access", "who", "orders"])
+    assert "--region eu-west-1" in capsys.readouterr().err
 
 
 def test_the_older_variable_wins(monkeypatch):
