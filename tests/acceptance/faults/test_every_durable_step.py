@@ -6,6 +6,7 @@ process is killed on both sides of each of its steps: once, and many times in ``
 
 import asyncio
 import json
+import subprocess
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -362,6 +363,7 @@ def _run_interrupted_sweep(roles: ServiceProcesses, days: int, due: int) -> None
     _restart(roles, make_clock_ahead_program(days))
     with FailpointKiller(roles) as killer:
         killer.start_round(SWEEP_PLAN)
+        subprocess.run([*roles.program, "repository", "confirm-clock", "--yes", "--data", roles.data], check=True)
         begun = time.monotonic()
         while len(killer.kills) < 2 * due:
             assert time.monotonic() - begun < TIMEOUT_SECONDS, f"{killer.format_report()}\n{roles.read_logs()}"

@@ -47,7 +47,12 @@ def test_a_host_without_a_trust_file_covers_its_identity_service(tmp_path):
 
 
 def test_a_private_authority_is_added_without_its_key(tmp_path, capsys):
-    host = write_own_certificate(TlsHost(tmp_path / "a"), NAME).init().add_services().run(f"host endpoint {OWN}")
+    host = (
+        write_own_certificate(TlsHost(tmp_path / "a"), NAME)
+        .init()
+        .add_services()
+        .run(f"host endpoint {OWN} --replace-authority")
+    )
     assert collect(host) == b""
     run_advised(capsys, "FILE", f"{host.root}/authority.pem")
     assert b"PRIVATE" not in host.read()
@@ -65,7 +70,7 @@ def test_the_name_stays_when_a_wildcard_replaces_the_certificate(tmp_path):
     host = write_own_certificate(TlsHost(tmp_path / "a"), "corp.example", "*.corp.example")
     host.init("--tls-name keys.corp.example").add_services()
     trusted = host.read()
-    endpoint = read_endpoint_file(host.run(f"host endpoint {OWN}").state)
+    endpoint = read_endpoint_file(host.run(f"host endpoint {OWN} --replace-authority").state)
     assert all("//keys.corp.example:" in url for url in (endpoint.url, endpoint.storage, endpoint.identity))
     assert host.list_accepted(trusted, "keys.corp.example") == {"identity", "kmip"}
 
