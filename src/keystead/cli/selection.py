@@ -47,12 +47,16 @@ def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: A
     elif data is None and path == ("restore",) and shell_selection.read_shell_selection():
         data = DEFAULT_DATA_DIRECTORY  # advice without it would follow the shell
     elif data is None and "--data" in options and "--profile" not in options:
-        data = shell_selection.find_redirection(" ".join(path))
-        if path[0] in {"access", "policy"} and options.get("--region") == "":
-            shell_selection.warn_about_further_region()
+        data = _follow_shell(path, options)
     elif path == ("restore",) and data is not None and data.absolute() == STATE_DIRECTORY / INSTALL_STAGING_DIRECTORY:
         data = STATE_DIRECTORY  # where "keystead init" will move it
     return _build_selection(options, data)
+
+
+def _follow_shell(path: Sequence[str], options: Mapping[str, str]) -> Path | None:
+    if path[0] in {"access", "policy"} and options.get("--region") == "":
+        shell_selection.warn_about_further_region()
+    return shell_selection.find_redirection(" ".join(path))
 
 
 def _select_production_host(root: str | None, named: Path | None) -> Path | None:
