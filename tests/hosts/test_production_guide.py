@@ -47,7 +47,7 @@ def test_the_guide_leads_from_nothing_to_a_restored_and_upgraded_host(site: Site
     old.require_decrypted()
 
     host.run("systemctl restart keystead-module@1")
-    wait_until(lambda: host.run("find /mnt/archive -name '*.log'"))
+    wait_until(lambda: host.run("find /mnt/archive -name '*.log.gz'"))
     kept = host.read_archive("-C", "/", "mnt/backup", "mnt/archive", "root/recovery.key", "root/payroll-app.profile")
     del site.hosts[host.name]
     host = create_host(site)
@@ -58,4 +58,4 @@ def test_the_guide_leads_from_nothing_to_a_restored_and_upgraded_host(site: Site
     host.run("\n".join(pages.read_commands(PAGE, "5. Give an application a key")[-4:]))
     site.type_section(host, PAGE, "6. Rehearse a restore")
     host.run("systemctl restart keystead-module@1")  # which finishes an audit file
-    wait_until(lambda: host.run("find /mnt/archive -name '*.log' -user keystead-audit"))
+    wait_until(lambda: host.run("find /mnt/archive -name '*.log.gz' -user keystead-audit"))

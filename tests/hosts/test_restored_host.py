@@ -29,7 +29,7 @@ def add_host(site: Site, via: Machine, name: str) -> Machine:
 
 
 def wait_for_archived_file(host: Machine) -> None:
-    wait_until(lambda: host.run("find /mnt/archive -name '*.log' -user keystead-audit"))
+    wait_until(lambda: host.run("find /mnt/archive -name '*.log.gz' -user keystead-audit"))
 
 
 def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site) -> None:

@@ -62,7 +62,7 @@ def compare(one: Path, other: Path) -> list[str]:
 def use_own_certificate(root: Path) -> None:
     """Give the front end and the storage service one file with a certificate and its key."""
     (root / "both.pem").write_bytes(b"".join(path.read_bytes() for path in create_localhost_certificate(root)))
-    assert run(f"host endpoint --tls-cert /both.pem --tls-key /both.pem --root {root}") == 0
+    assert run(f"host endpoint --replace-authority --tls-cert /both.pem --tls-key /both.pem --root {root}") == 0
 
 
 def test_a_restored_host_has_the_services_certificates_and_edits_of_the_original(original, new):
