@@ -109,7 +109,8 @@ class RotationLifeCycle(RuleBasedStateMachine):
     def prepare_due_rotation(self, key_id: KeyId, module: int) -> tuple[KeyId, int, KeyTransaction, int]:
         """Have a module make a version, which it does exactly if the key is due by its clock; do not store it yet."""
         model, now = self.model[key_id], self.clocks[module]
-        due = model.state == "Enabled" and 0 < model.due <= now
+        is_from_wrong_clock = model.due - now > (2 * model.period + 1) * DAY_MS
+        due = model.state == "Enabled" and (0 < model.due <= now or is_from_wrong_clock)
         key = self.service.open(self.service.records[key_id])
         try:
             change = rotate_due_key(self.service.vault, key, now)
@@ -135,7 +136,7 @@ class RotationLifeCycle(RuleBasedStateMachine):
         model.kinds.append("AUTOMATIC")
         model.days.append(model.due)
         kept = model.due + model.period * DAY_MS
-        model.due = kept if kept > now else now + model.period * DAY_MS
+        model.due = kept if model.due <= now < kept else now + model.period * DAY_MS
 
     @rule(key_id=keys)
     def encrypt(self, key_id: KeyId) -> None:
