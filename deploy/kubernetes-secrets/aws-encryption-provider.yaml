@@ -1,5 +1,5 @@
 # A static pod on each node with a Kubernetes API server: copy this file to /etc/kubernetes/manifests there.
-# docs/how-to/kubernetes.md says what else is needed.
+# docs/how-to/kubernetes-secrets.md says what else is needed.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -44,7 +44,7 @@ APPLY_OBJECTS = (
 
 def read_section_commands(heading: str) -> list[str]:
     """Return the commands without the backups to a bucket, which ``tests/life`` covers."""
-    commands = [line for line in pages.read_commands("kubernetes.md", heading) if "keystead-bucket" not in line]
+    commands = [line for line in pages.read_commands(pages.KUBERNETES, heading) if "keystead-bucket" not in line]
     return [re.sub(r" --set backup\.target=\S+|--recovery-key \S+ (?=--credentials)", "", line) for line in commands]
 
 

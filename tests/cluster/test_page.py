@@ -1,4 +1,4 @@
-"""docs/how-to/kubernetes.md, typed into a cluster."""
+"""The guides for Kubernetes, typed into a cluster."""
 
 import json
 import re
@@ -110,7 +110,7 @@ def test_an_upgrade_is_rolled_back_and_nodes_are_drained_while_it_serves(cluster
     with operating.record_failures(cluster) as failed:
         cluster.type(begin, wait)
         cluster.type(
-            f"{pages.find_inline_code('kubernetes.md', 'Upgrade', 'helm rollback')} keystead --namespace kms", wait
+            f"{pages.find_inline_code(pages.KUBERNETES, 'Upgrade', 'helm rollback')} keystead --namespace kms", wait
         )
         assert set(list_image_tags(cluster).values()) == {"TAG"}
         cluster.type(make_eviction_command(MODULES[1]))
@@ -342,9 +342,9 @@ def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(t
     with run_cluster(tmp_path / "cluster", images, is_ipv6=True) as cluster:
         cluster.type(f"echo '{json.dumps(volumes.LOCAL_STORAGE_CLASS)}' | kubectl create --filename -")
         run_database_proxy(cluster)
-        (policies,) = pages.read_listings("kubernetes.md", "Restrict network access", "yaml")
+        (policies,) = pages.read_listings(pages.KUBERNETES, "Restrict network access", "yaml")
         (cluster.desk / "policies.yaml").write_text(policies)
-        (fetcher,) = pages.read_listings("kubernetes.md", FETCHER_SECTION, "yaml")
+        (fetcher,) = pages.read_listings(pages.KUBERNETES, FETCHER_SECTION, "yaml")
         (cluster.desk / "fetcher.yaml").write_text(pages.substitute(fetcher, {"192.0.2.1": f"[{cluster.address}]"}))
         read_range, print_options = read_section_commands("Install on OpenShift")
         assign_range = f"kubectl annotate namespace kms openshift.io/sa.scc.uid-range={first_user}/10000"

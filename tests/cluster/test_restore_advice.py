@@ -19,7 +19,7 @@ RESTORE = (
 
 def test_the_advice_restores_a_backup_that_lacks_a_module(cluster):
     with operating.running_bucket(cluster):
-        *preparing, helm, delete = pages.read_commands("kubernetes.md", "Run Keystead on Kubernetes")
+        *preparing, helm, delete = pages.read_commands(pages.KUBERNETES, "Run Keystead on Kubernetes")
         helm = f"{helm.replace('BUCKET', 'kept')} --set networkPolicy.upload.port={operating.BUCKET_PORT}"
         cluster.type(*preparing, helm, delete, operating.read_section_commands("Remove")[0])
         operating.encrypt(cluster)

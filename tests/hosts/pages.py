@@ -5,6 +5,8 @@ import textwrap
 
 from tests.acceptance.service import REPOSITORY
 
+KUBERNETES = "kubernetes*.md"
+"""All guides for Kubernetes, which share no heading and can be read as one page."""
 _HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 _FENCED_BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n", re.MULTILINE | re.DOTALL)
 _INDENTED_BLOCK = re.compile(r"(?<=\n\n)(?: {4,}\S.*\n)+")
@@ -13,7 +15,8 @@ _LINE_CONTINUATION = re.compile(r" *\\\n *")
 
 def read_section(page: str, heading: str) -> str:
     """Return a page's text from a heading to the next one. A page without a directory is a how-to guide."""
-    text = (REPOSITORY / (page if "/" in page else f"docs/how-to/{page}")).read_text()
+    paths = [REPOSITORY / page] if "/" in page else sorted(REPOSITORY.glob(f"docs/how-to/{page}"))
+    text = "\n".join(path.read_text() for path in paths)
     _, *parts = _HEADING.split(text)
     return dict(zip(parts[::2], parts[1::2], strict=True))[heading]
 

@@ -24,7 +24,7 @@ _CREATE_ARCHIVE_SECRET = f"{NAMESPACED_KUBECTL} create secret generic bucket --f
 
 
 def read_commands(heading: str) -> list[str]:
-    return [line.replace("s3://BUCKET/backups", TARGET) for line in pages.read_commands("kubernetes.md", heading)]
+    return [line.replace("s3://BUCKET/backups", TARGET) for line in pages.read_commands(pages.KUBERNETES, heading)]
 
 
 class KubernetesLayout:

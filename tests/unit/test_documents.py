@@ -69,6 +69,14 @@ def test_no_link_is_broken(document: Path) -> None:
     assert [target for target in targets if not is_valid_link(document, target)] == []
 
 
+def test_messages_and_deployment_files_name_existing_pages_and_headings() -> None:
+    files = [*ROOT.glob("src/**/*.py"), *(path for path in ROOT.glob("deploy/**/*") if path.is_file())]
+    text = "\n".join(file.read_text(errors="replace") for file in files)
+    targets = set(re.findall(r"docs/[a-z0-9/-]+\.md(?:#[\w-]+)?", text))
+    assert targets
+    assert [target for target in targets if not is_valid_link(ROOT / "README.md", target)] == []
+
+
 @pytest.mark.parametrize("target", ["nowhere.md", "README.md#nowhere", "#nowhere"])
 def test_a_broken_link_is_found(target: str) -> None:
     """Whether the file is missing, or the heading."""

@@ -72,7 +72,7 @@ def _dispatch(commands: Any, cluster: Cluster, arguments: list[str], levels: Seq
     if not is_among(name, LOCAL_COMMANDS) and not reads_archive:
         raise UsageError(
             f"'{name or ' '.join(arguments[:1])}' is not a command that works with --namespace",
-            "see docs/how-to/kubernetes.md#run-commands",
+            "see docs/how-to/kubernetes-operations.md#run-commands",
         )
     depths = [len(level.path) for level in levels if any(option.name == "data" for option in level.command.params)]
     if not depths:  # a group, for which the parser prints its help

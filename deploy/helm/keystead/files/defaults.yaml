@@ -40,7 +40,7 @@ podAnnotations: {}
 # configuration file (docs/reference/configuration.md), which replace the options of keystead init.
 
 modules:
-  # At first, the --modules of keystead init. A quorum must admit a change: see "Admit pods" in docs/how-to/kubernetes.md.
+  # At first, the --modules of keystead init. A quorum must admit a change: see docs/how-to/kubernetes-operations.md#admit-pods.
   count: 2
   # Updates restart one module after another, beginning with the last one. Modules with a lower number than this are not updated.
   partition: 0

@@ -113,7 +113,7 @@ def suggest_proved_backup(data: Path) -> str:
         if read_policy(data) is not None and read_newer_notice(data) is None:
             return format_command("backup", "now", data=data)
     if _is_backed_up_by_job(data):
-        return "see 'Back up' in docs/how-to/containers.md or docs/how-to/kubernetes.md"
+        return "see 'Back up' in docs/how-to/containers.md or docs/how-to/kubernetes-backup.md"
     return format_setup_command(data)
 
 

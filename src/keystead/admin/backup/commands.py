@@ -72,7 +72,7 @@ _REQUIRED_SERVICES: Final = (
 )
 _MISSING_SERVICES_WARNING = (
     "the backup is not enough to start Keystead: the files of these services are not in this directory: {roles}. "
-    "Keep copies of them: see docs/how-to/kubernetes.md"
+    "Keep copies of them: see docs/how-to/kubernetes-backup.md"
 )
 _PLAINTEXT_ROOT_SLOTS_WARNING = (
     "the backup contains unencrypted root slots: anyone who has it can decrypt every key. "

@@ -131,7 +131,7 @@ def _judge(known: facts.HostFacts, request: StatusRequest) -> StatusReport:
     known = replace(known, unit_problems=list(_find_pod_problems(request)), module_count=front_ends)
     if not any("archiver" in pod.containers for pod, _ in request.pods):
         warning = "no archiver runs, so the audit trails fill their volumes and are lost with them"
-        known = replace(known, unit_warnings=[f"{warning} (docs/how-to/kubernetes.md#archive-the-audit-trails)"])
+        known = replace(known, unit_warnings=[f"{warning} (docs/how-to/kubernetes-audit.md#archive-the-audit-trails)"])
     report = judging.build_report(known)
     return replace(report, failed_checks=judging.list_failed_checks(known)) if request.check else report
 

@@ -58,7 +58,7 @@ class ReceiptReport(msgspec.Struct, frozen=True):
 def suggest_finishing_erasures() -> str:
     """Return the way to receipts. On Kubernetes, no single place has both the database and an operator's key."""
     if is_cluster_selected():
-        return "see docs/how-to/kubernetes.md#run-commands"
+        return "see docs/how-to/kubernetes-operations.md#run-commands"
     return format_command("shred", "finish")
 
 

@@ -152,7 +152,7 @@ def find_systemd_service_problems(
 def describe_database_problem(error: RepositoryError) -> Problem:
     """Return the ``Problem`` to show when the database rejects new connections while existing ones still work."""
     if is_cluster_selected():
-        step = "put it into the Secret of database.passwordSecret (docs/how-to/kubernetes.md#change-settings)"
+        step = "put it into the Secret of database.passwordSecret (docs/how-to/kubernetes-operations.md)"
     else:
         step = f"{format_command('host', 'password', 'FILE')} (docs/how-to/postgresql.md)"
     return Problem(f"new connections to the database fail: {error}", f"if its password has changed: {step}")

@@ -96,7 +96,7 @@ def find_space_problems(volumes: Iterable[VolumeReport]) -> Iterator[Problem]:
 
 def _suggest_cure(volume: VolumeReport) -> str:
     if is_cluster_selected():
-        return "archive the audit trails, or enlarge the volume (docs/how-to/kubernetes.md#enlarge-a-volume)"
+        return "archive the audit trails, or enlarge the volume (docs/how-to/kubernetes-audit.md#enlarge-a-volume)"
     if volume.name == ARCHIVE_VOLUME_NAME:
         return "prune the audit archive, or enlarge its disk (docs/how-to/audit-trail.md)"
     return (

@@ -37,7 +37,7 @@ PROBE_PORT: Final = 7602
 CONTACTS_DIRECTORY: Final = production.DOMAIN_DIRECTORY / "contacts"
 """Where the coordinator's link records which pods have run, and so have used their first files."""
 ARCHIVER_KEY_FILE: Final = Path("/etc/keystead-archiver") / service_names.OPERATOR_KEY_FILE
-ADMISSION_ADVICE: Final = "see docs/how-to/kubernetes.md#admit-pods"
+ADMISSION_ADVICE: Final = "see docs/how-to/kubernetes-operations.md#admit-pods"
 _CLIENT_FACING_FIELDS: Final = MappingProxyType(
     {"host": ALL_ADDRESSES, "tls_cert": f"{TLS_DIRECTORY}/tls.crt", "tls_key": f"{TLS_DIRECTORY}/tls.key"}
 )

@@ -133,7 +133,7 @@ def test_no_unencrypted_backup_is_advised_once_the_upgrade_is_finished(host, tmp
     (host.data / "module-1").rename(tmp_path / "another-pod")
     shutil.rmtree(host.data / "module-2", ignore_errors=True)
     assert "--encrypt-with" in advice.format_backup_command(host.data)
-    assert "kubernetes.md" in advice.suggest_proved_backup(host.data)
+    assert "kubernetes-backup.md" in advice.suggest_proved_backup(host.data)
     assert "Add a recovery member" in read_status(host)[1][0]
 
 
@@ -141,7 +141,7 @@ def test_the_job_of_the_chart_sends_the_operator_to_the_coordinators_pod_to_fini
     assert advice.suggest_finishing_upgrade(host.data) == f"keystead upgrade finish --data {host.data}"
     for module in host.data.glob("module-*"):
         module.rename(tmp_path / module.name)
-    guide = (Path(__file__).parents[4] / "docs" / "how-to" / "kubernetes.md").read_text()
+    guide = (Path(__file__).parents[4] / "docs" / "how-to" / "kubernetes-upgrade.md").read_text()
     assert f"    {advice.suggest_finishing_upgrade(host.data).replace('NAMESPACE', 'kms')}\n" in guide
 
 

@@ -47,7 +47,7 @@ def set_up_backups(cluster: Cluster, options: SetupOptions, *, as_json: bool) ->
     if options.target or options.s3_settings or options.keep or options.keep_days is not None:
         raise UsageError(
             "on Kubernetes, the target and the retention are values of the chart",
-            "omit --to, --s3-settings, --keep and --keep-days; see docs/how-to/kubernetes.md#back-up",
+            "omit --to, --s3-settings, --keep and --keep-days; see docs/how-to/kubernetes-backup.md",
         )
     secret, pins = _read_secret(cluster), _read_all_pins(cluster)
     chosen = _select_pinned_keys(secret, pins)
@@ -140,7 +140,7 @@ def _read_all_pins(cluster: Cluster) -> dict[str, keys.Pin | None]:
     if absent := [pod.name for pod in holders if pods.BACKUP_SERVICE not in pod.containers]:
         raise UnreachableError(
             f"no backup container runs in {', '.join(absent)}",
-            "set backup.target, and wait until all pods run; see docs/how-to/kubernetes.md#back-up",
+            "set backup.target, and wait until all pods run; see docs/how-to/kubernetes-backup.md",
         )
     return {pod.name: _exchange_pin(cluster, pod.name) for pod in holders}
 

@@ -27,7 +27,7 @@ from keystead.host.config import pods, production, toml_io
 from keystead.host.data_directory import INSTALLATION_FILE, SQLITE_FILE
 from keystead.persistence.engines import copying, engine, sqlite
 
-_GUIDE: Final = "docs/how-to/kubernetes.md#restore"
+_GUIDE: Final = "docs/how-to/kubernetes-restore.md"
 _DATABASE_FIELD_PATTERN: Final = re.compile(r"^(repository|register) *=.*\n?", re.MULTILINE)
 _CLAIMS: Final = (
     *("state-keystead-module-1", "state-keystead-module-2", "domain-keystead-coordinator-0"),

@@ -88,7 +88,7 @@ def check_whether_systemd_runs_services(data: Path) -> bool:
     if data.resolve() != production.STATE_DIRECTORY or not systemd_units.are_units_installed():
         raise ForbiddenError(
             "continuous backup requires 'keystead up' or a running systemd host; containers are not supported",
-            "schedule encrypted full backups instead; see docs/how-to/containers.md or docs/how-to/kubernetes.md",
+            "schedule encrypted backups instead; see docs/how-to/containers.md or docs/how-to/kubernetes-backup.md",
         )
     return True
 
