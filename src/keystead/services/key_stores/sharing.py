@@ -25,7 +25,7 @@ KeyFetcher: TypeAlias = Callable[[], Awaitable[Sequence[Secret]]]
 _OPEN_RETRY_INTERVAL_SECONDS: Final = 1.0
 _KEY_POLL_INTERVAL_SECONDS: Final = 2.0
 UNSHARED_MARKER_FILE: Final = "key-stores.unshared"
-"""Exists from a start without a database until the first start with one."""
+"""Exists from a start without a database until the database has this host's key stores."""
 
 
 def open_registry(disk: Disk, randomness: Randomness) -> KeyStoreRegistry:
@@ -37,7 +37,7 @@ def open_registry(disk: Disk, randomness: Randomness) -> KeyStoreRegistry:
 
 
 async def protect_unshared_registry(disk: Disk, database: Database, randomness: Randomness) -> None:
-    """Raise OperatorError if the database's registry would replace key stores that only this host has ever had."""
+    """Raise OperatorError if this host and the database have unrelated registries, and one would be lost."""
     registry = open_registry(disk, randomness)
     if disk.read(UNSHARED_MARKER_FILE) is None:
         return
@@ -45,9 +45,12 @@ async def protect_unshared_registry(disk: Disk, database: Database, randomness: 
         stored = await fetch_encrypted_file(database, KEY_STORE_REGISTRY_NAME)
     except RepositoryError as error:
         raise OperatorError(f"cannot read the database: {error}", "check its server", is_transient=True) from None
-    if registry.stores and stored is not None and _supersedes(stored, registry.file):
+    if stored is None:
+        return
+    is_replaceable = not registry.stores and _supersedes(stored, registry.file)
+    if stored != registry.file.ciphertext and not is_replaceable:
         raise OperatorError(
-            "the database's list of custom key stores would replace the different list of this host",
+            "this host and the database have different lists of custom key stores, and one would replace the other",
             "choose one of them: see docs/how-to/custom-key-stores.md#under-systemd",
         )
     disk.remove(UNSHARED_MARKER_FILE)
@@ -111,6 +114,7 @@ async def load_shared_key_store_registry(
     async def share(file: SealedFile) -> None:
         await EncryptedFileSynchronizer(database, KEY_STORE_REGISTRY_NAME, file).synchronize()
 
+    await protect_unshared_registry(disk, database, randomness)  # another host was active while this one waited
     file = open_registry(disk, randomness).file
     try:
         await update_local_registry_from_database(file, database, fetch_keys)
@@ -121,6 +125,8 @@ async def load_shared_key_store_registry(
             "check that the database and the authentication service are reachable",
             is_transient=True,
         ) from None
+    if disk.read(UNSHARED_MARKER_FILE) is not None:
+        disk.remove(UNSHARED_MARKER_FILE)
     registry = open_registry(disk, randomness)
     registry.share = share
     return registry

@@ -87,23 +87,27 @@ def list_store_names(register):
     return {one.name for one in register.stores.values()}
 
 
-def test_a_list_that_was_never_shared_is_not_replaced():
+@pytest.mark.parametrize(("names", "generation"), [({"payments"}, 0), ({"payments"}, 9), (set(), 9)])
+def test_unrelated_lists_do_not_replace_each_other(names, generation):
     hosts = Hosts()
     alone = hosts.make_service(hosts.first)
     alone.disk.write(UNSHARED_MARKER_FILE, b"")
-    KeyStoreRegistry(alone.disk, SEEDED_RANDOMNESS).put(make_key_store("payments"))
+    own = KeyStoreRegistry(alone.disk, SEEDED_RANDOMNESS)
+    own.put(*map(make_key_store, {"deleted", *names}))
+    own.remove(make_key_store("deleted"))
+    own.file.save_sealed(own.file.seal(own.file.read(), generation))
 
     async def scenario():
         no_row = hosts.shared.row
         other = await hosts.make_service(hosts.second).start()
+        await protect_unshared_registry(alone.disk, hosts.shared, SEEDED_RANDOMNESS)  # it now waits for the lease
         other.put(make_key_store("trial"))
         await other.publish_changes_to_other_hosts()
         with pytest.raises(OperatorError, match="would replace"):
-            await protect_unshared_registry(alone.disk, hosts.shared, SEEDED_RANDOMNESS)
+            await alone.start()
         hosts.shared.row = no_row
-        await protect_unshared_registry(alone.disk, hosts.shared, SEEDED_RANDOMNESS)
+        assert list_store_names(await alone.start()) == names
         assert alone.disk.read(UNSHARED_MARKER_FILE) is None
-        assert list_store_names(await alone.start()) == {"payments"}
 
     asyncio.run(scenario())
 
