@@ -30,6 +30,8 @@ def _read_last_departure(directory: Path, newest_version: int) -> int:
         if active - body.state.active_member_ids:
             # A token has no time. Its file was written after the change, and is much younger if it is a copy.
             expires = change_request.CODEC.decode(body.approved.request).expires
-            time = min(int(file.stat().st_mtime * 1000), expires)
+            status = file.stat()
+            written = max(status.st_mtime, status.st_ctime)  # tools that copy files can set only the first one back
+            time = max(time, min(int(written * 1000), expires))
         active = body.state.active_member_ids
     return time

@@ -1,6 +1,7 @@
 """The time by which a module had left is never too early, and copying the documents does not keep it recent."""
 
 import os
+import shutil
 
 import pytest
 
@@ -27,6 +28,12 @@ def state(tmp_path):
 def test_a_late_copy_has_the_expiry_of_its_request(tmp_path, state):
     os.utime(tmp_path / "token-00000002", (0, FAR_FUTURE_SECONDS))
     assert 0 < find_last_departure(tmp_path, state, NOW) < FAR_FUTURE_SECONDS * 1000
+
+
+def test_a_copy_that_resets_file_times_does_not_hide_the_departure(tmp_path, state):
+    copy = shutil.copytree(tmp_path, tmp_path / "copy")
+    os.utime(copy / "token-00000002", (0, 0))
+    assert find_last_departure(copy, state, NOW) >= find_last_departure(tmp_path, state, NOW)
 
 
 def test_damaged_documents_leave_all_events_in_doubt(tmp_path, state):
