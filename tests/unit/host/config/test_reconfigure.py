@@ -3,19 +3,24 @@
 import shlex
 from pathlib import Path
 
+import msgspec
 import pytest
+import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from keystead.admin.provision.layouts.systemd_units import quote_path
 from keystead.admin.provision.setup.production_host import build_pgpass_content
+from keystead.core.protocols.introductions import DatabaseHostAnnouncement
 from keystead.errors import UsageError
 from keystead.host.builtin_database import DATABASE_URL
 from keystead.host.config import production, toml_io
 from keystead.host.config.reconfigure import reconfigure
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_edits import edit_text
+from keystead.services.database import patroni
+from keystead.services.database.files import DatabaseDirectories
 
 BARE = production.ProductionSettings(domain="00", region="eu-central-1", modules={"module-1": False})
 CHANGES = [
@@ -92,6 +97,23 @@ def test_a_path_stays_one_word_in_a_unit(path: str) -> None:
     else:
         with pytest.raises(UsageError):
             quote_path(path)
+
+
+@given(st.sampled_from(["name", "address"]), TEXT | st.sampled_from(["no", "null", "1.0", "0x1f", "2027-01-01"]))
+@example("name", "no")
+@example("name", "host-a\n")
+@example("address", "a.example sslmode=disable")
+def test_text_stays_text_in_the_files_of_patroni(field: str, text: str) -> None:
+    """Patroni reads our JSON as YAML, and copies both fields into PostgreSQL's settings and connection strings."""
+    name, address = ({"name": "host-a", "address": "a.example"} | {field: text}).values()
+    try:
+        host = msgspec.convert([bytes(32), bytes(16), name, address, b"", b""], DatabaseHostAnnouncement)
+    except msgspec.ValidationError:
+        assert text != "no"
+        return
+    assert shlex.quote(text) == text
+    configuration = patroni.build_configuration(host, DatabaseDirectories(*[Path("/a")] * 4), "", may_bootstrap=True)
+    assert yaml.safe_load(msgspec.json.format(msgspec.json.encode(configuration))) == configuration
 
 
 def test_a_password_stays_one_line_in_the_password_file(tmp_path: Path) -> None:
