@@ -11,8 +11,10 @@ PAGE = "join-hosts.md"
 HOST_NAMES = ("host-a", "host-b", "host-c")
 _START_SSHD = """
 mkdir -p /etc/ssh /run/sshd
-touch /etc/ssh/sshd_config
-ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
+echo 'Authorized use only.' > /etc/issue.net
+echo 'Banner /etc/issue.net' > /etc/ssh/sshd_config
+echo 'test -z "$SSH_CLIENT" || printf "Welcome {back}"' > .bashrc
+test -e /etc/ssh/ssh_host_ed25519_key || ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
 systemd-run --quiet /usr/sbin/sshd -D
 """
 
@@ -26,7 +28,7 @@ def create_laptop(site: Site) -> Machine:
 
 
 def start_sshd(host: Machine, laptop: Machine) -> None:
-    """Let the operator log in as root."""
+    """Let the operator log in as root until the next boot, past a banner and a greeting."""
     host.write(".ssh/authorized_keys", laptop.read(".ssh/id_ed25519.pub"))
     host.run(_START_SSHD)
 

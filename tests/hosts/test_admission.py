@@ -15,6 +15,7 @@ from tests.hosts.site import Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 _SERVICES = "--kmip --events --identity --audit-archive /mnt/archive"
+_SERVING = "--name host-a --address host-a.example:7601 --host 0.0.0.0 --tls-name keys.example"
 _BACKUP_SETUP = "keystead backup setup --to /mnt/backup --recovery-key recovery.key"
 _JOIN_OPTIONS = "" if can_lock_memory() else "--join-options=--no-strict"
 _UNRELIABLE_SSH = """#!/bin/sh
@@ -23,6 +24,12 @@ cat > input
 ssh "$@" < input || exit
 kind=$(grep -oE '"(account_id|Install|ReceiveSettings|Start)"' input | head -n 1)
 if [ -n "$kind" ] && mkdir "lost-$kind" 2> /dev/null; then exit 255; fi
+"""
+_PAUSING_SSH = """#!/bin/sh
+# Holds back a signed change until something is written to the pipe.
+cat > input
+if grep -q '"Install"' input; then mkfifo pipe && cat pipe; fi
+exec ssh "$@" < input
 """
 
 
@@ -40,8 +47,7 @@ def create_host(site: Site, name: str, image: Disk | None = None) -> Machine:
 
 def test_interrupted_commands_resume_and_a_replacement_takes_the_lost_name(site: Site, laptop: Machine) -> None:
     first, second, _ = (create_host(site, name) for name in joining.HOST_NAMES)
-    serving = "--name host-a --address host-a.example:7601 --host 0.0.0.0 --tls-name keys.example"
-    site.type_command(first, f"keystead init --own-database --operator-key operator_key --start {serving} {_SERVICES}")
+    site.type_command(first, f"keystead init --own-database --operator-key operator_key --start {_SERVING} {_SERVICES}")
     first.run(_BACKUP_SETUP)
     first.copy("operator_key", laptop)
     site.add_serving_host(first)  # clients trust no other host's files
@@ -70,6 +76,28 @@ def test_interrupted_commands_resume_and_a_replacement_takes_the_lost_name(site:
     laptop.copy("operator_key", second)
     second.run("keystead rotation begin --key operator_key")
     wait_until(lambda: json.loads(second.try_run("keystead rotation status --json").stdout)["new"])
+
+
+def test_an_admission_resumes_after_the_new_host_has_rebooted(site: Site, laptop: Machine) -> None:
+    first, second = (create_host(site, name) for name in joining.HOST_NAMES[:2])
+    site.type_command(first, f"keystead init --own-database --operator-key operator_key --start {_SERVING}")
+    first.copy("operator_key", laptop)
+    site.add_serving_host(first)
+    adding = f"keystead host add --via root@host-a.example --key operator_key --yes {_JOIN_OPTIONS} root@host-b.example"
+    laptop.write("pausing", _PAUSING_SSH, 0o755)
+    laptop.run(f"systemd-run --unit adding --same-dir -p StandardError=file:/root/log {adding} --ssh ./pausing")
+    wait_until(lambda: not laptop.try_run("test -p pipe").returncode)
+
+    second.lose_power()
+    second.boot()
+    joining.start_sshd(second, laptop)
+    laptop.run("echo > pipe")
+    wait_until(lambda: "installing" in first.try_run("keystead domain status").stdout)
+    wait_until(lambda: b"still waiting for root@host-a.example" in laptop.read("log"))
+    laptop.run("systemctl stop adding")
+
+    assert "these hosts: host-a, host-b" in laptop.run(adding)
+    site.wait_until_served("host-b")
 
 
 def test_a_host_that_joined_under_the_last_release_gains_the_settings(
