@@ -13,6 +13,7 @@ BENCHMARK_NAMES: Final = (
     "connections",
     "workloads",
     "tenants",
+    "production",
     "batches",
     "cores",
     "stages",
@@ -49,7 +50,8 @@ def main() -> None:
         "--keys",
         type=int,
         default=100_000,
-        help="keys for memory, rotation, database, scale, console, kmip, tenants and workloads (default: 100000)",
+        help="keys for memory, rotation, database, scale, console, kmip, tenants, production and workloads "
+        "(default: 100000)",
     )
     parser.add_argument("--json", action="store_true", help="print JSON")
     arguments = parser.parse_args()

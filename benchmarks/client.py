@@ -47,6 +47,8 @@ async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | 
 async def read_response(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
     """Return the content of a response, and whether the connection closes after it."""
     head = (await reader.readuntil(b"\r\n\r\n")).lower()
+    if head.startswith(b"http/1.1 204 "):
+        return b"", b"connection: close" in head
     length = int(head.partition(b"content-length:")[2].partition(b"\r\n")[0])
     body = await reader.readexactly(length)
     if not head.startswith(b"http/1.1 200 "):

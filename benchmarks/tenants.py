@@ -44,14 +44,16 @@ def measure(options: Options) -> list[Figure]:
 
 def _create_tenants(server: workloads.Server, names: Sequence[str]) -> list[Tenant]:
     if isinstance(server, workloads.KeysteadServer):
-        return _create_keystead_tenants(server.service, names)
-    return [_create_openbao_tenant(server.port, name) for name in names]
+        return create_keystead_tenants(server.service, names)
+    return create_openbao_tenants(server.port, names)
 
 
-def _create_keystead_tenants(service: Service, names: Sequence[str]) -> list[Tenant]:
+def create_keystead_tenants(service: Service, names: Sequence[str], ca_bundle: str | None = None) -> list[Tenant]:
+    """Give each tenant a key, a key policy and a role session."""
     root = make_root_signer(service)
     endpoint = service.environment["AWS_ENDPOINT_URL_STS"]
-    iam = boto3.Session(root.access_key_id, root.secret_access_key).client("iam", root.region, endpoint_url=endpoint)
+    aws = boto3.Session(root.access_key_id, root.secret_access_key)
+    iam = aws.client("iam", root.region, endpoint_url=endpoint, verify=ca_bundle)
     iam.create_user(UserName="application")
     trust = {"Effect": "Allow", "Principal": {"AWS": f"{_IAM}:user/application"}, "Action": "sts:AssumeRole"}
     for role in ("tenant", "administrator"):
@@ -62,9 +64,9 @@ def _create_keystead_tenants(service: Service, names: Sequence[str]) -> list[Ten
     )
 
     forms = [{"Action": "AssumeRole", "RoleArn": f"{_IAM}:role/tenant", "RoleSessionName": name} for name in names]
-    sessions = send_requests(user.port, user.sign_sts_forms(forms), decode=parse_document)
+    sessions = send_requests(user.port, user.sign_sts_forms(forms), tls=user.tls, decode=parse_document)
     policies = [{"Policy": build_key_policy(name)} for name in names]
-    keys = send_requests(root.port, root.sign_requests("CreateKey", policies))
+    keys = send_requests(root.port, root.sign_requests("CreateKey", policies), tls=root.tls)
     tenants: list[Tenant] = []
     for name, session, key in zip(names, sessions, keys, strict=True):
         caller = replace(
@@ -104,12 +106,26 @@ def _format_policy(*statements: dict[str, Any]) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2)
 
 
-def _create_openbao_tenant(port: int, name: str) -> Tenant:
+def create_openbao_tenants(port: int, names: Sequence[str], *, tls: bool = False) -> list[Tenant]:
+    """Give each tenant a key, a policy and a token."""
+    build = partial(openbao.build_request, port)
+    keys = [build(f"transit/keys/{name}", {}) for name in names]
+    policies = [build(f"sys/policies/acl/{name}", {"policy": _build_openbao_policy(name)}) for name in names]
+    send_requests(port, keys + policies, tls=tls, decode=bytes)
+    tokens = send_requests(port, [build("auth/token/create", {"policies": [name]}) for name in names], tls=tls)
+    return [
+        _build_openbao_tenant(port, name, token["auth"]["client_token"])
+        for name, token in zip(names, tokens, strict=True)
+    ]
+
+
+def _build_openbao_policy(name: str) -> str:
     operations = ("encrypt", "decrypt", "rewrap", "datakey/plaintext")
     rules = {f"transit/{operation}/{name}": {"capabilities": ["update"]} for operation in operations}
-    openbao.post(port, f"transit/keys/{name}", {})
-    openbao.post(port, f"sys/policies/acl/{name}", {"policy": json.dumps({"path": rules})})
-    token = json.loads(openbao.post(port, "auth/token/create", {"policies": [name]}))["auth"]["client_token"]
+    return json.dumps({"path": rules})
+
+
+def _build_openbao_tenant(port: int, name: str, token: str) -> Tenant:
     body = {"plaintext": _PLAINTEXT, "associated_data": b64encode(name.encode()).decode()}
     return lambda: [openbao.build_request(port, f"transit/encrypt/{name}", body, token)]
 

@@ -143,11 +143,16 @@ def start_servers(stack: ExitStack, *arguments: str) -> dict[str, Server]:
 
 
 def _start_keystead_on_slow_disk(stack: ExitStack) -> Server:
+    return KeysteadServer(stack.enter_context(run_temporary_keystead(environment=build_slow_disk(stack))))
+
+
+def build_slow_disk(stack: ExitStack) -> dict[str, str]:
+    """Compile ``slow_disk.c``, and return the environment in which a process loads it."""
     library = Path(stack.enter_context(TemporaryDirectory())) / "slow_disk.so"
     source = Path(__file__).with_name("slow_disk.c")
     delay = f"-DDELAY_MS={SYNC_DELAY_MS}"
     subprocess.run(["cc", "-shared", "-fPIC", delay, "-o", str(library), str(source)], check=True)
-    return KeysteadServer(stack.enter_context(run_temporary_keystead(environment={"LD_PRELOAD": str(library)})))
+    return {"LD_PRELOAD": str(library)}
 
 
 def _prepare_one_key(server: Server, options: Options) -> Load:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import stages
+from benchmarks import production, stages
 from benchmarks.report import Options
 
 
@@ -30,3 +30,9 @@ def test_every_benchmark_and_tool_imports_names_that_exist():
         if not hasattr(__import__(node.module, fromlist=[alias.name]), alias.name)
     ]
     assert missing == []
+
+
+def test_production_has_one_first_use_for_each_key_and_hour():
+    plan = production.plan_requests(tenant_count=600, steady_count=60 * production.REQUESTS_PER_SECOND)
+    assert len(set(plan.first_uses)) == len(plan.first_uses) == 590
+    assert len(set(plan.steady) - {*plan.first_uses, *plan.warm_up}) == 10
