@@ -196,7 +196,7 @@ def test_an_upgrade_repairs_volumes_that_the_last_release_has_lost(cluster: Clus
     lose_volume(cluster, "module-2")
     lose_volume(cluster, "authentication-1")
     cluster.type(pages.substitute(ADD_IDENTITY, {"identity.enabled=true": "image=REGISTRY/keystead:NEW"}))
-    assert "the same key as keystead-authentication-0" in cluster.type(f"{ADMIT} --yes 2>&1", WAIT)
+    assert "remove authentication-1," in admit(cluster)
     lose_volume(cluster, "authentication-0")
     assert "remove authentication," in admit(cluster)
     assert operating.decrypt(cluster) == PLAINTEXT
