@@ -1,4 +1,4 @@
-"""The commands behind ``make soak`` and ``make soak-status``."""
+"""The commands behind ``make soak``, ``make soak-release`` and their status."""
 
 import argparse
 import fcntl
@@ -12,6 +12,7 @@ from tests.fuzzing.targets import TARGETS
 from tests.soak import report
 from tests.soak.job import STATE_DIRECTORY, Workspace
 from tests.soak.record import Result, read_runs
+from tests.soak.release import MAX_RELEASE_MINUTES, select_release_units
 from tests.soak.runner import Runner
 from tests.soak.schedule import plan_queue
 from tests.soak.units import list_fuzzing_units, list_pytest_units, select_units
@@ -43,7 +44,11 @@ def parse_options():
     parser.add_argument("--jobs", type=parse_count, default=2, help="how many units run at once")
     parser.add_argument("--seed", type=int, help="run each unit once with this seed, even if it has passed")
     parser.add_argument("--record", type=Path, default=STATE_DIRECTORY / "record.jsonl", help="the record of runs")
-    return parser.parse_args()
+    parser.add_argument("--release", action="store_true", help="only the units of release.toml, which must all pass")
+    options = parser.parse_args()
+    if options.release and options.minutes == inf:
+        options.minutes = MAX_RELEASE_MINUTES
+    return options
 
 
 def read_state(workspace, units):
@@ -71,20 +76,26 @@ def run_soak(workspace, units, options):
         sys.exit(f"no unit that is due fits into MINUTES={options.minutes}: allow more time")
     elif any(run.result == Result.UNFINISHED for run in runs):
         print("an unfinished unit starts from the beginning in the next soak: allow more MINUTES if it never finishes")
+    if options.release and (due := plan_queue(units, *read_state(workspace, units), options.times)):
+        sys.exit(f"runs that the release still needs: {len(due)}; see make soak-release-status")
     return int(any(run.has_failed for run in runs))
 
 
 def main():
     options = parse_options()
     workspace = Workspace(Path.cwd(), options.record.expanduser().resolve())
+    units = [*list_pytest_units(Path("tests")), *list_fuzzing_units(TARGETS)]
     try:
-        units = select_units([*list_pytest_units(Path("tests")), *list_fuzzing_units(TARGETS)], options.units)
+        if options.release:
+            units = select_release_units(units)
+        units = select_units(units, options.units)
     except LookupError as error:
         sys.exit(str(error))
     if options.command == "status":
-        state = read_state(workspace, units)
-        print(report.format_table(*state, options.times))
-        print(report.format_summary(*state, options.times))
+        runs, source = read_state(workspace, units)
+        print(report.format_table(runs, source, options.times))
+        print(report.format_commits(runs))
+        print(report.format_summary(runs, source, options.times))
         return 0
     for name in filter(os.environ.get, CONFLICTING_VARIABLES):
         sys.exit(f"{name} would change what the units test, and make their record wrong: unset it")

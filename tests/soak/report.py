@@ -35,6 +35,8 @@ def format_table(runs: dict[str, list[Run]], source: str, times: int) -> str:
     for name, own in runs.items():
         state, shown = find_state(own, source, times)
         lines.append(format_run(shown, state) if shown else f"{state:57} {name}")
+        if state != "passed" and (last_pass := _find_last_pass(own)) and last_pass is not shown:
+            lines.append(f"    last passed on {last_pass.commit}")
         # A pass must not hide that a test is flaky.
         failures = [run for run in own if run.has_failed and run.source == source and run is not shown]
         lines += [f"    {run.result} earlier on the same source: {run.log}" for run in failures]
@@ -45,3 +47,15 @@ def format_summary(runs: dict[str, list[Run]], source: str, times: int) -> str:
     counts = Counter(find_state(own, source, times)[0] for own in runs.values())
     passed = f"{counts.pop('passed', 0)} of {len(runs)} units have passed on this source"
     return ", ".join([passed, *(f"{count} {state}" for state, count in sorted(counts.items()))])
+
+
+def format_commits(runs: dict[str, list[Run]]) -> str:
+    """Return how many units have their last pass on each commit, not counting those with an open failure."""
+    passes = [_find_last_pass(own) for own in runs.values() if not find_open_failure(own)]
+    counts = Counter(run.commit for run in passes if run)
+    commits = ", ".join(f"{count} on {commit}" for commit, count in counts.most_common())
+    return f"last passes: {commits or 'none'}; failed or never passed: {len(runs) - counts.total()}"
+
+
+def _find_last_pass(runs: list[Run]) -> Run | None:
+    return next((run for run in reversed(runs) if run.result == Result.PASSED and run.source), None)

@@ -10,10 +10,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests import effort
 from tests.fuzzing.targets import TARGETS
-from tests.soak import report, schedule, units
+from tests.soak import release, report, schedule, units
 from tests.soak.example_repository import commit_all, write_files
 from tests.soak.job import Workspace
 from tests.soak.record import Result, Run, append_run, read_runs
@@ -247,3 +248,48 @@ def test_a_unit_that_would_not_end_in_time_is_passed_over(workspace):
     append_run(workspace.record, make_run(1, Result.UNFINISHED, seconds=600))
     runs = run_due_units(workspace, [ScriptUnit("unit"), ScriptUnit("short")], seconds=600)
     assert [run.unit for run in runs] == ["short"]
+
+
+RELEASE_KINDS = {
+    "the year": "acceptance/faults/test_year.py",
+    "the life of new hosts": "hosts/test_whole_life.py::test_a_new",
+    "the life of upgraded hosts": "hosts/test_whole_life.py::test_an_upgraded",
+    "the life of new pods": "cluster/test_life_of_pods.py::test_a_new",
+    "the life of upgraded pods": "cluster/test_life_of_pods.py::test_an_upgraded",
+    "the upgrade of hosts": "hosts/test_upgrades.py::test_hosts_are_upgraded",
+    "the upgrade of the chart": "cluster/test_page.py::test_the_last_release_is_upgraded",
+    "released data": "acceptance/releases/",
+    "random faults on Debian 12": "hosts/test_random_faults.py::test_no_acknowledged.*[13579]of",
+    "random faults on Debian 13": "hosts/test_random_faults.py::test_no_acknowledged.*[02468]of",
+    "random kills": "acceptance/faults/test_chaos.py",
+    "backups": "acceptance/backup/",
+    "stored objects under kills": "acceptance/storage/.*killed",
+    "mutations": "acceptance/attacks/test_mistakes.py",
+    "real clients": "acceptance/.*real_clients",
+}
+
+
+def test_the_release_selection_names_existing_units_of_every_kind():
+    found = [*units.list_pytest_units(TESTS), *units.list_fuzzing_units(TARGETS)]
+    names = [unit.name for unit in release.select_release_units(found)]
+    directories = {unit.name.partition("/")[0] for unit in found}
+    kinds = RELEASE_KINDS | {directory: f"{directory}/" for directory in directories}
+    assert [kind for kind, pattern in kinds.items() if not any(re.match(pattern, name) for name in names)] == []
+    minutes = list(map(release.read_estimated_minutes().get, names))
+    assert minutes == sorted(minutes, reverse=True)
+    assert sum(minutes) <= release.MAX_RELEASE_MINUTES, "two jobs must fit even if each takes twice as long"
+    with pytest.raises(LookupError, match="test_year"):
+        release.select_release_units([unit for unit in found if "test_year" not in unit.name])
+
+
+def test_the_status_names_the_commit_of_each_last_pass():
+    before, after = replace(make_run(1, source="old"), commit="before"), replace(make_run(2), commit="after")
+    runs = {
+        "unaffected": [before],
+        "repeated": [before, after],
+        "interrupted": [before, make_run(3, Result.UNFINISHED)],
+        "broken": [before, make_run(3, Result.FAILED)],
+        "edited meanwhile": [make_run(3, source="")],
+    }
+    assert report.format_table(runs, "today", 1).count("last passed on before") == 2
+    assert report.format_commits(runs) == "last passes: 2 on before, 1 on after; failed or never passed: 2"
