@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 # Some container images disable Python's bytecode cache. Every process that a test starts would then recompile its modules.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: help install up lint check long-tests test soak soak-options soak-packages soak-setup soak-status bench dist audit format lock development kubernetes system-packages
+.PHONY: help install up lint check long-tests test soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench docs dist audit format lock development kubernetes system-packages
 
 PYTHON ?= $(shell .ci/python)
 VENV := .venv
@@ -13,6 +13,7 @@ CLIENTS := .venv-clients
 PROGRAMS := $(CLIENTS)/programs
 FALLBACK_PROGRAMS := .venv-programs
 KUBERNETES := .venv-kubernetes
+SITE_GENERATOR := .venv-docs
 SOAK_PROGRAMS := .venv-soak
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet install
 INSTALL_CONDA_PACKAGES = $(BIN)/python -m tools.install_conda_packages --replace $(@D) $$(cat $<)
@@ -27,7 +28,7 @@ SOAK_ONLY_TESTS = $(shell cat tests/soak/soak-only.txt)
 SOAK_OPTIONS = $(UNITS) $(MINUTES:%=--minutes=%) $(TIMES:%=--times=%) $(JOBS:%=--jobs=%) $(SEED:%=--seed=%) $(if $(RECORD),--record="$(RECORD)")
 
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-15s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-19s %s\n", $$1, $$2}'
 
 install: $(VENV)/.installed ## install Keystead and its dependencies into .venv
 
@@ -59,6 +60,12 @@ soak: soak-options soak-setup ## run the long tests that have not passed on this
 soak-status: development ## list the units of make soak, and which of them have passed on this source; UNITS="hosts/"
 	@$(BIN)/python -m tests.soak status $(SOAK_OPTIONS)
 
+soak-release: soak ## run the part of make soak that a release needs, longest first; takes the same variables
+
+soak-release-status: soak-status ## list the units of make soak-release, and the commit on which each has passed
+
+soak-release soak-release-status: SOAK_OPTIONS += --release
+
 # Reject wrong options before the long installation.
 soak-options: system-packages development
 	@$(BIN)/python -m tests.soak status $(SOAK_OPTIONS) >/dev/null
@@ -70,6 +77,12 @@ soak-setup: soak-packages kubernetes $(addprefix $(VENV)/.installed-,fuzzing ben
 
 bench: system-packages $(VENV)/.installed-bench ## run the benchmarks; needs an idle machine
 	$(BIN)/python -m benchmarks
+
+docs: $(SITE_GENERATOR)/.installed tools/site/node_modules/.installed ## build the documentation as a searchable site, into build/site/html
+	rm -rf build/site
+	$(SITE_GENERATOR)/bin/python -m tools.site.prepare_pages build/site/source
+	$(SITE_GENERATOR)/bin/sphinx-build -M html build/site/source build/site --conf-dir tools/site --fail-on-warning --quiet --jobs auto
+	@echo "read it with: python3 -m http.server --bind 127.0.0.1 --directory build/site/html"
 
 dist: install ## build the wheel, the sdist, the chart, an SBOM and their checksums from the last commit, into dist/
 	$(BIN)/python -m tools.build_release
@@ -99,11 +112,13 @@ lock: $(PROGRAMS)/.installed ## resolve the newest allowed dependencies and writ
 	$(LOCK) --upgrade --group bench -c requirements/dev.lock -o requirements/bench.lock
 	$(LOCK) --upgrade --group patroni -c requirements/dev.lock -o requirements/patroni.lock
 	$(LOCK) --upgrade --group clients -o requirements/clients.lock
+	$(LOCK) --upgrade --group docs -o requirements/docs.lock
 	cd tests/clients && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved
 	cd tools/biome && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved
+	cd tools/site && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved
 	cd tests/clients && ../../$(PROGRAMS)/bin/node drop_funding_links.js
 	cd tools/biome && ../../$(PROGRAMS)/bin/node ../../tests/clients/drop_funding_links.js
-	@! grep -n '://' requirements/*.lock tests/clients/package-lock.json tools/biome/package-lock.json
+	@! grep -n '://' requirements/*.lock tests/clients/package-lock.json tools/*/package-lock.json
 
 development: $(VENV)/.installed-dev ## install pytest and the linters too, to run single tests with .venv/bin/pytest FILE
 
@@ -145,10 +160,16 @@ $(CLIENTS)/.installed: $(PROGRAMS)/.installed requirements/clients.lock tests/cl
 	cd tests/clients && $(NPM) ci
 	@touch $@
 
+$(SITE_GENERATOR)/.installed: requirements/docs.lock
+	@.ci/python-check "$(PYTHON)"
+	"$(PYTHON)" -m venv --clear $(@D)
+	$(@D)/bin/python -m pip --disable-pip-version-check --quiet install --require-hashes -r $<
+	@touch $@
+
 # A machine without npm gets it from conda-forge, as the tests do.
-tools/biome/node_modules/.installed: tools/biome/package-lock.json
+tools/%/node_modules/.installed: tools/%/package-lock.json
 	@command -v npm >/dev/null || $(MAKE) $(PROGRAMS)/.installed
-	cd tools/biome && $(NPM) ci
+	cd $(<D) && $(NPM) ci
 	@touch $@
 
 # Debian has no Kubernetes control plane, no Helm, and no `docker compose`.

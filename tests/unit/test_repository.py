@@ -48,14 +48,14 @@ def list_repository_files(scratch: Path) -> list[Path]:
 
 def test_lock_files_carry_no_address() -> None:
     """A lock file has versions and hashes; where packages come from is the installer's affair."""
-    stems = ["bench", "build", "client", "clients", "console", "dev", "fuzzing", "hsm", "patroni", "run", "s3"]
-    stems += ["storage", "traces"]
+    stems = ["bench", "build", "client", "clients", "console", "dev", "docs", "fuzzing", "hsm", "patroni", "run"]
+    stems += ["s3", "storage", "traces"]
     assert [path.stem for path in LOCKS] == stems
     locks = [*LOCKS, ROOT / "tests" / "clients" / "package-lock.json"]
     assert not [path.name for path in locks if "://" in path.read_text() or "index-url" in path.read_text()]
 
 
-@pytest.mark.parametrize("directory", ["tests/clients", "tools/biome"])
+@pytest.mark.parametrize("directory", ["tests/clients", "tools/biome", "tools/site"])
 def test_every_locked_javascript_package_is_hashed(directory: str) -> None:
     """Each entry names one version and its SHA-512, and no download address."""
     lock = json.loads((ROOT / directory / "package-lock.json").read_text())
@@ -76,9 +76,9 @@ def test_every_locked_package_is_pinned_and_hashed(path: Path) -> None:
 def test_lock_files_agree() -> None:
     """No two lock files pin different versions of a package, so that they can share an environment.
 
-    The other clients have one of their own: aiobotocore wants a botocore of its own.
+    The other clients have one of their own: aiobotocore wants a botocore of its own. So does Sphinx, for its docutils.
     """
-    shared = [path for path in LOCKS if path.stem != "clients"]
+    shared = [path for path in LOCKS if path.stem not in {"clients", "docs"}]
     pattern = r"^([a-z0-9._-]+)\S*?==(\S+)( ; python_full_version >= \S+)?"  # a newer Python may need another one
     pins = [re.findall(pattern, path.read_text(), re.MULTILINE) for path in shared]
     versions: dict[str, set[str]] = {}

@@ -1,0 +1,37 @@
+"""Sphinx's configuration for ``make docs``."""
+
+import runpy
+from pathlib import Path
+
+from pygments.lexers.special import TextLexer
+from sphinx.application import Sphinx
+
+project = "Keystead"
+release = runpy.run_path("../../src/keystead/__init__.py")["__version__"]
+extensions = ["myst_parser"]
+myst_heading_anchors = 6
+suppress_warnings = ["myst.header"]  # a page may skip a level of headings, as on GitHub
+smartquotes = False  # would turn the two hyphens of an option into a dash
+highlight_language = "none"
+
+html_theme = "furo"
+html_title = f"{project} {release}"
+html_copy_source = False
+html_show_copyright = False
+html_use_index = False
+html_static_path = ["static", "node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js"]
+html_css_files = ["site.css"]
+html_search_scorer = str(Path(__file__).with_name("search_scores.js"))
+
+
+def setup(app: Sphinx) -> None:
+    """Keep the source of diagrams as text, from which the browser draws them."""
+    app.add_lexer("mermaid", TextLexer)
+    app.connect("html-page-context", add_diagram_scripts)
+
+
+def add_diagram_scripts(app: Sphinx, _page: str, _template: str, context: dict[str, str], _tree: object) -> None:
+    """Load Mermaid only on pages with diagrams, because it is large."""
+    if "highlight-mermaid" in context.get("body", ""):
+        app.add_js_file("mermaid.tiny.js")
+        app.add_js_file("diagrams.js")
