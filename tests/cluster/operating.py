@@ -169,8 +169,13 @@ def restore(cluster: Cluster, safe: Path, values: str = "") -> None:
 
 def recover_data(cluster: Cluster, safe: Path) -> None:
     shutil.copytree(safe, cluster.desk, dirs_exist_ok=True)
-    cluster.type(*read_section_commands("Restore with a recovery member")[:-1])
+    commands = read_section_commands("Restore a backup of the nightly job")
+    installing = read_section_commands("Run Keystead on Kubernetes")
+    start = commands.index(installing[0])
+    assert commands[start:-1] == installing, "the callers install with their own options"
+    cluster.type(*commands[:start])
 
 
 def finish_restore(cluster: Cluster) -> None:
-    cluster.type(read_section_commands("Restore with a recovery member")[-1])
+    (confirm,) = pages.find_commands(pages.KUBERNETES, "Finish the restore", "confirm-clock")
+    cluster.type(read_section_commands("Restore a backup of the nightly job")[-1], f"{confirm} --yes")

@@ -93,6 +93,11 @@ def check_client_commands(engine: Engine) -> None:
     assert engine.type(CD_COMMAND, f"{client} decrypt note.enc") == "payroll"
 
 
+def type_section(engine: Engine, page: str, heading: str) -> str:
+    script = "\n".join(pages.read_commands(page, heading)).replace("confirm-clock", "confirm-clock --yes")
+    return engine.type(CD_COMMAND, *script.replace("/mnt/backup", '"$PWD/backups"').splitlines())
+
+
 def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     entering, starting, copying, exporting, creating = pages.read_commands(PAGE, "Containers")
     engine.type("cd checkout", entering, starting, copying)
@@ -125,9 +130,9 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
 
     engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Upgrade"))
     assert decrypted() == old
-    backing_up = [*pages.read_commands(PAGE, "Back up"), *pages.read_commands(PAGE, "Restore a backup")]
-    assert "proved" in engine.type(CD_COMMAND, *(line.replace("/mnt/backup", '"$PWD/backups"') for line in backing_up))
-    engine.type(CD_COMMAND, copying.partition(" && ")[2])
+    assert "proved" in type_section(engine, PAGE, "Back up")
+    assert "the clock is confirmed" in type_section(engine, PAGE, "Restore a backup")
+    assert "no changes are missing" in type_section(engine, "recover-lost-changes.md", "With Compose")
     assert decrypted() == old
 
 

@@ -35,6 +35,17 @@ def read_commands(page: str, heading: str) -> list[str]:
     return [line for block in read_blocks(page, heading) for line in _LINE_CONTINUATION.sub(" ", block).splitlines()]
 
 
+def find_commands(page: str, heading: str, *texts: str) -> list[str]:
+    """Return, for each text, the first command of a section that contains it."""
+    commands = read_commands(page, heading)
+    found = []
+    for text in texts:
+        matching = [command for command in commands if text in command]
+        assert matching, f"{heading!r} in {page} no longer has {text!r}"
+        found.append(matching[0])
+    return found
+
+
 def read_listings(page: str, heading: str, language: str) -> list[str]:
     """Return the fenced code blocks of a section that have a given language."""
     return [text for named, text in _FENCED_BLOCK.findall(read_section(page, heading)) if named == language]

@@ -66,7 +66,7 @@ def test_a_lost_host_is_restored_with_its_later_changes_from_a_directory(site: S
 
     host = replace_lost_host(site, host, "recovery.key", "/mnt/backup")
     host.run("mkdir -p /mnt && mv mnt/backup /mnt/")
-    restoring, starting = pages.read_commands("back-up-and-restore.md", "Restore a production host")
+    restoring, starting = pages.find_commands("restore.md", "Restore a production host", "/mnt/backup", "init")
     site.type_command(host, restoring)
     site.type_command(host, starting + PUBLIC_LISTEN_OPTIONS)
     site.add_serving_host(host)

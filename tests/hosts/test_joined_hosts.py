@@ -160,7 +160,7 @@ def test_the_database_is_restored_to_a_point_before_a_rotation(site: Site, *, re
         site.type_command(host, "keystead repository recover")
     else:
         site.type_command(host, "keystead repository accept-loss --yes")
-        reinstating, rotating = pages.read_commands("postgresql.md", "Restore the database")
+        reinstating, rotating = pages.find_commands("postgresql.md", "Restore the database", "reinstate", "rotation")
         needed = find_printed_command(wait_for_status(host, "reinstate-domain-key"), "reinstate-domain-key").split()[1]
         approve(site, host, substitute(reinstating, {"KEY": needed}))
         site.type_command(host, substitute(rotating, {"operator_key": "ada"}))

@@ -45,25 +45,20 @@ def test_a_host_gets_more_cores_and_modules_and_is_restored(site: Site) -> None:
 def test_a_recovery_member_brings_back_a_host_whose_root_secrets_are_lost(site: Site) -> None:
     host = set_up_host(site)
     old = Ciphertext(site)
-    changes = {".venv/bin/": "", "keystead-data/operator/": "", "restored/operator/": ""}
-    changes["--data restored"] = "--data /var/lib/keystead/incoming"
-    changes |= {
-        "mkdir backups": "mkdir -p /mnt/backup",
-        "to backups": "to /mnt/backup",
-        "from backups": "from mnt/backup",
-    }
-    typed = "\n".join(command for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"))
-    preparing, _, recovering = substitute(typed, changes).partition("keystead restore")
-    site.type_command(host, preparing)
+    preparing = "\n".join(command for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"))
+    site.type_command(host, substitute(preparing, {".venv/bin/": "", "keystead-data/operator/": ""}))
+    site.type_command(
+        host, "mkdir -p /mnt/backup && keystead backup setup --to /mnt/backup --recovery-key recovery.key"
+    )
 
     host = replace_lost_host(site, host, "/mnt/backup", "recovery.key", "medium", "passphrase", "operator_key")
-    starting = find_printed_command(
-        site.type_command(host, f"keystead restore{recovering}").rpartition("next:")[2], "keystead init"
-    )
-    site.type_command(host, substitute(starting, {"FILE": "recovery.key"}))
+    host.run("mkdir -p /mnt && mv mnt/backup /mnt/")
+    *recovering, starting, marking_offline = pages.read_commands("disaster-recovery.md", "Recover a production host")
+    advice = site.type_command(host, "\n".join(recovering)).rpartition("next:")[2]
+    assert substitute(find_printed_command(advice, "keystead init"), {"FILE": "recovery.key"}) == starting
+    site.type_command(host, starting)
     site.add_serving_host(host)
-    _, request = pages.read_commands("disaster-recovery.md", "Recover")
-    approve(site, host, substitute(request, {"--data restored ": ""}), OPERATOR_KEYS)
+    site.type_command(host, marking_offline)
     old.require_decrypted()
     wait_for_status(host, "2, 2 of them live")
 

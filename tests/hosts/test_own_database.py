@@ -375,7 +375,7 @@ def test_only_hosts_of_the_domain_can_access_the_database(site: Site) -> None:
     left, lost = (wait_for_healthy_cluster(site)[standing] for standing in ("synchronous", "primary"))
     retry_until_success(lambda: site.create_client().create_alias(AliasName="alias/last", TargetKeyId=key))
     take_host_down(site, lost)
-    site.type_command(left, *pages.read_commands(PAGE, "Go on with one host"))
+    site.type_command(left, *pages.find_commands("lost-hosts.md", "Go on with one host", "alone"))
     client = site.create_client(left.name, retries=SINGLE_ATTEMPT_RETRIES)
     wait_until(lambda: get_outcome(client.update_key_description, KeyId=key, Description="alone") == "served")
     assert client.decrypt(CiphertextBlob=sealed, KeyId="alias/last")["Plaintext"] == b"old"
@@ -435,7 +435,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     for host in (primary, servers["synchronous"]):  # the evidence outlasts every service
         host.run("systemctl restart keystead-coordinator")
         joining.wait_for_status(host, "4, 4 of them live")
-    (forcing,) = pages.read_listings(PAGE, "Go on with one host", "sh")
+    (forcing,) = pages.find_commands("lost-hosts.md", "Go on with one host", "failover")
     site.type_command(lagging, pages.substitute(forcing, {"host-c": lagging.name}))
     lagging.network.stop_dropping()
     for host in hosts:
@@ -448,7 +448,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     assert wait_for_healthy_cluster(site)["primary"] is lagging
     assert list_former_data(primary)
     assert list_former_data(servers["synchronous"])
-    showing, recovering, _ = pages.read_commands("recover-lost-changes.md", "Recover the changes")
+    showing, recovering, *_ = pages.read_commands("recover-lost-changes.md", "Recover the changes")
     assert lost in site.type_command(first, f"{showing} {DATA_OPTION}")
     site.type_command(first, f"{recovering} {DATA_OPTION}")
     for host in hosts:
@@ -484,8 +484,8 @@ def remove_all_other_hosts(site: Site, survivor: Machine) -> None:
     others = [host for host in site.hosts.values() if host is not survivor]
     for host in others:
         take_host_down(site, site.hosts.pop(host.name))
-    site.type_command(survivor, *pages.read_commands(PAGE, "Go on with one host"))
-    removing = pages.find_inline_code(PAGE, "Go on with one host", "keystead domain request")
+    site.type_command(survivor, *pages.find_commands("lost-hosts.md", "Go on with one host", "alone"))
+    (removing,) = pages.find_commands("lost-hosts.md", "Go on with one host", "remove-host")
     wait_until(
         lambda: get_outcome(site.create_client(survivor.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
     )

@@ -56,7 +56,7 @@ def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site
 
     host = create_host(site, "host-c")
     laptop.copy("recovery.key", host)
-    restoring, starting = pages.read_commands("back-up-and-restore.md", "Restore a production host")
+    restoring, starting = pages.find_commands("restore.md", "Restore a production host", "/mnt/backup", "init")
     host.run(f"{restoring} --backup {stream} && mount -t tmpfs -o mode=755 hiding /mnt")
     starting += "" if can_lock_memory() else " --no-strict"
     asked = host.try_run(f"script --quiet --return --command '{starting}' /dev/null", b"yes\n")
@@ -91,10 +91,10 @@ def test_a_surviving_database_is_adopted_with_a_key_that_no_backup_has(site: Sit
     unshipped = Ciphertext(site)
     site.hosts.pop(lost.name).lose_power()
 
-    restore, start = pages.read_commands("production.md", "After a real disaster")
-    (adopt,) = pages.read_blocks("postgresql.md", "Adopt a surviving database")
-    assert "keys that only it has: 1" in site.type_command(host, f"{restore} --old-modules-are-gone {adopt}")
+    restore, start = pages.read_commands("restore.md", "Restore with a surviving database")
+    assert "keys that only it has: 1" in site.type_command(host, restore)
     site.type_command(host, start)
     site.add_serving_host(host)
     unshipped.require_decrypted()
-    host.run("keystead backup drill --recovery-key recovery.key")
+    confirm, drill = pages.find_commands("restore.md", "Finish the restore", "confirm-clock", "drill")
+    host.run(f"{confirm} --yes\n{drill}")

@@ -94,7 +94,7 @@ def test_an_index_lists_each_page_of_its_directory_once(folder: str) -> None:
 def test_the_path_from_the_readme_to_production_is_short() -> None:
     """Counts every page that a reader must open on the way. A new installation needs no steps for old versions."""
     assert set(PATH_TO_PRODUCTION[1:3]) <= set(LINK.findall((ROOT / "README.md").read_text()))
-    texts = [(ROOT / page).read_text().partition("## Additional steps by version")[0] for page in PATH_TO_PRODUCTION]
+    texts = [(ROOT / page).read_text().partition("\n## Go back\n")[0] for page in PATH_TO_PRODUCTION]
     assert sum(len(text.split()) for text in texts) <= MAX_WORDS_TO_PRODUCTION
 
 
