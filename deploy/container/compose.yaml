@@ -35,7 +35,8 @@ services:
       dockerfile: deploy/container/Containerfile
     network_mode: none
     user: "0:0"
-    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, FSETID]
+    # SETGID and SETUID let commands such as confirm-clock write a service's files as that service's user.
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SETGID, SETUID]
     tmpfs: [/tmp]
     command:
       - init

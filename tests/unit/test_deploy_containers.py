@@ -93,6 +93,11 @@ def test_a_service_sees_its_configured_paths_and_no_files_of_other_services(role
     assert found.get(str(DOMAIN_DIRECTORY_OWNERSHIP.path), ("", role == "coordinator"))[1] == (role == "coordinator")
 
 
+def test_operator_commands_may_act_as_the_user_of_a_service() -> None:
+    """Otherwise ``repository confirm-clock`` and ``repository accept-loss`` cannot write their files."""
+    assert {"SETGID", "SETUID"} <= set(SERVICES["init"]["cap_add"])
+
+
 @pytest.mark.parametrize("role", SERVICE_NAMES)
 def test_a_service_is_confined(role: str) -> None:
     """Only five roles have a network."""
