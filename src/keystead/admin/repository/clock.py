@@ -12,6 +12,7 @@ from keystead.errors import ForbiddenError, OperatorError, RepositoryError, Unre
 from keystead.host.advice import format_command
 from keystead.host.data_directory import locate_repository, read_region_installations
 from keystead.host.retention_clock import CLOCK_HISTORY_FILE, RetentionClock
+from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
@@ -76,6 +77,27 @@ async def read_clock_report(repository: str, region: str) -> ClockReport | None:
                 break
             await asyncio.sleep(_SWEEP_POLL_SECONDS)
     return report
+
+
+def require_confirmed_clock(data: Path) -> None:
+    """Raise ForbiddenError if going back to a version that ignores gaps could destroy something in any region.
+
+    A gap without held keys counts too: it protects backups, and keys that have become due since the last sweep.
+    """
+    danger = "versions before 0.7 would destroy the keys, material and backups that are due because of skipped time"
+    clock = HostClock()
+    for directory, installation in read_region_installations(data).items():
+        try:
+            report = asyncio.run(read_clock_report(locate_repository(directory), installation.region))
+        except RepositoryError as error:
+            # Going back may be what repairs the database, so this alone must not forbid it.
+            problem = f"cannot look for held keys in the database: {error}"
+            if RetentionClock(HostDisk(directory / COORDINATOR_SERVICE), clock, clock.now()).has_gaps():
+                raise ForbiddenError(f"{danger}; {problem}", "start the database, and try again") from None
+            print_message(f"warning: {problem}")
+            continue
+        if report is not None:
+            raise ForbiddenError(f"{danger}: {report.describe()}", suggest_next_step(report, directory))
 
 
 def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:

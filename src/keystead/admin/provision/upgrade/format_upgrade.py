@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.domain.documents import enter_data_directory
+from keystead.admin.repository.clock import require_confirmed_clock
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
@@ -17,7 +18,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, Da
 from keystead.host.endpoint import is_development_data_directory
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostDisk
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines
+from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.output.formatting import create_console, create_table, format_command
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines import engine
@@ -54,7 +55,13 @@ def show_upgrade(data: Path, *, as_json: bool) -> int:
     enter_data_directory(data.resolve())
     report = _build_report(_query_format_levels())
     _print_report(report, data, as_json=as_json)
-    return ExitStatus.DONE if report.finished else ExitStatus.WAITING
+    if report.finished:
+        return ExitStatus.DONE
+    try:
+        require_confirmed_clock(Path.cwd())
+    except errors.ForbiddenError as error:  # Helm and Compose go back without a command that could refuse
+        print_message(f"warning: do not go back yet, because {error.problem}", error.next_step)
+    return ExitStatus.WAITING
 
 
 def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
@@ -103,11 +110,14 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     service needs them.
     """
     enter_data_directory(data.resolve())
-    if _is_new_coordinator_running():
+    coordinator_level = _query_coordinator_level()
+    if coordinator_level >= MAX_SUPPORTED_FORMAT_LEVEL:
         raise errors.ForbiddenError(
             "cannot undo the upgrade while the coordinator of this version is running",
             "stop it first; keys stay usable without it",
         )
+    if not coordinator_level:  # an older one holds nothing, and its running time would look like a gap
+        require_confirmed_clock(Path.cwd())
     try:
         done = asyncio.run(engine.undo_upgrade(locate_repository(Path())))
     except errors.RepositoryUnavailable as error:
@@ -124,18 +134,15 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def _is_new_coordinator_running() -> bool:
-    """Return whether the running coordinator supports this version's data formats; False if none responds.
+def _query_coordinator_level() -> int:
+    """Return the newest format level that the running coordinator supports; 0 if none responds.
 
-    A coordinator of version 0.1.0 does not know this query and disconnects, which also gives False.
+    A coordinator of version 0.1.0 does not know this query and disconnects, which also gives 0.
     """
     try:
-        return (
-            asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))).newest
-            >= MAX_SUPPORTED_FORMAT_LEVEL
-        )
+        return asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))).newest
     except errors.PeerUnavailable:
-        return False
+        return 0
 
 
 def _query_format_levels(raise_to: int | None = None) -> FormatLevelStatus:

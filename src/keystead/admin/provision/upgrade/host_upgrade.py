@@ -20,6 +20,7 @@ from keystead.admin.provision.database import database_users
 from keystead.admin.provision.database.database_setup import DATABASE_SERVER_UNIT
 from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.upgrade import database_upgrade
+from keystead.admin.repository.clock import require_confirmed_clock
 from keystead.admin.status.health import query_health
 from keystead.core.format_level import VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError
@@ -41,6 +42,7 @@ COMMAND_SYMLINK: Final = Path("/usr/local/bin/keystead")
 """The symbolic link through which operators run ``keystead``."""
 RESTART_TIMEOUT_SECONDS: Final = 120.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
+_FIRST_VERSION_WITH_HOLDS: Final = "0.7.0"
 _KEYS_UNUSABLE_MESSAGE: Final = "leaves keys unusable"
 _SERVICES_UPGRADED_FIRST: Final = (
     service_names.COORDINATOR_SERVICE,
@@ -234,7 +236,7 @@ def _restore_previous_units() -> dict[str, str]:
 
 
 def _check_rollback_possible(program: str) -> None:
-    """Raise ForbiddenError if the older ``program`` cannot read the data formats that a finished upgrade enabled."""
+    """Raise ForbiddenError if the older ``program`` cannot read the data, or would destroy what is held."""
     needed = VERSION_BY_LEVEL.get(read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY)), keystead.__version__)
     version = _query_version(program)
     if _parse_version(version) < _parse_version(needed):
@@ -242,6 +244,8 @@ def _check_rollback_possible(program: str) -> None:
             f"the upgrade was finished, so some data may be in formats that version {version} cannot read",
             "to roll back, restore a backup: see docs/how-to/upgrade.md",
         )
+    if _parse_version(version) < _parse_version(_FIRST_VERSION_WITH_HOLDS):
+        require_confirmed_clock(production.STATE_DIRECTORY)
 
 
 def _parse_version(version: str) -> list[int]:

@@ -29,6 +29,7 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION, Endpoint, write_endpoint_file
 from keystead.host.terminal import ExitStatus
 from keystead.transport.unix import UnixNetwork
+from tests.simulators.held_keys import create_region
 
 
 class FakeCoordinator(ChannelHandler):
@@ -137,6 +138,18 @@ def test_nothing_is_undone_while_the_new_coordinator_runs(data: Path, capsys: py
     """It would miss its tables."""
     assert run_upgrade_command(data, "undo") == ExitStatus.REFUSED
     assert "stop it first" in capsys.readouterr().err
+
+
+def test_held_keys_bar_the_way_back_unless_the_older_coordinator_already_runs(data, monkeypatch, capsys):
+    create_region(data, skipped_days=2, held_count=1)
+    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
+    assert "do not go back" in capsys.readouterr().err
+    monkeypatch.setattr(FakeCoordinator, "newest", MAX_SUPPORTED_FORMAT_LEVEL - 1)
+    run_upgrade_command(data, "undo")
+    assert "but held" not in capsys.readouterr().err
+    (data / "run/coordinator.sock").rename(data / "run/stopped.sock")
+    assert run_upgrade_command(data, "undo") == ExitStatus.REFUSED
+    assert "but held" in capsys.readouterr().err
 
 
 def test_undo_is_allowed_while_the_previous_versions_coordinator_runs(

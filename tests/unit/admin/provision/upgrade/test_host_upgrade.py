@@ -1,5 +1,6 @@
 """``keystead upgrade host`` restarts roles in order, and keeps the way back."""
 
+import shlex
 import sys
 from pathlib import Path
 
@@ -7,10 +8,14 @@ import pytest
 
 from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.upgrade import host_upgrade
+from keystead.cli.app import run_cli
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, UnreachableError
-from keystead.host.system import HostDisk
+from keystead.host.data_directory import SQLITE_FILE
+from keystead.host.retention_clock import RetentionClock
+from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain.domain_directory import publish_data_format_level
+from tests.simulators.held_keys import create_region
 
 OLD_VERSION = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
 OLD_UNIT_TEXT = "[Service]\nExecStart=/opt/keystead/bin/keystead serve\n"
@@ -52,6 +57,7 @@ def commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(host_upgrade, "PREVIOUS_UNITS_DIRECTORY", tmp_path / "former")
     monkeypatch.setattr(host_upgrade, "PROGRESS_FILE", tmp_path / "upgrade.json")
     monkeypatch.setattr(host_upgrade, "COMMAND_SYMLINK", tmp_path / "keystead")
+    monkeypatch.setattr(host_upgrade.production, "STATE_DIRECTORY", tmp_path / "data")
     monkeypatch.setattr(host_upgrade.production, "DOMAIN_DIRECTORY", tmp_path / "domain")
     monkeypatch.setattr(host_upgrade.database_upgrade, "DATABASE_AGENT_CONFIG_FILE", tmp_path / "database.toml")
     monkeypatch.setattr(host_upgrade.database_users.builtin_database, "STATE_DIRECTORY", tmp_path / "database")
@@ -137,6 +143,35 @@ def test_a_rollback_is_rejected_after_the_upgrade_was_finished(commands: list[st
         host_upgrade.upgrade_host(back=True, as_json=True)
     assert list_restarted_services(commands) == []
     assert (tmp_path / "units" / "keystead-events.service").exists()
+
+
+@pytest.mark.parametrize("held_count", [0, 1])
+def test_a_rollback_waits_until_the_clock_is_confirmed_in_every_region(commands, tmp_path, held_count):
+    host_upgrade.upgrade_host(back=False, as_json=True)
+    commands.clear()
+    create_region(tmp_path / "data")
+    create_region(tmp_path / "data/regions/eu-west-1", skipped_days=2, held_count=held_count)
+    with pytest.raises(ForbiddenError, match="would destroy") as refusal:
+        host_upgrade.upgrade_host(back=True, as_json=True)
+    assert list_restarted_services(commands) == []
+    assert (tmp_path / "units" / "keystead-events.service").exists()
+    confirmation = refusal.value.next_step.rpartition(": keystead ")[2]
+    assert run_cli([*shlex.split(confirmation), "--yes"]) == 0
+    assert host_upgrade.upgrade_host(back=True, as_json=True) == 0
+
+
+@pytest.mark.usefixtures("commands")
+def test_without_the_database_the_hosts_own_clock_history_decides_on_a_rollback(tmp_path, capsys):
+    host_upgrade.upgrade_host(back=False, as_json=True)
+    create_region(tmp_path / "data")
+    (tmp_path / "data" / SQLITE_FILE).write_text("damaged")
+    history = RetentionClock(HostDisk(tmp_path / "data/coordinator"), HostClock(), last_ran=0)
+    history.observe()
+    with pytest.raises(ForbiddenError, match="would destroy"):
+        host_upgrade.upgrade_host(back=True, as_json=True)
+    history.confirm()
+    assert host_upgrade.upgrade_host(back=True, as_json=True) == 0
+    assert "warning: cannot look for held keys" in capsys.readouterr().err
 
 
 def test_a_rollback_is_rejected_if_saving_the_old_units_was_interrupted(
