@@ -344,7 +344,7 @@ def copy_snapshot(data: Path, domain: str, copy: Path, database: Path, *, root_s
     for _ in range(_MAX_COPY_ATTEMPTS):
         started_at, documents = system.HostClock().now(), _read_files((data / DOMAIN_DIRECTORY).resolve())
         copy.mkdir(mode=0o700, exist_ok=True)
-        copy_repository(data, database)
+        copy_repository(data, database, needs_journal=False)
         complete_copy(data, copy, database, root_slots=root_slots)
         if _read_files(copy / DOMAIN_DIRECTORY) == documents:
             return started_at
@@ -394,14 +394,14 @@ async def _query_newest_domain_version(repository: str) -> int:
         return int(version)
 
 
-def copy_repository(data: Path, target: Path) -> None:
+def copy_repository(data: Path, target: Path, *, needs_journal: bool = True) -> None:
     """Copy a data directory's repository, whether SQLite or PostgreSQL, to a SQLite file.
 
     Raises OperatorError if it cannot be read, and OSError if the copy cannot be written.
     """
     repository = locate_repository(data)
     try:
-        copy_database(repository, target)
+        copy_database(repository, target, needs_journal=needs_journal)
     except RepositoryUnavailable as error:
         raise _build_copy_error(format_display_name(repository), error) from None
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from keystead.backup.full import create
 from keystead.core.keys.record import KeyTransaction
 from keystead.identifiers import KeyId
 from keystead.persistence.engines import copying, postgresql
@@ -78,3 +79,13 @@ def test_the_copy_for_a_backup_has_only_the_newest_journal_entry(server, tmp_pat
             return await SqlJournal(database).read_oldest_position()
 
     assert asyncio.run(copy_and_read_oldest_position()) == 3
+
+
+def test_a_single_backup_does_not_fetch_the_journal(tmp_path, monkeypatch) -> None:
+    def stop_at_copy(*_, needs_journal=True):
+        assert not needs_journal
+        raise InterruptedError
+
+    monkeypatch.setattr(create, "copy_database", stop_at_copy)
+    with pytest.raises(InterruptedError):
+        create.copy_snapshot(tmp_path, "", tmp_path / "copy", tmp_path / "database", root_slots=False)
