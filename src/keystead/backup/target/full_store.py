@@ -68,11 +68,8 @@ class FullBackupStore:
             target.remove(name)
 
     def has_leftovers(self, expired: BackupEntry, retained: Sequence[BackupEntry]) -> bool:
-        """Whether a failed deletion has left files that the expiry of no other backup will delete."""
-        if self.exists(expired):
-            return True
-        is_last_of_stream = all(entry.stream_id != expired.stream_id for entry in retained)
-        return is_last_of_stream and any(self._list_unneeded_segments(expired.stream_id, retained))
+        """Whether a failed deletion has left the backup, or segments that no retained backup needs."""
+        return self.exists(expired) or any(self._list_unneeded_segments(expired.stream_id, retained))
 
     def _list_unneeded_segments(self, stream_id: str, retained: Sequence[BackupEntry]) -> Iterator[str]:
         needed = [entry.segment_number for entry in retained if entry.stream_id == stream_id]

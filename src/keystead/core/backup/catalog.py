@@ -12,6 +12,7 @@ MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS: Final = 5
 DAY_MS: Final = 86_400_000
 DEFAULT_KEPT_BACKUPS: Final = 7
 DEFAULT_KEPT_DAYS: Final = 14
+_EXPIRY_GRACE_DAYS: Final = 7
 
 
 class Proof(StrEnum):
@@ -97,3 +98,10 @@ def select_expired(
             kept.append(entry)
     max_age_ms = policy.keep_days * DAY_MS
     return [entry for entry in entries if entry not in kept and measure_age(entry.taken, now) >= max_age_ms]
+
+
+def count_overdue(entries: Sequence[BackupEntry], policy: BackupPolicy, now: int) -> int:
+    """Return how many backups expired so long ago that an append-only target's own rules should have deleted them."""
+    keep = policy.keep + _EXPIRY_GRACE_DAYS  # each day adds a backup
+    extended = msgspec.structs.replace(policy, keep=keep, keep_days=policy.keep_days + _EXPIRY_GRACE_DAYS)
+    return len(select_expired(entries, extended, now))

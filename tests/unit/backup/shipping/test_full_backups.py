@@ -7,6 +7,7 @@ import shutil
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.backup.status import automatic_status
 from keystead.backup.shipping import service
 from keystead.backup.state import continuous_files
 from keystead.backup.target.targets import DirectoryTarget, format_segment_name
@@ -143,6 +144,34 @@ def test_the_interrupted_expiry_of_an_earlier_stream_is_repeated(host):
     host.clock.offset += 3_600_000
     assert len(host.run_round()) == 1
     assert not list(earlier.iterdir())
+
+
+@pytest.mark.parametrize("suffix", [".age", ".segment"])
+def test_a_deletion_that_is_refused_for_a_week_fails_the_check(host, monkeypatch, suffix):
+    remove = DirectoryTarget.remove
+
+    def remove_unless_protected(self, name):
+        if name.endswith(suffix):
+            raise PermissionError(errno.EPERM, "Operation not permitted")
+        remove(self, name)
+
+    def list_problems_after(days):
+        for _ in range(days):
+            host.clock.offset += DAY_MS
+            host.ship()
+            host.back_up(keep=1, keep_days=1)
+        continuous_files.write_policy(host.data, host.policy)
+        _, problems, _ = automatic_status.check_automatic_backups(host.data, None)
+        return [problem.what for problem in problems]
+
+    monkeypatch.setattr(automatic_status, "HostClock", lambda: host.clock)
+    monkeypatch.setattr(DirectoryTarget, "remove", remove_unless_protected)
+    assert not list_problems_after(days=7)
+    (problem,) = list_problems_after(days=1)
+    assert "refuses to delete" in problem
+    monkeypatch.setattr(DirectoryTarget, "remove", remove)
+    assert not list_problems_after(days=1)
+    assert len(list(host.stream.glob("*.segment"))) == 1
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,8 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.status.next_steps import Problem
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
-from keystead.core.backup.catalog import DAY_MS, BackupEntry, Proof
+from keystead.backup.target.full_store import VERSIONING_REASON
+from keystead.core.backup.catalog import DAY_MS, BackupEntry, Proof, count_overdue
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.domain.backup_secrets import has_secret_outside_hosts
 from keystead.errors import OperatorError
@@ -53,6 +54,8 @@ class AutomaticBackupReport(msgspec.Struct, frozen=True, kw_only=True):
     also_needs: str | None = None
     is_on_host: bool = False
     failure: str | None = None
+    overdue: int = 0
+    """The number of backups that expired over a week ago, and whose files the target refuses to delete."""
 
 
 class StoredBackupReport(msgspec.Struct, frozen=True):
@@ -115,6 +118,7 @@ def _build_report(
     is_continued = continuous is not None and not continuous.failing and not continuous.needs_full_backup
     can_be_opened = last.has_root_secrets or has_secret_outside_hosts(state, last.domain_version)
     damage = "the last full backup is missing or damaged in the target" if last.is_damaged else None
+    is_deletion_refused = catalog.retention_failure not in {"", VERSIONING_REASON}
     report = msgspec.structs.replace(
         report,
         taken=last.taken,
@@ -127,6 +131,7 @@ def _build_report(
         also_needs=None if last.has_root_secrets else advice.describe_needed_secrets(state, last.domain_version),
         is_on_host=last.is_on_host,
         failure=report.failure or damage or last.problem or None,
+        overdue=count_overdue(catalog.entries, policy, HostClock().now()) if is_deletion_refused else 0,
     )
     warnings = [ON_HOST_WARNING] if last.is_on_host else []
     if not can_be_opened:
@@ -144,6 +149,12 @@ def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Proble
         yield Problem(f"automatic full backups are failing: {report.failure}", f"correct that, and run {retry}")
     elif report.taken is None or HostClock().now() - report.taken > MAX_BACKUP_AGE_MS:
         yield Problem("the backup target has no full backup of the last two days", retry)
+    if report.overdue:
+        yield Problem(
+            f"{report.target} keeps growing: it refuses to delete backups that expired over a week ago",
+            "permit deletion, or expire them with the target's own rules. If those keep files longer, "
+            f"raise --keep-days (backup.keepDays in the chart) to match. Then run {retry}",
+        )
 
 
 def describe_automatic_backups(
