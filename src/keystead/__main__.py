@@ -41,12 +41,12 @@ def _run_on_linux() -> int:
 
             return run()
         case ["pod-agent"]:
-            from keystead.admin.cluster.agent import serve  # noqa: PLC0415
+            from keystead.admin.pod_agent import serve  # noqa: PLC0415
 
             return serve(_run_cli)
         case ["health", "--config", config, *option] if option in ([], ["--live"], ["--newest-domain"]):
             # Service managers run this every few seconds, and loading the full CLI takes longer than the check itself.
-            from keystead.admin.status.health import show_health  # noqa: PLC0415
+            from keystead.admin.common.health import show_health  # noqa: PLC0415
             from keystead.errors import OperatorError  # noqa: PLC0415
 
             with suppress(OperatorError):  # the full CLI below repeats the check and prints the error

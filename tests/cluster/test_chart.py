@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from keystead.admin.provision.layouts.kubernetes import build_objects
+from keystead.admin.common.kubernetes import build_objects
 from keystead.bootstrap.pod.prepare import decode_values
 from keystead.host.config.pod_values import configure_pod
 from keystead.host.config.pods import format_host_name, list_pod_services

@@ -14,7 +14,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from keystead.admin.provision.layouts.kubernetes import build_objects, issue_https_certificates
+from keystead.admin.common.kubernetes import build_objects, issue_https_certificates
 from keystead.errors import NotFoundError
 from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.pods import (

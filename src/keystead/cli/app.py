@@ -205,7 +205,7 @@ def check_health(
     as_json: JsonOption = False,
 ) -> None:
     """Check one service. Exits with 0 if it is healthy, 6 if it is not ready, and 4 if it does not respond."""
-    from keystead.admin.status.health import show_health
+    from keystead.admin.common.health import show_health
 
     raise typer.Exit(show_health(config, live=live, newest_domain=newest_domain, as_json=as_json))
 
@@ -217,7 +217,7 @@ def print_module_fingerprint(
     as_json: JsonOption = False,
 ) -> None:
     """Print a security module's fingerprint, so that you can compare it with the one in the module's log."""
-    from keystead.admin.domain.modules import show_fingerprint
+    from keystead.admin.provision.modules import show_fingerprint
 
     raise typer.Exit(show_fingerprint(address, as_json=as_json))
 

@@ -575,8 +575,8 @@ def init(  # noqa: PLR0913, options of a command
 ) -> None:
     """Set up the first production host, on which each service runs as its own user."""
     from keystead.admin.provision.database.database_setup import select_database_url
-    from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup import storage_setup
+    from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup.host_options import HostOptions
     from keystead.admin.provision.setup.init import initialize_host
 
@@ -670,8 +670,8 @@ def join(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Set up an additional host, and write its request to join the domain."""
-    from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup import storage_setup
+    from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup.host_options import HostOptions
     from keystead.admin.provision.setup.join_hosts import join_domain, read_invitation
 

@@ -102,8 +102,8 @@ def admit_pods(
     as_json: JsonOption = False,
 ) -> None:
     """On Kubernetes, admit added pods and pods on new volumes, and declare their predecessors lost."""
-    from keystead.admin.cluster.admission import command
     from keystead.admin.domain.approval import Approval
+    from keystead.admin.provision.pod_admission import command
 
     approval = Approval(
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes

@@ -54,8 +54,8 @@ def add(
     as_json: JsonOption = False,
 ) -> None:
     """Start another module, and add it to the domain."""
-    from keystead.admin.domain.modules import add_module
     from keystead.admin.domain.requests import RequestOptions
+    from keystead.admin.provision.modules import add_module
 
     options = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
     slot = None if root_slot is None else root_slot.value
@@ -73,8 +73,8 @@ def remove(
     as_json: JsonOption = False,
 ) -> None:
     """Remove a module from the domain, then stop it."""
-    from keystead.admin.domain.modules import remove_module
     from keystead.admin.domain.requests import RequestOptions
+    from keystead.admin.provision.modules import remove_module
 
     options = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
     raise typer.Exit(remove_module(data, name, options))

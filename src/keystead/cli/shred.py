@@ -37,7 +37,8 @@ def finish(  # noqa: PLR0913, options of a command
     Exits with 6 if something else must happen first. Run it again to continue.
     """
     from keystead.admin.domain.approval import Approval
-    from keystead.admin.erasure import command, remote
+    from keystead.admin.erasure import command
+    from keystead.admin.provision.admission import remote_erasure
 
     approval = Approval(
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
@@ -45,7 +46,7 @@ def finish(  # noqa: PLR0913, options of a command
     host = choose_host(data, via, ssh, remote_command)
     if isinstance(host, Path):
         raise typer.Exit(command.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))
-    raise typer.Exit(remote.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))
+    raise typer.Exit(remote_erasure.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))
 
 
 @app.command("receipt")

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.key_names import read_key_names
+from keystead.admin.common.key_names import read_key_names
 from keystead.core.audit.blocks import APPROVERS_CONTEXT_KEY, PARAMETERS_CONTEXT_KEY
 from keystead.core.audit.parameters import decode_parameters
 from keystead.core.audit.reading import AuditEntry

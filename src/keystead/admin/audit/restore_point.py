@@ -30,7 +30,7 @@ def read_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
     """Return the position that the identity store records for each authentication service; raises OperatorError."""
     if not (data / AUTHENTICATION_SERVICE).is_dir():
         return ()
-    from keystead.admin.iam.principals import read_audit_trail_positions  # noqa: PLC0415  # most commands do not need the identity store
+    from keystead.admin.common.identity_store import read_audit_trail_positions  # noqa: PLC0415  # most commands do not need the identity store
 
     return read_audit_trail_positions(data)
 

@@ -24,8 +24,8 @@ from keystead.admin.audit.stored_trail import (
     build_archive_error,
     list_audit_files,
 )
+from keystead.admin.common.key_names import resolve_key_name
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.key_names import resolve_key_name
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import access_keys, archiving, blocks, events
 from keystead.core.audit.breaks import FileRange, is_covered

@@ -11,7 +11,7 @@ from keystead.admin.audit.trails import (
     require_intact_trails,
     resolve_filter,
 )
-from keystead.admin.key_names import read_key_names
+from keystead.admin.common.key_names import read_key_names
 from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
 from keystead.host import terminal

@@ -6,8 +6,8 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.common import systemd_units
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision.layouts import systemd_units
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS

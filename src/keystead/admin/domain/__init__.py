@@ -1,1 +1,1 @@
-"""Commands for the cryptographic domain: its state, change requests, operators, modules and key rotation."""
+"""Commands for the cryptographic domain: its state, change requests, operators and key rotation."""

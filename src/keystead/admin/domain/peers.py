@@ -7,8 +7,8 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from keystead.admin.common.key_names import resolve_key_id
 from keystead.admin.domain.files import read_document
-from keystead.admin.key_names import resolve_key_id
 from keystead.core.domain import change_request, offer, state
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages

@@ -6,9 +6,9 @@ from pathlib import Path
 import msgspec
 
 from keystead import errors
+from keystead.admin.common.key_names import resolve_key_id
 from keystead.admin.domain import documents, files, signing
 from keystead.admin.domain.peers import LocalServicesClient
-from keystead.admin.key_names import resolve_key_id
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.core.domain.change_preview import describe_sealing_key_of_module, format_module_name, format_short_id
 from keystead.core.domain.state import DomainState, Member, derive_operator_id

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
+from keystead.admin.common.identity_store import build_unreadable_store_error, open_identity_store
 from keystead.admin.iam.access_key_usage import AccessKeyReport, AccessKeyUsage
 from keystead.admin.iam.policy_review import describe_evaluation_changes, find_policy_problems
 from keystead.client.streams import read_file
@@ -23,7 +24,7 @@ from keystead.core.identities.managed_policies import resolve_all_managed_polici
 from keystead.core.identities.revocations import revoke_old_sessions_on_reactivation
 from keystead.core.identities.session import StsSession, check_session, describe_session, format_iso_time
 from keystead.core.identities.signer_public_key import parse_signer_public_key
-from keystead.core.identities.store import AuditTrailPosition, IdentityStore
+from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.web_trust import find_provider_problems
 from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, PolicyKind, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
@@ -236,7 +237,7 @@ def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -
     """Create a session, record it in the audit trail, and return it with its token."""
     policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
     with open_store_directory(data) as disk:
-        credentials = _open_identity_store(disk)
+        credentials = open_identity_store(disk)
     identity, now = principals.find_identity(credentials.identities, name), system.HostClock().now()
     session = StsSession(
         key=credentials.generate_access_key("ASIA"),
@@ -353,18 +354,7 @@ def _list_policies(stored: IdentityStore) -> Iterator[tuple[str, list[PolicyDocu
 def read_identity_store(data: Path) -> IdentityStore:
     """Return the identity store of a data directory; raises OperatorError."""
     with open_store_directory(data) as disk:
-        return _open_identity_store(disk).current
-
-
-def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
-    """Return each authentication service's audit trail position, as of the last change to the identity store.
-
-    The result is empty if there is no identity store.
-    """
-    directory = data / service_names.AUTHENTICATION_SERVICE
-    if not (directory / format_sealed_file_name(IDENTITY_STORE_NAME)).exists():
-        return ()
-    return _open_identity_store(system.HostDisk(directory)).keys_and_settings.trail
+        return open_identity_store(disk).current
 
 
 def read_access_key_usage(data: Path) -> AccessKeyUsage:
@@ -441,7 +431,7 @@ def translate_store_errors() -> Iterator[None]:
             f"first run {format_command('upgrade', 'finish')}, then {format_command('principal', 'replace-keys')}",
         ) from None
     except (errors.FormatError, errors.SealError) as error:
-        raise _build_unreadable_store_error(error) from None
+        raise build_unreadable_store_error(error) from None
 
 
 @contextmanager
@@ -470,17 +460,6 @@ def open_store_directory(data: Path) -> Iterator[system.HostDisk]:
             )
         safe_paths.require_own_directory(owned)
         yield system.HostDisk(directory)
-
-
-def _open_identity_store(disk: system.HostDisk) -> CredentialStore:
-    try:
-        return CredentialStore(disk, SystemRandomness())
-    except (errors.FormatError, errors.SealError) as error:
-        raise _build_unreadable_store_error(error) from None
-
-
-def _build_unreadable_store_error(error: errors.Refusal) -> errors.OperatorError:
-    return errors.OperatorError(f"cannot read the identity store: {error}", "restore it from a backup")
 
 
 def load_policy(path: Path, kind: PolicyKind) -> str:

@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from keystead.admin.status.differing_hosts import compare_with_hosts, is_about_trust
+from keystead.admin.common.differing_hosts import compare_with_hosts, is_about_trust
 from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
 from keystead.errors import ForbiddenError

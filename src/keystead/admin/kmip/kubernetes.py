@@ -11,9 +11,9 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from keystead.admin.common import kubernetes
 from keystead.admin.domain import files
 from keystead.admin.iam.principals import read_text
-from keystead.admin.provision.layouts import kubernetes
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io

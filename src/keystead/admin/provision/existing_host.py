@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.common import systemd_units
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host.config import production

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import parse_qs
 
 from msgspec.structs import replace
 
+from keystead.admin.database_options import check_database_url
 from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import cores, directory_stamp, endpoint, service_names, terminal, traces
@@ -38,7 +38,6 @@ from keystead.host.listener import (
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
-from keystead.persistence.engines.engine import is_well_formed_url
 
 SUPERVISE_COMMAND: Final = "supervise"
 _PORT_RELEASE_TIMEOUT_SECONDS: Final = 10.0
@@ -302,22 +301,6 @@ def _read_hsm_configurations(
             f"to use another one, run {format_command('module', 'add', '--device', 'FILE')}",
         )
     return tuple(map(service_names.read_hsm_configuration, files))
-
-
-def check_database_url(url: str) -> None:
-    """Raise UsageError unless this is a PostgreSQL URL without a password."""
-    if not is_well_formed_url(url):
-        raise UsageError(
-            "the URL of the database is malformed; it is not shown, because it may contain a password",
-            "write postgresql://USER@HOST:PORT/DATABASE, and put the password into ~/.pgpass or PGPASSWORD",
-        )
-    address, _, query = url.partition("://")[2].partition("?")
-    credentials = address.partition("/")[0].rpartition("@")[0]
-    if ":" in credentials or "password" in parse_qs(query):
-        raise UsageError(
-            "the URL has a password, which other users of this host could see",
-            "put it into ~/.pgpass or the environment variable PGPASSWORD",
-        )
 
 
 def _choose_databases(directory: DataDirectory, regions: Sequence[str], options: UpOptions) -> dict[str, str]:

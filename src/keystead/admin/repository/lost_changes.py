@@ -14,9 +14,9 @@ import msgspec
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.advice import format_backup_command
+from keystead.admin.common.problem import Problem
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
-from keystead.admin.status.next_steps import Problem
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError

@@ -3,7 +3,7 @@
 from contextlib import chdir
 from pathlib import Path
 
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.common import systemd_units
 from keystead.host import service_names
 from keystead.host.advice import format_kubectl_command, is_cluster_selected
 from keystead.host.config import pods

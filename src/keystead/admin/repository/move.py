@@ -6,7 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.admin.provision.up import check_database_url
+from keystead.admin.database_options import check_database_url
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryUnavailable
 from keystead.host.advice import format_command
 from keystead.host.data_directory import SQLITE_FILE, DataDirectory

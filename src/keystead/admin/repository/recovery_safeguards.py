@@ -5,8 +5,8 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from keystead.admin.common.problem import Problem
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.status.next_steps import Problem
 from keystead.backup.full.create import copy_repository, list_held_domain_keys
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file

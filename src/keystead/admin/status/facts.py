@@ -12,14 +12,15 @@ import msgspec
 from keystead.admin.backup.advice import format_backup_command, suggest_proved_backup
 from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport
+from keystead.admin.common.differing_hosts import compare_with_hosts
+from keystead.admin.common.monitoring import find_monitoring_address, query_first_process
+from keystead.admin.common.problem import Problem
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository.clock import ClockReport, read_clock_report
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import journal_reach, next_steps, readiness, service_checks
-from keystead.admin.status.differing_hosts import compare_with_hosts
 from keystead.admin.status.erasures import ErasuresReport, check_erasures
-from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import HostReport
 from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, list_volumes
 from keystead.core import emergency_mode, metrics
@@ -31,7 +32,6 @@ from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names
-from keystead.host.config import production
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     SHARED_USER_ISOLATION,
@@ -59,7 +59,6 @@ from keystead.transport.unix import (
     is_listening,
     list_worker_addresses,
     make_worker_address,
-    parse_socket_path,
 )
 
 _QUERIED_SERVICES: Final = (
@@ -246,7 +245,7 @@ async def _add_coordinator(services: ServiceFacts) -> ServiceFacts:
 
 async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFacts:
     queried = [*_QUERIED_SERVICES, *service_names.read_module_list(Path())]
-    sockets = [_COORDINATOR_ADDRESS, *map(_find_monitoring_address, queried)]
+    sockets = [_COORDINATOR_ADDRESS, *map(find_monitoring_address, queried)]
     if endpoint.isolation == SHARED_USER_ISOLATION and not any(map(is_listening, sockets)):
         # This installation is stopped, so whatever answers on its port is another one.
         return ServiceFacts(volumes=await _query_volumes({}))
@@ -267,7 +266,7 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
         rotation=None if domain is None else await _query_rotation_status(),
         format_levels=await query_format_levels(),
         slow=_find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0),
-        silent=[name for name in first if first[name] is None and is_listening(_find_monitoring_address(name))],
+        silent=[name for name in first if first[name] is None and is_listening(find_monitoring_address(name))],
         volumes=await _query_volumes(first),
         broken_trails={name: verify_command for name in first if list_broken_trails(first[name])},
         unarchived_files=await _count_unarchived_files(first[service_names.AUDIT_ARCHIVER_SERVICE]),
@@ -284,7 +283,7 @@ async def _query_volumes(reports: Mapping[str, MonitoringReport | None]) -> list
     for directory in (main, *(main / data_directory.REGIONS_DIRECTORY / region for region in further)):
         with chdir(directory):
             names = (*service_names.read_module_list(Path()), *_QUERIED_SERVICES)
-            found = reports if directory == here else {name: await _query_first_process(name) for name in names}
+            found = reports if directory == here else {name: await query_first_process(name) for name in names}
         for name, report in found.items():
             label = ARCHIVE_VOLUME_NAME if name == service_names.AUDIT_ARCHIVER_SERVICE else str(directory / name)
             if report is not None:
@@ -298,14 +297,9 @@ async def _query_components(endpoint: Endpoint, service_url: str) -> Mapping[str
 
 
 async def _query_processes(service: str) -> dict[str, MonitoringReport | None]:
-    addresses = list_worker_addresses(_find_monitoring_address(service))
+    addresses = list_worker_addresses(find_monitoring_address(service))
     named = {make_worker_address(service, number): address for number, address in enumerate(addresses, 1)}
     return await read_reports_from_processes(UnixNetwork(), named)
-
-
-async def _query_first_process(service: str) -> MonitoringReport | None:
-    reports = await read_reports_from_processes(UnixNetwork(), {service: _find_monitoring_address(service)})
-    return reports[service]
 
 
 def read_values(report: MonitoringReport | None, metric: str) -> dict[str, int]:
@@ -330,19 +324,10 @@ async def _count_unarchived_files(archiver: MonitoringReport | None) -> dict[str
         if not lagging or archiver is None:
             break
         await asyncio.sleep(_ARCHIVER_POLL_SECONDS)
-        archiver = await _query_first_process(service_names.AUDIT_ARCHIVER_SERVICE)
+        archiver = await query_first_process(service_names.AUDIT_ARCHIVER_SERVICE)
         counts = lagging | read_values(archiver, metric)
         lagging = {name: counts[name] for name in lagging if counts[name]}
     return lagging
-
-
-def _find_monitoring_address(service: str) -> str:
-    """Return a service's monitoring address. In production, it is derived from the coordinator socket's symlink."""
-    coordinator = parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR_SERVICE))
-    if coordinator.is_symlink():
-        socket = parse_socket_path(production.format_monitoring_address(service))
-        return f"unix:{coordinator.readlink().parent.parent / socket.relative_to(production.RUNTIME_DIRECTORY)}"
-    return service_names.format_monitoring_address(service)
 
 
 async def _query_domain_status() -> DomainStatus | None:
@@ -445,16 +430,11 @@ async def _read_backups(directory: Path, endpoint: Endpoint, services: ServiceFa
     )
 
 
-async def read_continuous_backup_status() -> continuous_status.ContinuousBackupReport | None:
-    """Ask the coordinator of the working directory about its continuous backup."""
-    return continuous_status.summarize_continuous_backup(await _query_first_process(service_names.COORDINATOR_SERVICE))
-
-
 async def _read_backups_of_further_regions() -> dict[str, automatic_status.AutomaticBackupReport | None]:
     reports = {}
     for region in data_directory.DataDirectory(Path()).list_additional_regions():
         with chdir(data_directory.REGIONS_DIRECTORY / region):  # the addresses of sockets are relative
-            continuous = await read_continuous_backup_status()
+            continuous = await continuous_status.read_continuous_backup_status()
             reports[region], _, _ = automatic_status.check_automatic_backups(Path.cwd(), continuous)
     return reports
 

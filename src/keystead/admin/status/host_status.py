@@ -7,11 +7,11 @@ from pathlib import Path
 import msgspec
 
 from keystead.admin.cluster.kubectl import get_selected_cluster
-from keystead.admin.cluster.status import fetch_status
 from keystead.admin.status import (
     judging,
     printing,
 )
+from keystead.admin.status.cluster_status import fetch_status
 from keystead.admin.status.facts import HostFacts, collect_facts
 from keystead.admin.status.report import StatusReport
 from keystead.host import data_directory, terminal

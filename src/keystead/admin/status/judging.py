@@ -3,13 +3,15 @@
 from collections.abc import Iterator
 
 from keystead.admin.backup.status import automatic_status, other_hosts
+from keystead.admin.common import differing_hosts
+from keystead.admin.common.problem import Problem
 from keystead.admin.kmip import status as kmip_status
+from keystead.admin.provision.database import database_servers
+from keystead.admin.provision.database.database_servers import ServerReport
 from keystead.admin.repository import clock
-from keystead.admin.status import database_servers, differing_hosts, next_steps, service_warnings, volumes
-from keystead.admin.status.database_servers import ServerReport
+from keystead.admin.status import next_steps, service_warnings, volumes
 from keystead.admin.status.event_reach import find_start_of_events
 from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
-from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import DomainReport, ModuleReport, StatusReport
 from keystead.core.domain.change_preview import list_state_warnings
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus

@@ -4,9 +4,8 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.common import systemd_units
+from keystead.admin.common.problem import Problem
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -37,14 +36,6 @@ _COMPONENT_PROBLEMS: Final[Mapping[str, tuple[str, str]]] = {
 FRONT_END_OR_COORDINATOR_SENTINEL: Final = "service"
 """An entry of the ``running`` set that means that the front end or the coordinator accepts connections."""
 _OVERLOAD_ADVICE: Final = "the host may be overloaded, so try again; if it stays so, "
-
-
-class Problem(msgspec.Struct, frozen=True):
-    """A problem in the JSON output."""
-
-    what: str
-    next_step: str
-    """A command to run, or something to check."""
 
 
 def find_problems(

@@ -6,7 +6,8 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.status import automatic_status, continuous_status, full_status
-from keystead.admin.status import database_servers, journal_reach, volumes
+from keystead.admin.provision.database import database_servers
+from keystead.admin.status import journal_reach, volumes
 from keystead.admin.status.erasures import describe_erasures
 from keystead.admin.status.event_reach import describe_event_reach
 from keystead.admin.status.report import StatusReport

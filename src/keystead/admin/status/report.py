@@ -4,10 +4,10 @@ import msgspec
 
 from keystead.admin.backup.status import automatic_status, continuous_status
 from keystead.admin.backup.status.full_status import BackupReport
+from keystead.admin.common.problem import Problem
+from keystead.admin.provision.database.database_servers import ServerReport
 from keystead.admin.status import journal_reach, readiness
-from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.erasures import ErasuresReport
-from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.volumes import VolumeReport
 
 

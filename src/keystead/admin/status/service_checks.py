@@ -5,10 +5,10 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.common import systemd_units
+from keystead.admin.common.health import read_monitoring_address
+from keystead.admin.common.problem import Problem
 from keystead.admin.status import next_steps
-from keystead.admin.status.health import read_monitoring_address
-from keystead.admin.status.next_steps import Problem
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import production

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.status.next_steps import Problem
+from keystead.admin.common.problem import Problem
 from keystead.core import disk_growth
 from keystead.core.audit.archiving import is_disk_space_low
 from keystead.core.common_metrics import Sample

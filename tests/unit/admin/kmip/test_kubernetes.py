@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.common.kubernetes import build_objects
 from keystead.admin.domain.changes import build_change_to_add_operator
-from keystead.admin.provision.layouts.kubernetes import build_objects
 from keystead.cli.app import run_cli
 from keystead.host.config import pods
 from keystead.host.service_names import locate_key_of_other_host

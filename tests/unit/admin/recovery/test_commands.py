@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from keystead.admin.domain.documents import DomainDocumentLocation
-from keystead.admin.domain.modules import add_module, remove_module
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.domain.requests import RequestOptions
+from keystead.admin.provision.modules import add_module, remove_module
 from keystead.admin.recovery import commands
 from keystead.admin.recovery.commands import (
     MIN_PASSPHRASE_LENGTH,

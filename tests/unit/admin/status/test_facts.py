@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from keystead.admin.common.monitoring import find_monitoring_address
 from keystead.admin.status import facts
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
@@ -47,7 +48,7 @@ def test_each_service_of_a_production_host_is_asked_where_it_listens(tmp_path, m
     link = Path(format_socket_address(COORDINATOR_SERVICE).removeprefix("unix:"))
     link.symlink_to(production.RUNTIME_DIRECTORY / COORDINATOR_SERVICE / "socket")
     for service in facts._QUERIED_SERVICES:  # noqa: SLF001
-        assert facts._find_monitoring_address(service) == production.format_monitoring_address(service)  # noqa: SLF001
+        assert find_monitoring_address(service) == production.format_monitoring_address(service)
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.status.automatic_status import AutomaticBackupReport, RecipientReport
 from keystead.admin.backup.status.full_status import BackupReport
+from keystead.admin.common.problem import Problem
 from keystead.admin.status.erasures import ErasuresReport, PendingErasure
 from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
 from keystead.admin.status.judging import build_report, list_failed_checks
-from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.readiness import MissingItem
 from keystead.admin.status.report import HostReport
 from keystead.admin.status.volumes import VolumeReport

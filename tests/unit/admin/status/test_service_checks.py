@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.status import facts, health, judging, service_checks
+from keystead.admin.common import health
+from keystead.admin.status import facts, judging, service_checks
 from keystead.host import endpoint
 from keystead.transport import monitoring
 from keystead.transport.clients import coordinator_client

@@ -4,8 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.database import database_setup
-from keystead.admin.status import database_servers
+from keystead.admin.provision.database import database_servers, database_setup
 from keystead.cli.app import run_cli
 from keystead.core import metrics
 from keystead.core.common_metrics import Sample
@@ -39,11 +38,11 @@ def test_unusable_options_are_rejected_before_anything_is_created(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(
-        "keystead.admin.provision.layouts.deployment_targets.SystemdTarget.install_prerequisites",
+        "keystead.admin.provision.setup.deployment_targets.SystemdTarget.install_prerequisites",
         lambda *_: pytest.fail("this would change the host"),
     )
     monkeypatch.setattr(
-        "keystead.admin.provision.layouts.deployment_targets.DeploymentTarget.install_prerequisites",
+        "keystead.admin.provision.setup.deployment_targets.DeploymentTarget.install_prerequisites",
         lambda *_: pytest.fail("this would change the host"),
     )
     assert run_cli(["init", "--own-database", "--operator-key", "key", *options]) == ExitStatus.USAGE

@@ -10,8 +10,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from keystead.admin.provision.layouts.systemd_units import quote_path
-from keystead.admin.provision.setup.production_host import build_pgpass_content
+from keystead.admin.common.systemd_units import quote_path
+from keystead.admin.database_options import build_pgpass_content
 from keystead.core.protocols.introductions import DatabaseHostAnnouncement
 from keystead.errors import UsageError
 from keystead.host.builtin_database import DATABASE_URL

@@ -9,8 +9,8 @@ import msgspec
 
 from keystead.admin.backup.pods import keys
 from keystead.admin.backup.settings.predecessors import read_predecessors
+from keystead.admin.common import kubernetes
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision.layouts import kubernetes
 from keystead.backup.full import recovery_keys
 from keystead.backup.state.state_files import decode_state_file
 from keystead.bootstrap.pod.volumes import read_files, write_files

@@ -13,9 +13,8 @@ import msgspec
 
 from keystead.admin.backup.pods import objects
 from keystead.admin.cluster.kubectl import Cluster
-from keystead.admin.provision import up
-from keystead.admin.provision.layouts import kubernetes
-from keystead.admin.provision.setup.production_host import build_pgpass_content
+from keystead.admin.common import kubernetes
+from keystead.admin.database_options import build_pgpass_content, check_database_url
 from keystead.backup.full.create import require_installation
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.backup.full.scratch import create_scratch
@@ -113,7 +112,7 @@ def _list_next_commands(cluster: Cluster, data: Path, modules: tuple[str, ...]) 
 
 
 def _check_destination(destination: Destination) -> None:
-    up.check_database_url(destination.database)
+    check_database_url(destination.database)
     if terminal.is_output_a_terminal():
         raise UsageError("the output has every secret", "append: | kubectl apply --server-side --filename -")
     for claim in _CLAIMS:

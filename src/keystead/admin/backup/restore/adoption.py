@@ -13,9 +13,8 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.restore.database_differences import compare_with_backup
+from keystead.admin.database_options import build_pgpass_content, check_database_url
 from keystead.admin.domain.files import read_document
-from keystead.admin.provision.setup.production_host import build_pgpass_content
-from keystead.admin.provision.up import check_database_url
 from keystead.backup.full.create import require_installation
 from keystead.backup.full.scratch import create_temporary_directory
 from keystead.errors import ForbiddenError, RepositoryUnavailable, UnreachableError

@@ -16,7 +16,7 @@ from keystead.admin.backup.restore.region import HostKnowledge
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.report import print_report
 from keystead.admin.backup.settings.regions import find_separate_targets
-from keystead.admin.status.facts import read_continuous_backup_status
+from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state import continuous_files, state_files

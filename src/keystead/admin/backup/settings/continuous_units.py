@@ -6,8 +6,8 @@ These files, the *sealed stores*, are the identity store and the key store regis
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.provision.layouts import systemd_units
-from keystead.admin.provision.layouts.systemd_units import quote_path
+from keystead.admin.common import systemd_units
+from keystead.admin.common.systemd_units import quote_path
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
 from keystead.errors import ForbiddenError, UsageError

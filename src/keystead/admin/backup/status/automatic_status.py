@@ -8,8 +8,8 @@ import msgspec
 
 from keystead.admin.backup import advice, bucket_advice
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
+from keystead.admin.common.problem import Problem
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.status.next_steps import Problem
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
 from keystead.backup.target.full_store import VERSIONING_REASON

@@ -9,7 +9,8 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.advice import describe_newer_notice, format_setup_command
-from keystead.admin.status.next_steps import Problem
+from keystead.admin.common.monitoring import query_first_process
+from keystead.admin.common.problem import Problem
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_failure_reason, read_foreign_origin, read_newer_notice
 from keystead.core import metrics
@@ -29,6 +30,11 @@ class ContinuousBackupReport(msgspec.Struct, frozen=True):
     failing: bool
     needs_full_backup: bool
     host_rolled_back: bool
+
+
+async def read_continuous_backup_status() -> ContinuousBackupReport | None:
+    """Ask the coordinator of the working directory about its continuous backup."""
+    return summarize_continuous_backup(await query_first_process(COORDINATOR_SERVICE))
 
 
 def summarize_continuous_backup(coordinator: MonitoringReport | None) -> ContinuousBackupReport | None:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from keystead.admin.backup.advice import format_setup_command
 from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
-from keystead.admin.status.next_steps import Problem
+from keystead.admin.common.problem import Problem
 from keystead.backup.state.known_keys import find_keys_on_host
 from keystead.errors import OperatorError
 from keystead.host import service_names

@@ -19,16 +19,16 @@ import msgspec
 from keystead import __version__
 from keystead.admin.backup.settings.inheritance import wait_for_first_backup
 from keystead.admin.backup.settings.setup import BACKUP_TIMEOUT_SECONDS
+from keystead.admin.common import systemd_units
+from keystead.admin.common.health import query_health
 from keystead.admin.domain import installation, rotation, signing
 from keystead.admin.erasure import command as erasure
 from keystead.admin.provision.admission import host_keys, sealed_settings
 from keystead.admin.provision.admission.ssh import COMMAND_TIMEOUT_SECONDS
 from keystead.admin.provision.changes import service_restarts
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.provision.database import database_servers
 from keystead.admin.provision.setup import join_hosts
 from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.admin.status import database_servers
-from keystead.admin.status.health import query_health
 from keystead.backup.state.plan import read_backup_plan
 from keystead.bootstrap.runtime.service_config import parse_tcp_address
 from keystead.core.domain.change_request import ApprovedRequest

@@ -3,11 +3,11 @@
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.common import systemd_units
 from keystead.admin.domain.files import read_document
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes import service_files
 from keystead.admin.provision.changes.add_service import find_host_name
-from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.setup.install_files import link_data_directory
 from keystead.core.domain.state import DomainState
 from keystead.errors import ForbiddenError

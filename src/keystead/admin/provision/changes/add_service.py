@@ -14,15 +14,15 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.status.coverage import find_key_store_problems
+from keystead.admin.common import systemd_units
 from keystead.admin.domain import files, requests
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host, up
 from keystead.admin.provision.changes import service_files, service_restarts
 from keystead.admin.provision.database import database_users
-from keystead.admin.provision.layouts import systemd_units
-from keystead.admin.provision.layouts.deployment_targets import allow_archives
 from keystead.admin.provision.setup import production_host
 from keystead.admin.provision.setup.certificate_choice import provide_pair
+from keystead.admin.provision.setup.deployment_targets import allow_archives
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess

@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
+from keystead.admin.common import systemd_units
 from keystead.admin.provision.database.database_setup import DATABASE_AGENT_CONFIG_FILE, DATABASE_SERVER_UNIT
-from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.upgrade.database_upgrade import PatroniClusterClient
 from keystead.core import emergency_mode
 from keystead.core.database_hosts import POSTGRESQL_PORT

@@ -10,8 +10,8 @@ import msgspec
 
 from keystead.admin.domain import files
 from keystead.admin.provision.existing_host import is_in_containers
-from keystead.admin.provision.layouts.deployment_targets import CONFIG_FILE_HEADER_COMMENT, DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.certificate_choice import provide_pair
+from keystead.admin.provision.setup.deployment_targets import CONFIG_FILE_HEADER_COMMENT, DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError

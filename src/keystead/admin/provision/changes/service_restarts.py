@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.common import systemd_units
+from keystead.admin.common.health import HealthReport, query_health
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.layouts import systemd_units
-from keystead.admin.status.health import HealthReport, query_health
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.config import production
 from keystead.host.config.reconfigure import derive_settings

@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from keystead.admin.provision.setup import production_host
+from keystead.admin.database_options import build_pgpass_content
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryUnavailable
 from keystead.host import open_directories, service_names
@@ -40,7 +40,7 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
     changed = [service for service in changed if _read_password_file(state, service) == old_password]
     with TemporaryDirectory() as directory:
         disk = HostDisk(Path(directory))
-        disk.write(production.PASSWORD_FILE, production_host.build_pgpass_content(source))
+        disk.write(production.PASSWORD_FILE, build_pgpass_content(source))
         url = production.add_credentials_to_url(
             production.strip_credentials_from_url(installation.repository), Path(directory)
         )
@@ -54,7 +54,7 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
         # The coordinator's file is replaced last, because a repeated command reads the old password from it to find the
         # files that are not updated yet.
         for service in sorted(changed, key=lambda name: name == service_names.COORDINATOR_SERVICE):
-            disk.write(service, production_host.build_pgpass_content(source))
+            disk.write(service, build_pgpass_content(source))
             with open_directories.open_or_create_directory(state / service) as target:
                 owner = os.fstat(target)
                 os.chown(Path(directory) / service, owner.st_uid, owner.st_gid)

@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin.common import systemd_units
 from keystead.admin.provision.database import database_users
-from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.bootstrap.runtime import service_config
 from keystead.core.protocols.introductions import (

@@ -17,13 +17,14 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.settings import continuous_units
+from keystead.admin.common import systemd_units
+from keystead.admin.database_options import build_pgpass_content
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes import add_service, service_files, service_restarts
 from keystead.admin.provision.database import database_setup
 from keystead.admin.provision.database.switch import DatabaseSwitch
-from keystead.admin.provision.layouts import deployment_targets, systemd_units
-from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.setup import deployment_targets, production_host
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.upgrade import host_upgrade
 from keystead.backup.full.create import require_installation
@@ -154,7 +155,7 @@ def _check_host(options: HostOptions) -> None:
 def _prepare_database(options: HostOptions, domain: str, url: str, clients: Collection[str]) -> None:
     """Give the services their credentials, and create the tables."""
     if options.database_password is not None:
-        content = production_host.build_pgpass_content(options.database_password)
+        content = build_pgpass_content(options.database_password)
         for service in clients:
             service_files.write_private_file(_ROOT, service, production.PASSWORD_FILE, content)
     if options.has_own_database:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.common import systemd_units
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import UsageError
 from keystead.host import safe_paths, service_names, volumes

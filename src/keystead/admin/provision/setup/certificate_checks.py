@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.common import systemd_units
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import listener

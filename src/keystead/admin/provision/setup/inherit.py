@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes import host_trust, service_files, service_restarts
 from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
-from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup import inherited_files
+from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.option_table import list_given_choices

@@ -10,7 +10,7 @@ import msgspec
 
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes import service_files
-from keystead.admin.provision.layouts.deployment_targets import allow_archives
+from keystead.admin.provision.setup.deployment_targets import allow_archives
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.settings.reading import list_operator_files
 from keystead.backup.settings.value import FILE_FIELDS, PRIVATE_KEY_FIELDS, SECRET_FILES, InstallationSettings

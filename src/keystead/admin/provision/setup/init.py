@@ -8,9 +8,9 @@ import msgspec
 
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup import inherit, lost_hosts, production_host, take_over
 from keystead.admin.provision.setup.certificate_choice import announce_new_certificates
+from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.existing_services import keep_existing_services
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options

@@ -14,8 +14,8 @@ import msgspec
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.setup.inherit import inherit_options
 from keystead.admin.provision.setup.install_files import prepend_root_directory

@@ -17,18 +17,18 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from keystead.admin.common import systemd_units
+from keystead.admin.database_options import build_pgpass_content, check_database_url
 from keystead.admin.domain import files
 from keystead.admin.provision import up
 from keystead.admin.provision.changes import disk_encryption
 from keystead.admin.provision.database import database_setup
-from keystead.admin.provision.layouts import systemd_units
-from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup import certificate_checks, install_files, storage_setup
+from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.upgrade import manual_install
 from keystead.backup.settings.value import SETTINGS_FILE
 from keystead.bootstrap.runtime import service_config
-from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UnreachableError, UsageError
 from keystead.host import data_directory, endpoint, listener, safe_paths, service_names, terminal
 from keystead.host.config import pods, production, schema
@@ -263,7 +263,7 @@ def _check_options(options: HostOptions) -> None:
     if options.has_own_database:
         database_setup.check_prerequisites(options)
     elif options.database is not None:
-        up.check_database_url(options.database)
+        check_database_url(options.database)
     elif options.database_password is not None:
         raise UsageError(
             "a database password is not used with SQLite", "omit --database-password-file, or give --database"
@@ -547,9 +547,3 @@ def write_database_password(incoming: Path, source: Path, services: Iterable[str
     content = build_pgpass_content(source)
     for service in services:
         HostDisk(incoming / service).write(production.PASSWORD_FILE, content)
-
-
-def build_pgpass_content(source: Path) -> bytes:
-    """Return the content of a PostgreSQL password file for the password in the first line of ``source``."""
-    password = decode_text(files.read_document(source)).partition("\n")[0].rstrip("\r")
-    return f"*:*:*:*:{password}\n".encode()  # not escaped: asyncpg takes the rest of the line as it is

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.settings import inheritance, notices
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup import archive_directories, inherit, production_host
+from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.full.recovery_keys import compute_fingerprint

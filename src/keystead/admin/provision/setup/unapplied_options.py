@@ -10,11 +10,11 @@ from typing import Any, Final
 
 import msgspec
 
+from keystead.admin.database_options import build_pgpass_content
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host, up
 from keystead.admin.provision.changes import operator_keys
-from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS
-from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.option_table import Choice, list_given_choices
@@ -171,7 +171,7 @@ def _compare_other_hosts(
     if (file := options.database_password) is not None:
         stored = _read_file(options.state_directory / names.COORDINATOR_SERVICE / production.PASSWORD_FILE)
         # The file may have been deleted since the first run, which is the right thing to do with it.
-        is_stored = not file.exists() or stored == production_host.build_pgpass_content(file)
+        is_stored = not file.exists() or stored == build_pgpass_content(file)
         setting = f"to apply: {_format_host_command(options, ('password', file))}"
         yield Comparison("--database-password-file", is_stored, setting if installation.repository else moving)
 

@@ -11,12 +11,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.common import systemd_units
 from keystead.admin.provision.database.database_setup import (
     DATABASE_AGENT_CONFIG_FILE,
     DATABASE_SERVER_UNIT,
     require_patroni,
 )
-from keystead.admin.provision.layouts import systemd_units
 from keystead.core.database_health import (
     ServerStatus,
     Standing,

@@ -16,12 +16,12 @@ from urllib.parse import urlsplit
 import msgspec
 
 import keystead
+from keystead.admin.common import systemd_units
+from keystead.admin.common.health import query_health
 from keystead.admin.provision.database import database_users
 from keystead.admin.provision.database.database_setup import DATABASE_SERVER_UNIT
-from keystead.admin.provision.layouts import systemd_units
 from keystead.admin.provision.upgrade import database_upgrade
 from keystead.admin.repository.clock import require_confirmed_clock
-from keystead.admin.status.health import query_health
 from keystead.core.format_level import VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError
 from keystead.host import service_names

@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.domain import modules
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.installation import install_request_file
 from keystead.admin.domain.operators import gather_signatures
+from keystead.admin.provision import modules
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AddDomainKey
 from keystead.core.domain.state import Permission

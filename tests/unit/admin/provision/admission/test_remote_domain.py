@@ -3,8 +3,8 @@
 import pytest
 
 from keystead.admin.domain.approval import Approval
-from keystead.admin.erasure import command, remote
-from keystead.admin.provision.admission import steps
+from keystead.admin.erasure import command
+from keystead.admin.provision.admission import remote_erasure, steps
 from keystead.admin.provision.admission.remote_domain import RemoteDomain
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.installation import AcceptedDomainToken, TokenInstallationStage
@@ -49,5 +49,7 @@ def test_a_receipt_is_written_only_under_a_key_id(tmp_path):
     host.answers[steps.FinishErasures] = command.RemoteResult(command.FinishReport([receipt]))
     (tmp_path / "key").touch()
     with pytest.raises(ForbiddenError, match="tried to write"):
-        remote.finish_erasures(host, Approval(keys=(tmp_path / "key",)), tmp_path / "out", wait=False, as_json=True)
+        remote_erasure.finish_erasures(
+            host, Approval(keys=(tmp_path / "key",)), tmp_path / "out", wait=False, as_json=True
+        )
     assert not list(tmp_path.glob("planted*"))

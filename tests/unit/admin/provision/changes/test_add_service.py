@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from keystead.admin.domain import files
 from keystead.admin.provision.changes import service_restarts
-from keystead.admin.provision.layouts.deployment_targets import KubernetesTarget
+from keystead.admin.provision.setup.deployment_targets import KubernetesTarget
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.cli.app import run_cli
 from keystead.core.domain.state import Permission

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from asyncpg import connect_utils
 
-from keystead.admin.provision.layouts.deployment_targets import DEPLOYMENT_TARGETS, require_database_without_keys
+from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS, require_database_without_keys
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.init import initialize_host
 from keystead.admin.provision.setup.install_files import create_runtime_directories

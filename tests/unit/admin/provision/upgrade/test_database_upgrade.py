@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.common import systemd_units
 from keystead.admin.provision.upgrade import database_upgrade
 from keystead.core.database_health import PatroniInfo, Replica, ServerStatus
 from keystead.errors import ForbiddenError, UnreachableError

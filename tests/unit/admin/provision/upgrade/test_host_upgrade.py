@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.common import systemd_units
 from keystead.admin.provision.upgrade import host_upgrade
 from keystead.cli.app import run_cli
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL

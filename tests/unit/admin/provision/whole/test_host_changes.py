@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.layouts.systemd_units import find_last_error
+from keystead.admin.common.systemd_units import find_last_error
 from keystead.admin.provision.setup.unapplied_options import OPTIONS_OF_THE_RUN
 from keystead.admin.status.readiness import list_missing_items
 from keystead.cli.app import build_cli, run_cli

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.common.monitoring import find_monitoring_address
 from keystead.admin.status import facts, judging, printing, service_warnings
 from keystead.admin.status.report import DomainReport, ModuleReport, StatusReport
 from keystead.core import metrics
@@ -75,7 +76,7 @@ def test_the_front_end_is_queried_wherever_it_runs(tmp_path: Path, monkeypatch: 
     """Under ``keystead up`` in the data directory; under a service manager where the coordinator is, too."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
-    address = facts._find_monitoring_address  # noqa: SLF001 - what is asked
+    address = find_monitoring_address
     assert address(service_names.FRONT_END_SERVICE) == "unix:run/cryptography.monitoring.sock"
     (tmp_path / "run" / "coordinator.sock").symlink_to("/run/keystead/coordinator/socket")
     assert address(service_names.FRONT_END_SERVICE) == "unix:/run/keystead/cryptography/monitoring"

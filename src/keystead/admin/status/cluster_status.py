@@ -14,8 +14,8 @@ from keystead.admin.cluster.endpoints import Server, build_endpoint, read_server
 from keystead.admin.cluster.kubectl import Cluster, Pod
 from keystead.admin.cluster.pipe import Message
 from keystead.admin.cluster.pod_facts import FactsRequest, PodFacts
+from keystead.admin.common.problem import Problem
 from keystead.admin.status import facts, judging, volumes
-from keystead.admin.status.next_steps import Problem
 from keystead.admin.status.report import StatusReport
 from keystead.backup.full.create import require_installation
 from keystead.core import metrics

@@ -10,10 +10,10 @@ from typing import Final
 from msgspec import structs
 
 from keystead import errors
+from keystead.admin.common.systemd_units import format_unit_name
 from keystead.admin.domain import changes, documents, peers
 from keystead.admin.domain.requests import RequestOptions, create_request_to_add_module, request_change
 from keystead.admin.provision.changes.add_module import start_module
-from keystead.admin.provision.layouts.systemd_units import format_unit_name
 from keystead.admin.provision.setup.production_host import lock_state_directory
 from keystead.core.domain.change_request import RemoveMember
 from keystead.core.domain.state import DomainState, MemberRole, compute_module_fingerprint

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.layouts import systemd_units
+from keystead.admin.common import systemd_units
 from keystead.errors import ForbiddenError, OperatorError
 
 

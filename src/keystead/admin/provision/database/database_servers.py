@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.status.next_steps import Problem
+from keystead.admin.common.problem import Problem
 from keystead.core import metrics
 from keystead.core.common_metrics import Metric, Sample
 from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_patroni_version_failover_safe

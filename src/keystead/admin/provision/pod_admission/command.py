@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from keystead.admin.backup.pods.recipients import pin_new_volumes
-from keystead.admin.cluster.admission import plan, pod_keys
 from keystead.admin.cluster.kubectl import Cluster, get_selected_cluster
 from keystead.admin.cluster.mirror import open_mirror
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.provision.pod_admission import plan, pod_keys
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import DomainChange
 from keystead.core.domain.fingerprints import list_fingerprints_to_compare

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.domain import modules, peers
+from keystead.admin.domain import peers
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.domain.modules import _confirm_fingerprint, _read_device_error, add_module
 from keystead.admin.domain.requests import RequestOptions
+from keystead.admin.provision import modules
+from keystead.admin.provision.modules import _confirm_fingerprint, _read_device_error, add_module
 from keystead.admin.recovery.commands import create_replacements_for_lost_modules
 from keystead.core.domain.state import compute_module_fingerprint
 from keystead.errors import OperatorError, UsageError

@@ -44,7 +44,7 @@ def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[
         case "PostRequest":
             pipe.send(pod_facts.post_to_front_end(request["headers"], request["body"]))
         case "StatusRequest":
-            from keystead.admin.cluster.status import StatusRequest, complete_status
+            from keystead.admin.status.cluster_status import StatusRequest, complete_status
 
             pipe.send(complete_status(data, convert(request, StatusRequest)))
         case "MirrorRequest":
@@ -57,7 +57,7 @@ def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[
 
             pipe.send(run_command(pipe, data, convert(request, CommandRequest), run_cli))
         case "ModuleKeysRequest":
-            from keystead.admin.cluster.admission.pod_keys import read_own_module_keys
+            from keystead.admin.provision.pod_admission.pod_keys import read_own_module_keys
 
             pipe.send(read_own_module_keys(request["module"]))
         case _:

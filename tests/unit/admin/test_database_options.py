@@ -5,7 +5,7 @@ import string
 
 import pytest
 
-from keystead.admin.provision.up import check_database_url
+from keystead.admin.database_options import check_database_url
 from keystead.errors import OperatorError, UsageError
 from keystead.persistence.engines import postgresql
 from keystead.persistence.engines.engine import format_display_name

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from keystead.admin.domain.modules import _verify_fingerprint
+from keystead.admin.provision.modules import _verify_fingerprint
 from keystead.core.domain.state import RootSlotKind
 from keystead.core.protocols.module_session.messages import GenesisSignatureResponse, ModulePublicKeysResponse
 from keystead.errors import FormatError

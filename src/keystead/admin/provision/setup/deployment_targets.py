@@ -11,8 +11,8 @@ from urllib.parse import parse_qs, unquote, urlsplit
 import msgspec
 
 from keystead.admin.backup.pods.objects import load_recovery_key, prepare_backups
+from keystead.admin.common import kubernetes, systemd_units
 from keystead.admin.provision import up
-from keystead.admin.provision.layouts import kubernetes, systemd_units
 from keystead.admin.provision.setup import archive_directories, install_files, storage_setup
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.cluster.admission import plan
+from keystead.admin.provision.pod_admission import plan
 from keystead.core.domain import change_request
 from keystead.core.domain.changes import apply_change
 from keystead.core.domain.state import MemberRole, Permission

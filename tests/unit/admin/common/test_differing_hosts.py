@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from keystead.admin.status.differing_hosts import compare_with_hosts, describe_differences
+from keystead.admin.common.differing_hosts import compare_with_hosts, describe_differences
 from keystead.host.config import other_hosts, production, shared_fields, toml_io
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork

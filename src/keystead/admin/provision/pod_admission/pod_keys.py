@@ -6,11 +6,11 @@ from typing import Any, Final
 
 import msgspec
 
-from keystead.admin.cluster.admission.plan import PodKeys
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message
+from keystead.admin.common import kubernetes
 from keystead.admin.domain.peers import LocalServicesClient
-from keystead.admin.provision.layouts import kubernetes
+from keystead.admin.provision.pod_admission.plan import PodKeys
 from keystead.bootstrap.pod.volumes import generate_key_files
 from keystead.core.domain.state import DomainState, Member, Operator, Permission, compute_module_fingerprint
 from keystead.errors import ForbiddenError, FormatError, NotFoundError

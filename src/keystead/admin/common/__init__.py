@@ -1,0 +1,1 @@
+"""Code that the commands of several topics share. It imports nothing else from ``keystead.admin``."""

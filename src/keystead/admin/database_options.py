@@ -1,0 +1,31 @@
+"""The options that name a PostgreSQL database and its password, for setups, restores and moves."""
+
+from pathlib import Path
+from urllib.parse import parse_qs
+
+from keystead.admin.domain import files
+from keystead.core.text import decode_text
+from keystead.errors import UsageError
+from keystead.persistence.engines.engine import is_well_formed_url
+
+
+def check_database_url(url: str) -> None:
+    """Raise UsageError unless this is a PostgreSQL URL without a password."""
+    if not is_well_formed_url(url):
+        raise UsageError(
+            "the URL of the database is malformed; it is not shown, because it may contain a password",
+            "write postgresql://USER@HOST:PORT/DATABASE, and put the password into ~/.pgpass or PGPASSWORD",
+        )
+    address, _, query = url.partition("://")[2].partition("?")
+    credentials = address.partition("/")[0].rpartition("@")[0]
+    if ":" in credentials or "password" in parse_qs(query):
+        raise UsageError(
+            "the URL has a password, which other users of this host could see",
+            "put it into ~/.pgpass or the environment variable PGPASSWORD",
+        )
+
+
+def build_pgpass_content(source: Path) -> bytes:
+    """Return the content of a PostgreSQL password file for the password in the first line of ``source``."""
+    password = decode_text(files.read_document(source)).partition("\n")[0].rstrip("\r")
+    return f"*:*:*:*:{password}\n".encode()  # not escaped: asyncpg takes the rest of the line as it is

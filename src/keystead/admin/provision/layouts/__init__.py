@@ -1,1 +1,0 @@
-"""The differences between systemd, containers and Kubernetes."""
