@@ -107,13 +107,15 @@ def list_unused_keys(options: ConnectionOptions, words: list[str], days: int, *,
     elif reports:
         table = formatting.create_table("name", "state", "spec", "last used", "ID")
         for report in reports:
-            day = report.last_used.partition("T")[0] or "never"
+            day = report.last_used.partition("T")[0] or "not recorded"
             names = formatting.format_multiline_cell(_list_names(report))
             table.add_row(names, report.state, report.spec, day, report.id)
         formatting.create_console().print(table)
     period = "1 day" if days == 1 else f"{days} days"
     print_message(
         f"unused keys: {len(reports)} (older than {period}, and without a recorded use in that time)",
+        "the record lacks the uses between a backup and its restore, and those while the database accepted no writes",
+        f"to check a key against the audit events: {format_command('key', 'who', 'KEY')}",
         "stored data may still need an unused key, as may a running program that has cached its data key",
         f"to retire a key, with time to undo it: {format_command('key', 'delete', 'KEY')}",
     )

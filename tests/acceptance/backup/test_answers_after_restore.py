@@ -1,6 +1,7 @@
 """``keystead key who`` does not say "nobody" about a time whose events have gone."""
 
 import json
+import shutil
 
 import pytest
 
@@ -32,13 +33,21 @@ def test_events_are_complete_only_since_a_restore_or_a_removal(tmp_path):
     target.mkdir()
     with running_keystead(old, "--events"):
         run(old, "key", "create", "used")
+        run(old, "key", "create", "used-late")
         run(old, "encrypt", "/dev/null", "--key", "used", "-o", tmp_path / "encrypted")
         run(old, "backup", "setup", "--to", target, "--recovery-key", tmp_path / "key")
-    run(new, "restore", "--from", target, "--recovery-key", tmp_path / "key")
+        shutil.copytree(target, tmp_path / "copy")
+        run(old, "encrypt", "/dev/null", "--key", "used-late", "-o", tmp_path / "encrypted-late")
+    run(new, "restore", "--from", tmp_path / "copy", "--recovery-key", tmp_path / "key")
     with running_keystead(new, "--events"):
         gaps = read_gaps(new, "used")
         assert "complete only since" in gaps
         assert "the key was used at" in gaps
+        unused = run_keystead_command("key", "list", "used-late", "--unused", "0", "--data", str(new))
+        assert "not recorded" in unused.stdout
+        assert "lacks the uses between a backup and its restore" in unused.stderr
+        assert "key who KEY" in unused.stderr
+        assert "complete only since" in read_gaps(new, "used-late")
         run(new, "key", "create", "later")
         assert not read_gaps(new, "later")
 

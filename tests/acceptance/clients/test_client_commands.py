@@ -431,7 +431,7 @@ def test_inspect_shows_the_good_files_among_bad_ones(client, name: str, capfd) -
 def test_only_old_keys_without_a_use_are_listed_as_unused(shell: Shell, client, name: str) -> None:
     assert shell.read_json("key", "list", name, "--unused", "1") == []
     assert "unused keys: 0 (older than 1 day," in shell.messages
-    assert "never" in shell.run("key", "list", name, "--unused", "0")
+    assert "not recorded" in shell.run("key", "list", name, "--unused", "0")
     assert "stored data may still need" in shell.messages
     encrypt(client, name, b"")
     wait_until(lambda: shell.read_json("key", "list", name, "--unused", "0") == [])
