@@ -8,7 +8,7 @@ import msgspec
 
 from keystead.admin.backup import advice, commands
 from keystead.admin.backup.proof import ProofResult, prove_backup
-from keystead.admin.backup.restore import contents, peers, unreadable
+from keystead.admin.backup.restore import contents, peers, replay_files, unreadable
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.report import RestoreReport
 from keystead.admin.backup.restore.survey import Stream, Survey, is_single_file
@@ -294,6 +294,13 @@ def _list_failures(result: Candidate, proof: ProofResult) -> Iterator[str]:
     manifest, state = result.summary.manifest, result.summary.state
     if not manifest.has_root_secrets and not has_secret_outside_hosts(state, manifest.version):
         yield f"no key opens without {advice.describe_needed_secrets(state, manifest.version)}"
+    if manifest.has_root_secrets:
+        # The replay goes on past such a change, because the later keys still open.
+        for name in replay_files.list_renewed_modules(result.scratch.directory, state, manifest.version):
+            yield (
+                f"{name} replaced its sealing key after the full backup, and cannot follow the domain without it. "
+                "Use a newer full backup, or give a time before the request renew-holder with --until"
+            )
 
 
 def _find_rollback(result: Candidate, until: int | None) -> Iterator[str]:

@@ -158,6 +158,13 @@ class BackupFileUpdater:
         return HostDisk(self._directory / OWNERS_OF_ENCRYPTED_FILES[name])
 
 
+def list_renewed_modules(directory: Path, state: DomainState, backup_version: int) -> list[str]:
+    """Return the names of a backup's modules that are still members, but have replaced their sealing keys since."""
+    renewed = {holder.module for holder in state.holders if holder.until > backup_version}
+    renewed &= _list_local_module_ids(directory, state)
+    return [member.name for member in state.members if member.id in renewed]
+
+
 def _list_local_module_ids(directory: Path, state: DomainState) -> set[ModuleId]:
     """Return the IDs of the security modules whose files are in a data directory."""
     link_key = directory / service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)

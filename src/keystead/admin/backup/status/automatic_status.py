@@ -111,8 +111,8 @@ def _build_report(
         return report, []
     last = catalog.entries[-1]
     state = read_domain(DomainDocumentLocation(data=data)).state
-    # The continuous backup carries changes of the domain, but not the modules' new secrets.
-    has_sealing_keys = all(holder.since <= last.domain_version for holder in state.holders)
+    # The continuous backup carries changes of the domain, such as added modules, but no replaced sealing key.
+    has_sealing_keys = all(holder.until <= last.domain_version for holder in state.holders)
     current = (derive_stream_id(settings.stream_key), keys.digest)
     is_current = has_sealing_keys and (last.stream_id, last.keys_digest) == current
     is_continued = continuous is not None and not continuous.failing and not continuous.needs_full_backup

@@ -1,14 +1,17 @@
 """A backup that was proved stays so while the host is cut off, or waits for its next backup."""
 
+from datetime import UTC, datetime
+
 import pytest
 
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.admin.status import facts
-from keystead.core.domain.change_request import AddDomainKey
+from keystead.core.domain.change_request import AddDomainKey, AddMember, RenewSealingKey
 from keystead.errors import RepositoryUnavailable
 from keystead.host.system import HostDisk
 from tests.simulators import backup_host
+from tests.simulators.modules import ModuleHost
 
 pytestmark = pytest.mark.slow
 site, host = backup_host.site, backup_host.host
@@ -21,13 +24,35 @@ def test_a_backup_that_may_lack_the_latest_changes_is_still_proved(host):
     assert has_proved_backup(report, facts.DatabaseFacts())
 
 
-def test_a_domain_change_that_the_continuous_backup_carries_needs_no_full_backup(site, host):
-    host.domain.change(AddDomainKey())
+def is_restorable_after(host, change):
+    host.domain.change(change)
     host.domain.publish(HostDisk(host.data / "domain", public=True), host.domain.state.version)
     host.ship()
     shipping = ContinuousBackupReport(0, failing=False, needs_full_backup=False, host_rolled_back=False)
-    assert check_automatic_backups(host.data, shipping)[0].restorable
+    return check_automatic_backups(host.data, shipping)[0].restorable
+
+
+def test_a_domain_change_that_the_continuous_backup_carries_needs_no_full_backup(site, host):
+    assert is_restorable_after(host, AddDomainKey())
     assert site.restore()["proof"] == "proved"
+
+
+def test_an_added_module_needs_no_full_backup(site, host):
+    added = ModuleHost("host-b-module-1", host.domain, 0)
+    assert is_restorable_after(host, AddMember(added.member))
+    host.create_key()
+    host.ship()
+    report = site.restore()
+    assert (report["proof"], report["opened_keys"], report["gaps"]) == ("proved", 2, [])
+
+
+def test_a_replaced_sealing_key_needs_a_full_backup(site, host):
+    before = datetime.fromtimestamp(host.clock.now() / 1000, UTC).isoformat()
+    host.idle()
+    assert not is_restorable_after(host, RenewSealingKey(host.domain.collect_offers()[0]))
+    (gap,) = site.drill(status=1)["gaps"]
+    assert "replaced its sealing key after the full backup" in gap
+    assert site.restore("--until", before)["gaps"] == []
 
 
 def test_only_a_readable_database_shows_that_there_is_no_backup():
