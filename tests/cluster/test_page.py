@@ -109,7 +109,8 @@ def test_an_upgrade_is_rolled_back_and_nodes_are_drained_while_it_serves(cluster
     begin, wait, *_ = read_section_commands("Upgrade")
     with operating.record_failures(cluster) as failed:
         cluster.type(begin, wait)
-        cluster.type(*(line.replace("REVISION", "1") for line in read_section_commands("Go back before you finish")))
+        _status, *going_back = read_section_commands("Go back before you finish")  # both images have the same version
+        cluster.type(*(line.replace("REVISION", "1") for line in going_back))
         assert set(list_image_tags(cluster).values()) == {"TAG"}
         cluster.type(make_eviction_command(MODULES[1]))
         assert "disruption budget" in cluster.attempt(make_eviction_command(MODULES[0])).stderr

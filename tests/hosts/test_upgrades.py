@@ -103,7 +103,7 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, imag
         site, images.build_release_image(tmp_path / "disk", image)
     )
     _, checking, _, showing, finishing = pages.read_commands(PAGE, "Under systemd")
-    going_back, undoing, *_ = pages.read_commands(PAGE, "Go back under systemd")
+    going_back, undoing = pages.find_commands(PAGE, "Go back under systemd", "--back", "undo")
     old = Ciphertext(site)
     with run_load(site) as load:
         for host in (third, second):
