@@ -5,7 +5,7 @@ can execute any item. Items wait in one queue. If no frame is in flight, one is 
 otherwise it is sent when the previous frame returns. Frames therefore grow with the load, and a lone item does not
 wait. Once MIN_REQUESTS_TO_SEND_IMMEDIATELY are waiting, they are sent as a second frame in flight, so that both
 processes work in parallel instead of taking turns. All frames go to one module, which keeps its caches warm, until it
-cannot keep up.
+cannot keep up. On a slow disk, a module mostly waits for its audit trail, so another one takes the next frame.
 
 Modules are ranked in three tiers: those on this host, those on other hosts, and those that were recently slow or
 unresponsive. A tier gets work only when the tier before it is unavailable or busy.
@@ -103,6 +103,12 @@ For fewer items, one larger frame slightly later is cheaper.
 """
 MAX_BATCHING_DELAY_SECONDS: Final = 0.005
 """How long a queue below that threshold waits for the frame in flight before its items go to another module."""
+QUICK_FRAME_SECONDS: Final = 0.002
+LONG_FRAMES_FOR_SLOW_DISK: Final = 32
+"""The disk counts as slow if none of this many frames in a row was quick.
+
+Each frame waits for one sync, so the quickest frame shows what a sync takes, whatever the others contain.
+"""
 SLOW_RESPONSE_THRESHOLD_SECONDS: Final = 0.1
 """After this long in flight, a frame no longer holds up other items, and its module counts as slow."""
 REMOTE_PROBE_INTERVAL_SECONDS: Final = 0.5
@@ -174,6 +180,7 @@ class ModulePool(ConnectedModules):
         self._sweeps = 0
         self._is_flush_scheduled = False
         self._is_frame_late = False
+        self._long_frames_in_a_row = 0
         self._last_sent = 0.0
         """Event loop time at which the last frame was sent."""
         self._batch_metrics = metrics.BatchStatistics()
@@ -279,7 +286,7 @@ class ModulePool(ConnectedModules):
         queue.append(PendingWorkItem(item, digest or sha256(item.body), voucher, outcome, deadline_sweep))
         if not len(queue) % MIN_REQUESTS_TO_SEND_IMMEDIATELY:
             self._flush()
-        elif not self._is_flush_scheduled and (item.is_slow or not self._busy):
+        elif not self._is_flush_scheduled and (item.is_slow or not self._busy or self._should_overlap_syncs()):
             self._is_flush_scheduled = True
             asyncio.get_running_loop().call_soon(self._flush)
         if self._busy and self._frame_timer is None:
@@ -321,7 +328,9 @@ class ModulePool(ConnectedModules):
         decoded = decode_batch_outcomes(batch, content)
         connection.in_flight.popleft()
         if batch:
-            self._batch_metrics.count_completed_batch(len(batch), asyncio.get_running_loop().time() - sent_at)
+            seconds = asyncio.get_running_loop().time() - sent_at
+            self._batch_metrics.count_completed_batch(len(batch), seconds)
+            self._long_frames_in_a_row = 0 if seconds < QUICK_FRAME_SECONDS else self._long_frames_in_a_row + 1
         if not connection.in_flight:
             self._busy.pop(connection, None)
         if self._waiting or self._waiting_slow:
@@ -387,6 +396,14 @@ class ModulePool(ConnectedModules):
     def _is_penalized(self, module: ModuleClient) -> bool:
         return module in self._penalties and not self._penalties[module].is_over
 
+    def _should_overlap_syncs(self) -> bool:
+        """Whether the disk is slow, and enough items wait to use another module meanwhile."""
+        if self._long_frames_in_a_row < LONG_FRAMES_FOR_SLOW_DISK:
+            return False
+        # A small frame beside a large one would occupy a module for a whole sync, just before more items arrive.
+        in_flight = sum(len(frame.batch) for connection in self._busy for frame in connection.in_flight)
+        return len(self._waiting) >= min(in_flight, MIN_REQUESTS_TO_SEND_IMMEDIATELY)
+
     def _choose_connection(self) -> ModuleConnection | None:
         """Return the connection for the next batch of requests.
 
@@ -395,7 +412,13 @@ class ModulePool(ConnectedModules):
         waiting = len(self._waiting)
         may_use_idle = not self._busy or self._is_frame_late or waiting >= MIN_QUEUED_REQUESTS_FOR_SECOND_MODULE
         has_slow_items = self._activity.has_slow_requests(asyncio.get_running_loop().time())
-        for tier in self._tiers_beside_slow_items if has_slow_items else self._tiers:
+        tiers = self._tiers_beside_slow_items if has_slow_items else self._tiers
+        # Only in the first tier, because a remote or slow module may take longer than the sync.
+        if tiers and not has_slow_items and self._should_overlap_syncs():
+            connection = next(_iter_idle_connections(tiers[0]), None)
+            if connection is not None:
+                return connection
+        for tier in tiers:
             if may_use_idle and (connection := next(_iter_idle_connections(tier), None)) is not None:
                 return connection
             if (
