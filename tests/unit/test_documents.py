@@ -109,6 +109,7 @@ def test_generated_reference_pages_are_current(page: Path) -> None:
     """Rendering the page again gives the very file."""
     assert page.read_text() == PAGES[page]()
     assert "Annotated[" not in page.read_text()
+    assert re.findall(r"^\|.*[^|\n]$", page.read_text(), re.MULTILINE) == [], "a line break ends a table"
 
 
 def test_every_security_strength_is_documented() -> None:
