@@ -22,9 +22,7 @@ def site(tmp_path):
     return tmp_path / "site"
 
 
-@pytest.mark.parametrize(
-    ("directory", "entries"), [(".", "spec/index.md docs/index.md"), ("docs", "b.md a.md"), ("spec", "format.md")]
-)
+@pytest.mark.parametrize(("directory", "entries"), [(".", "spec/index.md docs/index.md"), ("docs", "b.md a.md")])
 def test_the_navigation_follows_the_links_of_each_index(site, directory, entries):
     navigation = (site / directory / "index.md").read_text().partition(":hidden:")[2]
     assert navigation.split() == [*entries.split(), "```"]
@@ -32,6 +30,7 @@ def test_the_navigation_follows_the_links_of_each_index(site, directory, entries
 
 def test_links_lead_to_indexes_while_code_and_broken_links_stay(site):
     assert "[formats](spec/index.md) [guides](docs/index.md#top)" in (site / "index.md").read_text()
+    assert "(format.md)" in (site / "spec/index.md").read_text()
     assert "`[code](README.md)` [broken](missing.md)" in (site / "docs/a.md").read_text()
 
 

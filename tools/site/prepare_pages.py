@@ -9,13 +9,16 @@ from typing import Final
 
 INDEX: Final = "README.md"
 SITE_INDEX: Final = "index.md"
+INDEX_ONLY_DIRECTORIES: Final = ("adr", "spec")
+"""The sidebar has only their indexes. It is rendered for every page, so their many entries would slow the build."""
 _CODE_OR_LINK_PATTERN: Final = re.compile(r"(`+).+?\1|\]\((?P<path>[^)#:\s]+)(?=[#)])", re.DOTALL)
 
 
 def prepare_pages(root: Path, output: Path) -> None:
     """Write every page and file that links lead to from the README. Sphinx reports the links that are broken."""
     pages, files = _follow_links(root)
-    children = {page: _list_children(page, pages) for page in pages if page.name == INDEX}
+    indexes = [page for page in pages if page.name == INDEX and page.parent.name not in INDEX_ONLY_DIRECTORIES]
+    children = {index: _list_children(index, pages) for index in indexes}
     in_navigation = {root / INDEX}.union(*children.values())
     for path in (*pages, *files):
         copy = output / _rename_index(path.relative_to(root))

@@ -1,8 +1,13 @@
-// Replaces Sphinx's weights, to list the manual before decision records, formats and the changelog.
+// Replaces Sphinx's weights, to list guides first, and decision records, formats and the changelog last.
 var Scorer = {
     title: 15,
     partialTitle: 7,
     term: 5,
     partialTerm: 2,
-    score: ([page, , , , score]) => (/^(docs\/adr\/|spec\/|CHANGELOG)/.test(page) ? score / 4 : score),
+    score([page, , , , score]) {
+        if (/^(docs\/adr\/|spec\/|CHANGELOG)/.test(page)) {
+            return score / 4;
+        }
+        return page.startsWith("docs/how-to/") ? score + 1 : score;
+    },
 };
