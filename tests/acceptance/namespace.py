@@ -23,6 +23,8 @@ class Namespace:
         program = shlex.join([sys.executable, "-IS", __file__, str(directory), str(data), shlex.join(keystead)])
         (directory / "kubectl").write_text(f'#!/bin/sh\nexec {program} "$@"\n')
         (directory / "kubectl").chmod(0o755)
+        (directory / "keystead").write_text(f'#!/bin/sh\nexec {shlex.join(keystead)} "$@"\n')
+        (directory / "keystead").chmod(0o755)
 
     def add_pod(self, name: str, role: str, service: str) -> Path:
         """Add a pod with the monitoring socket and the configuration of a service, and return its root."""
@@ -45,10 +47,14 @@ class Namespace:
 
     def run(self, *arguments: object, cwd: Path, pending: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
         """Run a command on the operator's computer, while the ``pending`` pods have no node."""
+        return self.run_in_shell(f"keystead --namespace kms {shlex.join(map(str, arguments))}", cwd, pending)
+
+    def run_in_shell(self, line: str, cwd: Path, pending: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
+        """Run a whole command line."""
         pods = [pod | {"status": {}} if name in pending else pod for name, pod in self.pods.items()]
         self.put("pods", "--selector", {"items": pods})
         return subprocess.run(
-            [*self.keystead, "--namespace", "kms", *map(str, arguments)],
+            ["/bin/sh", "-c", line],
             env={**os.environ, "PATH": f"{self.directory}:{os.environ['PATH']}"},
             cwd=cwd,
             stdin=subprocess.DEVNULL,
@@ -64,6 +70,17 @@ def link(path: Path, target: Path) -> None:
     path.symlink_to(target)
 
 
+def _apply_objects(directory: Path, options: list[str]) -> None:
+    for item in json.load(sys.stdin)["items"]:
+        file = directory / f"{item['kind'].lower()}.{item['metadata']['name']}"
+        if file.exists() and json.loads(file.read_text()).get("immutable"):
+            sys.exit("field is immutable")
+        if file.exists() and "--force-conflicts" not in options:
+            sys.exit('Apply failed with 1 conflict: conflict with "kubectl-create"')
+        if "--dry-run=server" not in options:
+            file.write_text(json.dumps(item))
+
+
 def _act_as_kubectl(directory: Path, data: str, keystead: str, arguments: list[str]) -> None:
     match arguments:
         case ["--namespace", "kms", "get", kind, name, *_]:
@@ -74,8 +91,7 @@ def _act_as_kubectl(directory: Path, data: str, keystead: str, arguments: list[s
             with (directory / f"{item['kind'].lower()}.{item['metadata']['name']}").open("x") as created:
                 json.dump(item, created)
         case ["--namespace", "kms", "apply", *_]:
-            for item in json.load(sys.stdin)["items"]:
-                (directory / f"{item['kind'].lower()}.{item['metadata']['name']}").write_text(json.dumps(item))
+            _apply_objects(directory, arguments)
         case ["--namespace", "kms", "exec", "--stdin", pod, "--container", _, "--", "keystead", *words]:
             os.chdir("/")
             environment = {**os.environ, "KEYSTEAD_DATA": data, "KEYSTEAD_POD_ROOT": str(directory / pod)}

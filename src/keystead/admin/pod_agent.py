@@ -51,6 +51,10 @@ def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[
             from keystead.admin.cluster.mirror import serve_mirror
 
             serve_mirror(pipe, data)
+        case "DirectoryRequest":
+            from keystead.admin.cluster.pod_directory import DirectoryRequest, serve_calls
+
+            serve_calls(pipe, data, convert(request, DirectoryRequest))
         case "CommandRequest":
             from keystead.admin.cluster.pod_command import run_command
             from keystead.admin.cluster.remote_command import CommandRequest

@@ -203,8 +203,13 @@ def fetch(
     """Put back keys whose rows were deleted from the database or rolled back. By default, uses this host's target."""
     from keystead.admin.backup.restore.single_keys import fetch_keys
     from keystead.admin.backup.settings.continuous import parse_optional_target
+    from keystead.admin.cluster.pod_directory import open_pod_directory
+    from keystead.host.service_names import COORDINATOR_SERVICE
 
     replay = parse_optional_target(source, s3_settings)
+    if cluster := _get_cluster():
+        with open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE)) as directory:
+            raise typer.Exit(fetch_keys(directory, keys or (), replay, recovery_key, as_json=as_json))
     raise typer.Exit(fetch_keys(data, keys or (), replay, recovery_key, as_json=as_json))
 
 
@@ -386,7 +391,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
                 "give --from or only a restored directory, and --recovery-key, and --database or --adopt-database",
             )
         raise typer.Exit(
-            restore_into_namespace(Destination(cluster, url, database_password_file, recovery_key), origin)
+            restore_into_namespace(Destination(cluster, url, database_password_file, recovery_key, s3_settings), origin)
         )
     if database is not None and not dry_run:
         raise UsageError("--database is for a restore with --namespace", "omit it here, and give it to keystead init")

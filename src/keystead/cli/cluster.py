@@ -1,6 +1,7 @@
 """``keystead --namespace NAME COMMAND``: decides where a command runs for an installation on Kubernetes."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from typing import Any, Final
 
 from keystead.admin.cluster.kubectl import SELECTED_CLUSTER, Cluster
@@ -9,11 +10,15 @@ from keystead.errors import UsageError
 from keystead.host import service_names
 from keystead.host.advice import is_among
 
-DIRECT_COMMANDS: Final = ("status", "host admit", "backup setup", "backup recipient", "backup drill", "restore")
+DIRECT_COMMANDS: Final = (
+    *("status", "host admit", "shred finish"),
+    *("backup setup", "backup recipient", "backup drill", "backup fetch", "restore"),
+)
 """These run on the operator's computer, and ask for the selected cluster themselves."""
+_AUDIT_COMMANDS: Final = ("audit", "usage")
 LOCAL_COMMANDS: Final = (
     *("domain request", "domain show", "domain history", "operator show", "operator gather", "rotation"),
-    *("recovery make", "recovery offer", "recovery attest", "shred verify"),
+    *("recovery make", "recovery offer", "recovery attest", "shred verify", *_AUDIT_COMMANDS),
 )
 """These sign or verify, so they run on the operator's computer, with a mirror as their data directory."""
 POD_COMMANDS: Final = {
@@ -54,6 +59,7 @@ def run_on_cluster(commands: Any, options: Mapping[str, str], arguments: list[st
 
 
 def _dispatch(commands: Any, cluster: Cluster, arguments: list[str], levels: Sequence[Level]) -> None:  # noqa: ANN401
+    from keystead.admin.audit.pods import open_pods
     from keystead.admin.cluster.mirror import open_mirror
     from keystead.admin.cluster.remote_command import run_in_pod
 
@@ -68,8 +74,12 @@ def _dispatch(commands: Any, cluster: Cluster, arguments: list[str], levels: Seq
                 )
             named = [path for values in paths.values() for path in values]
             raise SystemExit(run_in_pod(cluster, role, arguments, named, "".join(paths.get("--output", ()))))
-    reads_archive = is_among(name, ("audit", "usage")) and isinstance(levels[-1].values.get("archive"), str)
-    if not is_among(name, LOCAL_COMMANDS) and not reads_archive:
+    if any(option.name == "profile" for option in levels[-1].command.params):
+        raise UsageError(
+            f"'{name}' is a command for clients, which need no access to Kubernetes",
+            "omit --namespace, and connect as in docs/how-to/kubernetes.md#connect-a-client",
+        )
+    if not is_among(name, LOCAL_COMMANDS):
         raise UsageError(
             f"'{name or ' '.join(arguments[:1])}' is not a command that works with --namespace",
             "see docs/how-to/kubernetes-operations.md#run-commands",
@@ -77,7 +87,9 @@ def _dispatch(commands: Any, cluster: Cluster, arguments: list[str], levels: Seq
     depths = [len(level.path) for level in levels if any(option.name == "data" for option in level.command.params)]
     if not depths:  # a group, for which the parser prints its help
         commands(arguments)
-    with open_mirror(cluster) as data:
+    with open_mirror(cluster) as data, ExitStack() as stack:
+        if is_among(name, _AUDIT_COMMANDS):
+            stack.enter_context(open_pods(cluster, has_archive=isinstance(levels[-1].values.get("archive"), str)))
         commands([*arguments[: depths[0]], "--data", str(data), *arguments[depths[0] :]])
 
 

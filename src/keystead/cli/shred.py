@@ -36,6 +36,7 @@ def finish(  # noqa: PLR0913, options of a command
 
     Exits with 6 if something else must happen first. Run it again to continue.
     """
+    from keystead.admin.cluster.kubectl import get_selected_cluster
     from keystead.admin.domain.approval import Approval
     from keystead.admin.erasure import command
     from keystead.admin.provision.admission import remote_erasure
@@ -44,6 +45,10 @@ def finish(  # noqa: PLR0913, options of a command
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
     )
     host = choose_host(data, via, ssh, remote_command)
+    if cluster := get_selected_cluster():
+        raise typer.Exit(
+            remote_erasure.finish_erasures_in_pod(cluster, approval, output, wait=not no_wait, as_json=as_json)
+        )
     if isinstance(host, Path):
         raise typer.Exit(command.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))
     raise typer.Exit(remote_erasure.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))

@@ -28,6 +28,11 @@ _CLIENT_COMMANDS: Final = (
     *("console", "decrypt", "encrypt", "inspect", "key", "kmip create-key", "reencrypt", "sign", "verify"),
 )
 _CLUSTER_COMMANDS: Final = ("host admit",)
+_COMMANDS_THAT_SIGN: Final = (
+    *("rotation abort", "rotation begin", "rotation pause", "rotation resume", "rotation throttle"),
+    *("rotation waive-backup", "shred finish"),
+)
+"""Their default is a key in the data directory, which a cluster never has."""
 _HOST_COMMANDS: Final = ("host", "init")
 COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "objects repair", "principal", "signer", "up")
 _COMMANDS_THAT_READ_DOCUMENTS: Final = (
@@ -109,11 +114,13 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
 
     It acts on the selected installation, unless ``data`` or ``root`` names another one.
     """
+    command = " ".join(map(str, words))
     if cluster := _CLUSTER_OPTIONS.get():
-        if is_among(" ".join(map(str, words)), (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS)):
+        if is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS)):
             return format_remote_command(*words)
-        return format_remote_command(*cluster, *words)
-    options = _choose_options(" ".join(map(str, words)), _SELECTION.get(Selection()), data, root)
+        key = ("--key", "FILE") if is_among(command, _COMMANDS_THAT_SIGN) else ()
+        return format_remote_command(*cluster, *words, *key)
+    options = _choose_options(command, _SELECTION.get(Selection()), data, root)
     index = len(_COMMAND_WITH_LEADING_OPTIONS)
     if words[:index] != _COMMAND_WITH_LEADING_OPTIONS:
         index = len(words)

@@ -181,4 +181,10 @@ def test_the_commands_in_a_message_of_a_service_are_completed_once(message):
 def test_every_command_for_a_cluster_is_advised_with_its_namespace() -> None:
     with select_cluster(("--namespace", "kms")):
         for command in chain(DIRECT_COMMANDS, LOCAL_COMMANDS, *POD_COMMANDS.values()):
-            assert format_command(*command.split()) == f"keystead --namespace kms {command}"
+            assert format_command(*command.split()).startswith(f"keystead --namespace kms {command}")
+
+
+def test_advice_for_a_cluster_names_the_key_that_a_host_has_in_its_data_directory() -> None:
+    with select_cluster(("--namespace", "kms")):
+        for command, options in OPTIONS.items():
+            assert format_command(*command.split()).endswith("--key FILE") == ({"--via", "--data"} <= options), command

@@ -4,6 +4,8 @@ import re
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.audit.pods import locate_key_names
+from keystead.admin.cluster.pod_directory import call_at
 from keystead.admin.common.key_names import read_key_names
 from keystead.core.audit.blocks import APPROVERS_CONTEXT_KEY, PARAMETERS_CONTEXT_KEY
 from keystead.core.audit.parameters import decode_parameters
@@ -29,7 +31,7 @@ class NamedLineFormatter:
         """Use the current names in this data directory, if it has an installation."""
         installation = DataDirectory(data).read_installation() if data.is_dir() else None
         self._account = "" if installation is None else installation.account_id
-        self._key_names = read_key_names(data)
+        self._key_names = call_at(locate_key_names(data), read_key_names)
         for directory, other in read_host_installations(data).items():
             if other != installation:  # regions can choose the same names
                 self._key_names |= {arn: f"{other.region}:{name}" for arn, name in read_key_names(directory).items()}

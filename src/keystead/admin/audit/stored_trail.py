@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.core.audit import breaks
 from keystead.core.audit.reading import AuditEntry, Author, TrailReader, derive_writer_id, read_header
 from keystead.core.audit.unstored_changes import CORRECTION_WINDOW_MS, UNCONFIRMED_CODE
@@ -48,7 +49,7 @@ class StoredTrail:
     def __init__(
         self,
         name: str,
-        directory: Path | None,
+        directory: Directory | None,
         wanted_digests: Collection[bytes] = (),
         archived: AuditFiles = MappingProxyType({}),
     ) -> None:
@@ -61,8 +62,7 @@ class StoredTrail:
         self.acknowledged = breaks.AcknowledgedBreaks()
         if directory is not None:
             with self._convert_errors():
-                self.extent = breaks.read_extent(HostDisk(directory.parent), directory.name)
-                self.acknowledged = breaks.read_acknowledged_breaks(HostDisk(directory.parent), directory.name)
+                self.extent, self.acknowledged = call_at(directory, _read_state)
         self.reader = TrailReader({*wanted_digests, self.extent.end.digest}, changes=OPERATIONS_THAT_NEED_CONFIRMATION)
         self.first_part = 0
         """Number of the first audit file that was read."""
@@ -143,7 +143,8 @@ class StoredTrail:
         if self.directory is None or not end.part:
             return
         # The writer may have deleted archived files since this command began.
-        first = breaks.read_extent(HostDisk(self.directory.parent), self.directory.name).first
+        extent, _ = call_at(self.directory, _read_state)
+        first = extent.first
         missing.append((first, self.first_part - 1))
         if end.digest not in self.reader.found and end.part >= first:
             missing.append((min(max(self._last_part + 1, first), end.part), end.part))
@@ -156,15 +157,7 @@ class StoredTrail:
             return
         digests = tuple({*self.acknowledged.lost_digests, *self.lost_digests})
         self.acknowledged = breaks.AcknowledgedBreaks(self.broken_files, digests)
-        name = breaks.format_file_name(self.directory.name, breaks.ACKNOWLEDGED_FILE_SUFFIX)
-        try:
-            with act_as_owner(self.directory.parent):
-                HostDisk(self.directory.parent).write(name, msgspec.json.encode(self.acknowledged))
-        except OSError as error:
-            raise OperatorError(
-                f"cannot write {self.directory.parent / name}: {error.strerror}",
-                "run the command as the owner of the trail, and check the free disk space",
-            ) from None
+        call_at(self.directory, _write_acknowledged_breaks, self.acknowledged)
 
     def _read_file(self, number: int, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
         self.first_part = self.first_part or number
@@ -233,26 +226,54 @@ class StoredTrail:
             raise build_archive_error(error) from None
 
 
+def _read_state(directory: Path) -> tuple[breaks.TrailExtent, breaks.AcknowledgedBreaks]:
+    parent = HostDisk(directory.parent)
+    return breaks.read_extent(parent, directory.name), breaks.read_acknowledged_breaks(parent, directory.name)
+
+
+def _write_acknowledged_breaks(directory: Path, acknowledged: breaks.AcknowledgedBreaks) -> None:
+    name = breaks.format_file_name(directory.name, breaks.ACKNOWLEDGED_FILE_SUFFIX)
+    try:
+        with act_as_owner(directory.parent):
+            HostDisk(directory.parent).write(name, msgspec.json.encode(acknowledged))
+    except OSError as error:
+        raise OperatorError(
+            f"cannot write {directory.parent / name}: {error.strerror}",
+            "run the command as the owner of the trail, and check the free disk space",
+        ) from None
+
+
 def build_archive_error(error: PeerUnavailable) -> UnreachableError:
     """Return the error for an archive that does not respond."""
     return UnreachableError(f"cannot read the archive: {error}", "check its address and your credentials")
 
 
-def list_audit_files(directory: Path | None) -> dict[int, ReadAuditFile]:
+def list_audit_files(directory: Directory | None) -> dict[int, ReadAuditFile]:
     """Map the number of each audit file in a directory to a function that reads the file.
 
     The result is empty if the directory does not exist.
     """
-    if directory is None or not directory.is_dir():
+    if directory is None:
+        return {}
+    names = call_at(directory, _list_file_names)
+    return {number: partial(_read_file, directory, name) for number, name in names.items()}
+
+
+def _list_file_names(directory: Path) -> dict[int, str]:
+    if not directory.is_dir():
         return {}
     matches = (_AUDIT_FILE_PATTERN.fullmatch(path.name) for path in directory.iterdir())
-    return {int(match[1] or match[2]): partial(_read_file, directory, match[0]) for match in matches if match}
+    return {int(match[1] or match[2]): match[0] for match in matches if match}
 
 
-def _read_file(directory: Path, name: str, size: int) -> bytes:
-    with (directory / name).open("rb") as file:
-        content = file.read(size)
+def _read_file(directory: Directory, name: str, size: int) -> bytes:
+    content = call_at(directory, _read_bytes, name, size)
     return decompress(content, size) if name.endswith(".gz") else content
+
+
+def _read_bytes(directory: Path, name: str, size: int) -> bytes:
+    with (directory / name).open("rb") as file:
+        return file.read(size)
 
 
 def _count_older_files(files: Sequence[ReadAuditFile], since: int) -> int:

@@ -15,6 +15,7 @@ from uuid import UUID
 import msgspec
 
 from keystead.admin.audit.lines import NamedLineFormatter, format_line_with_arns
+from keystead.admin.audit.pods import list_open_pods, locate_key_names
 from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.admin.audit.restore_point import RestorePoint, read_restore_point, read_trail_positions
 from keystead.admin.audit.stored_trail import (
@@ -24,6 +25,7 @@ from keystead.admin.audit.stored_trail import (
     build_archive_error,
     list_audit_files,
 )
+from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.admin.common.key_names import resolve_key_name
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
@@ -43,8 +45,10 @@ from keystead.core.identities.store import AuditTrailPosition
 from keystead.core.operations.table import OPERATIONS, UNDELETE_KEY_ACTION
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UsageError
 from keystead.host import data_directory, service_names, system, terminal
+from keystead.host.advice import is_cluster_selected
 from keystead.host.config import schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
+from keystead.host.config.pods import parse_pod_name
 from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.services.archiver.archives import Archive
@@ -79,14 +83,17 @@ def find_trails(
 
     If an archive is given, the data directory need not exist. Raises NotFoundError or UnreachableError.
     """
+    local_trails: Mapping[str, Directory]
     if directories:
         local_trails = find_copied_trails(directories)
+    elif is_cluster_selected():
+        local_trails = dict(_find_trails_of_pods())
     elif archive and not _is_initialized_data_directory(data):
         local_trails = {}
+    elif all_regions:
+        local_trails = find_local_trails(data) | _find_trails_of_other_regions(data)
     else:
         local_trails = find_local_trails(data)
-        if all_regions:
-            local_trails |= _find_trails_of_other_regions(data)
     if not archive:
         return [StoredTrail(name, directory, wanted_digests) for name, directory in local_trails.items()]
     from keystead.bootstrap.archiver import open_archive  # noqa: PLC0415  # slow, and needed only for archives
@@ -103,7 +110,7 @@ def find_trails(
 
 
 def _merge_with_archive(
-    local_trails: Mapping[str, Path], archive: Archive, wanted_digests: Collection[bytes]
+    local_trails: Mapping[str, Directory], archive: Archive, wanted_digests: Collection[bytes]
 ) -> Iterator[StoredTrail]:
     """Yield each local trail together with its archived files, then the trails that exist only in the archive."""
     unmatched = {trail: _list_archived_files(archive, trail) for trail in archive.list_trails()}
@@ -160,7 +167,17 @@ def find_local_trails(data: Path) -> dict[str, Path]:
         *[path.parent.name for path in data.glob(f"*/{AUDIT_DIRECTORY}")],
     }
     modules = sorted(names, key=lambda name: (len(name), name))
-    return {name: data / name / AUDIT_DIRECTORY for name in modules} | _find_identity_trails(data)
+    paths = _find_identity_trails(data, service_names.AUTHENTICATION_SERVICE)
+    identity_trails = {name: data / path for name, path in paths.items()}
+    return {name: data / name / AUDIT_DIRECTORY for name in modules} | identity_trails
+
+
+def _find_trails_of_pods() -> Iterator[tuple[str, Directory]]:
+    for data in list_open_pods(service_names.SECURITY_MODULE):
+        yield data.pod.name, data / parse_pod_name(data.pod.name) / AUDIT_DIRECTORY
+    for data in list_open_pods(service_names.AUTHENTICATION_SERVICE):
+        for name, path in call_at(data, _find_identity_trails, data.pod.name).items():
+            yield name, data / path
 
 
 def _find_trails_of_other_regions(data: Path) -> dict[str, Path]:
@@ -176,16 +193,15 @@ def _find_other_regions(data: Path) -> dict[str, Path]:
     return {found.region: path for path, found in installations.items() if path.resolve() != data.resolve()}
 
 
-def _find_identity_trails(data: Path) -> dict[str, Path]:
-    """Return the authentication service's trail directories, one for each operator key that it has had."""
+def _find_identity_trails(data: Path, writer: str) -> dict[str, str]:
+    """Return the authentication service's trails below ``data``, one for each operator key that it has had."""
     directory = data / service_names.AUTHENTICATION_SERVICE
     if not directory.is_dir():
         return {}
     current = get_current_trail_name(data)
     former = {path.name for path in directory.glob(f"{schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")} - {current}
-    return {service_names.AUTHENTICATION_SERVICE: directory / current} | {
-        f"{service_names.AUTHENTICATION_SERVICE}/{name}": directory / name for name in sorted(former)
-    }
+    names = {writer: current} | {f"{writer}/{name}": name for name in sorted(former)}
+    return {shown: f"{directory.name}/{name}" for shown, name in names.items()}
 
 
 def find_copied_trails(directories: Collection[Path]) -> dict[str, Path]:
@@ -260,7 +276,9 @@ def show_audit_records(
 
 def _warn_of_restore(data: Path, since: int) -> None:
     with suppress(OSError):  # the user may be able to read only the trails
-        time = read_restore_point(data_directory.find_shared_services_directory(data)).time
+        stores: Sequence[Directory] = list_open_pods(service_names.AUTHENTICATION_SERVICE)
+        shared = data_directory.find_shared_services_directory(data)
+        time = max(call_at(store, read_restore_point).time for store in stores or [shared])
         if time > since:
             terminal.print_message(f"this host was restored at {format_time(time)}; for earlier records, add --archive")
 
@@ -287,7 +305,7 @@ def _find_later_sessions(trails: Sequence[StoredTrail], access_key: str, since: 
 
 def resolve_filter(data: Path, options: AuditFilterOptions) -> AuditFilter:
     """Convert the command-line options to a filter, in which a key has its ID; raises OperatorError."""
-    key = resolve_key_name(data, options.key)
+    key = call_at(locate_key_names(data), resolve_key_name, options.key)
     if key != options.key:
         terminal.print_message(f"showing key {key}, which is currently named {options.key}")
     return parse_filter(msgspec.structs.replace(options, key=key), system.HostClock().now())
@@ -416,8 +434,8 @@ def verify_trails(
     Raises OperatorError if a trail is incomplete.
     """
     digests = frozenset(map(_parse_head_digest, heads))
-    ends = () if directories else read_trail_positions(source.data)
-    trails = find_trails(source.data, directories, archive, digests.union([end.digest for end in ends]))
+    ends = [] if directories else list(_read_known_ends(source.data))
+    trails = find_trails(source.data, directories, archive, digests.union([end.digest for end, _ in ends]))
     # Checking that the signer belongs to the domain needs the domain's documents. Without them, the report for a copied
     # trail only names the signer.
     has_documents = source.directory is not None or not (
@@ -426,8 +444,8 @@ def verify_trails(
     _read_whole_trails(trails)
     if has_documents:
         _check_signers(trails, source)
-    for end in ends:
-        _check_not_truncated(trails, end, read_restore_point(source.data))
+    for end, restore in ends:
+        _check_not_truncated(trails, end, restore)
     if archive and not any(trail.is_archived for trail in trails):
         _report_empty_archive(trails, archive)
     if acknowledge:
@@ -445,6 +463,17 @@ def verify_trails(
         _require_first_files([trail for trail in trails if archive or (directories and not trail.extent.author)])
     _require_heads(trails, digests)
     return terminal.ExitStatus.DONE
+
+
+def _read_known_ends(data: Path) -> Iterator[tuple[AuditTrailPosition, RestorePoint]]:
+    for end in read_trail_positions(data):
+        yield end, read_restore_point(data)
+    for store in list_open_pods(service_names.AUTHENTICATION_SERVICE):
+        # A pod on a replaced volume does not know that the other pod's trail began anew at a restore.
+        own = call_at(store, get_current_trail_name)
+        for end in call_at(store, read_trail_positions):
+            if format_audit_trail_directory_name(end.operator) == own:
+                yield end, call_at(store, read_restore_point)
 
 
 def _require_heads(trails: Sequence[StoredTrail], digests: frozenset[bytes]) -> None:
@@ -622,7 +651,7 @@ def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collectio
     services: set[Author] = {
         party.id for state in states for party in state.operators if Permission.VOUCH in party.permissions
     }
-    if name.startswith(service_names.AUTHENTICATION_SERVICE):
+    if parse_pod_name(name).startswith(service_names.AUTHENTICATION_SERVICE):
         return services
     members = [member for state in states for member in state.members]
     if all(party.name != name for party in members):
@@ -650,7 +679,7 @@ def _format_verified_files(trail: StoredTrail) -> Iterator[str]:
         f"{report.trail}: {_format_number_range('part', report.first_part, report.last_part)}, {uses}, "
         f"signed up to {report.signed}"
     )
-    signer = "operator" if report.trail.startswith(service_names.AUTHENTICATION_SERVICE) else "module"
+    signer = "operator" if parse_pod_name(report.trail).startswith(service_names.AUTHENTICATION_SERVICE) else "module"
     yield f"  {signer} {report.module}"
     yield f"  head   {report.head}"
     if report.first_part > 1 and not is_covered(1, report.first_part - 1, report.breaks):

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import msgspec
 
+from keystead.admin.audit.pods import locate_key_names
 from keystead.admin.audit.trails import (
     AuditFilterOptions,
     AuditSearch,
@@ -11,6 +12,7 @@ from keystead.admin.audit.trails import (
     require_intact_trails,
     resolve_filter,
 )
+from keystead.admin.cluster.pod_directory import call_at
 from keystead.admin.common.key_names import read_key_names
 from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
@@ -47,7 +49,7 @@ def show_request_counts(
     elif as_csv:
         terminal.print_lines(*map(format_csv_line, [_HEADINGS, *map(msgspec.structs.astuple, reports)]))
     else:
-        names = read_key_names(data)
+        names = call_at(locate_key_names(data), read_key_names)
         table = create_table(*_HEADINGS, "key name")
         for report in reports:
             table.add_row(*[str(value) or "-" for value in msgspec.structs.astuple(report)], names.get(report.key, "-"))

@@ -102,6 +102,11 @@ class Cluster(msgspec.Struct, frozen=True):
             raise UnreachableError(f"no {role} pod is running", f"see {self.format_command('get', 'pods')}")
         return max(running, key=lambda pod: pod.is_ready)
 
+    def count_replicas(self) -> dict[str, int]:
+        """Return how many pods each StatefulSet and Deployment should have."""
+        items = msgspec.json.decode(self.run("get", "statefulsets,deployments", "--output", "json"))["items"]
+        return {item["metadata"]["name"]: item["spec"]["replicas"] for item in items}
+
     def fetch_object(self, kind: str, name: str) -> dict[str, Any] | None:
         """Return an object; None if it does not exist."""
         output = self.run("get", kind, name, "--ignore-not-found", "--output", "json")
@@ -116,10 +121,10 @@ class Cluster(msgspec.Struct, frozen=True):
             return {file: b64decode(text) for file, text in found.get("data", {}).items()}
         return {file: text.encode() for file, text in found.get("data", {}).items()}
 
-    def apply(self, objects: Sequence[Mapping[str, Any]]) -> None:
-        """Create or replace objects."""
+    def apply(self, objects: Sequence[Mapping[str, Any]], *options: str) -> None:
+        """Create or replace objects, also those that another program has made."""
         content = msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": objects})
-        self.run("apply", "--server-side", "--filename", "-", content=content)
+        self.run("apply", "--server-side", "--force-conflicts", *options, "--filename", "-", content=content)
 
     def _build_command(self, *words: str) -> list[str]:
         program = shutil.which("kubectl")
@@ -129,10 +134,10 @@ class Cluster(msgspec.Struct, frozen=True):
 
     def _build_error(self, what: str, output: bytes) -> UnreachableError:
         reason = " ".join(output.decode(errors="replace").split())[-_MAX_ERROR_CHARACTERS:]
-        return UnreachableError(
-            f"{what} failed: {reason}",
-            f"check {self.format_command('get', 'pods')}, and that the pods have this version of Keystead",
-        )
+        advice = f"check {self.format_command('get', 'pods')}, and that the pods have this version of Keystead"
+        if "forbidden" in reason:
+            advice = "ask for the rights in docs/how-to/kubernetes-operations.md#grant-the-rights"
+        return UnreachableError(f"{what} failed: {reason}", advice)
 
 
 SELECTED_CLUSTER: Final[ContextVar[Cluster | None]] = ContextVar("cluster", default=None)

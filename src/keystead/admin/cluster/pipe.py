@@ -1,5 +1,6 @@
 """Messages between a command on an operator's computer and its agent in a pod, over ``kubectl exec``."""
 
+import io
 import threading
 from typing import IO, Any, Final, TypeVar, cast
 
@@ -59,3 +60,28 @@ class Pipe:
         """Send a request, and return its response."""
         self.send(request)
         return self.receive(kind)
+
+
+class Line(Message, frozen=True):
+    """A line of output."""
+
+    text: str
+    is_message: bool
+
+
+class LineWriter(io.StringIO):
+    """A standard stream in a pod, whose lines appear on the operator's computer without the text ``hidden``."""
+
+    def __init__(self, pipe: Pipe, hidden: str = "", *, is_message: bool) -> None:
+        super().__init__()
+        self._pipe = pipe
+        self._hidden = hidden
+        self._is_message = is_message
+        self.unfinished = ""
+
+    def write(self, text: str) -> int:
+        """Send the lines that are complete."""
+        *lines, self.unfinished = (self.unfinished + text).split("\n")
+        for line in lines:
+            self._pipe.send(Line(line.replace(self._hidden, ""), self._is_message))
+        return len(text)

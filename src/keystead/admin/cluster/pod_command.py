@@ -7,8 +7,8 @@ from contextlib import chdir, redirect_stderr, redirect_stdout
 from pathlib import Path
 
 from keystead.admin.cluster.endpoints import CLUSTER_VIEW, ClusterView, build_endpoint
-from keystead.admin.cluster.pipe import Pipe
-from keystead.admin.cluster.remote_command import CommandRequest, Line, PostRequest, Question, Result
+from keystead.admin.cluster.pipe import LineWriter, Pipe
+from keystead.admin.cluster.remote_command import CommandRequest, PostRequest, Question, Result
 from keystead.backup.full.create import require_installation
 from keystead.backup.full.scratch import SHARED_MEMORY_DIRECTORY, create_temporary_directory
 from keystead.host import service_names
@@ -16,23 +16,8 @@ from keystead.host.advice import select_cluster
 from keystead.host.terminal import CONFIRMATION_PROMPT
 
 
-class _Output(io.StringIO):
-    def __init__(self, pipe: Pipe, root: Path, *, is_message: bool) -> None:
-        super().__init__()
-        self._pipe = pipe
-        self._root = str(root)
-        self._is_message = is_message
-        self.unfinished = ""
-
-    def write(self, text: str) -> int:
-        *lines, self.unfinished = (self.unfinished + text).split("\n")
-        for line in lines:
-            self._pipe.send(Line(line.replace(self._root, ""), self._is_message))
-        return len(text)
-
-
 class _Keyboard(io.StringIO):
-    def __init__(self, pipe: Pipe, messages: _Output, *, has_terminal: bool) -> None:
+    def __init__(self, pipe: Pipe, messages: LineWriter, *, has_terminal: bool) -> None:
         super().__init__()
         self._pipe = pipe
         self._messages = messages
@@ -53,11 +38,11 @@ def run_command(pipe: Pipe, data: Path, request: CommandRequest, run_cli: Callab
         root = scratch / "root"
         _write_files(root, request)
         CLUSTER_VIEW.set(_build_view(pipe, data, request, scratch / "trust.pem"))
-        messages = _Output(pipe, root, is_message=True)
+        messages = LineWriter(pipe, str(root), is_message=True)
         sys.stdin = _Keyboard(pipe, messages, has_terminal=request.has_terminal)
         with (
             chdir(f"{root}{request.directory}"),
-            redirect_stdout(_Output(pipe, root, is_message=False)),
+            redirect_stdout(LineWriter(pipe, str(root), is_message=False)),
             redirect_stderr(messages),
             select_cluster(request.cluster.options),
         ):

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 from keystead.admin.cluster.endpoints import Server, read_servers
 from keystead.admin.cluster.kubectl import Cluster
-from keystead.admin.cluster.pipe import Message, Pipe
+from keystead.admin.cluster.pipe import Line, Message, Pipe
 from keystead.admin.domain.files import read_document
 from keystead.client.output_file import create_output_file
 from keystead.core.text import to_utf8
@@ -17,6 +17,7 @@ from keystead.errors import ForbiddenError
 from keystead.host import service_names, terminal
 
 _PRIVATE_KEY_MARKERS: Final = (b"PRIVATE KEY", b"AGE-SECRET-KEY-")
+_LOOKUP_PREFIXES: Final = ("Describe", "List", "GetKeyPolicy", "SearchKeys")
 _CA_SUFFIX: Final = ".ca.pem"
 _DEFAULT_OUTPUT_SUFFIXES: Final = (".profile", f".profile{_CA_SUFFIX}", ".request", ".receipt")
 _CLIENT_FILE_SUFFIXES: Final = (".pem", ".key")
@@ -34,13 +35,6 @@ class CommandRequest(Message, frozen=True):
     """By absolute path. None stands for a directory."""
     has_terminal: bool
     servers: dict[str, Server]
-
-
-class Line(Message, frozen=True):
-    """A line of output."""
-
-    text: str
-    is_message: bool
 
 
 class Question(Message, frozen=True):
@@ -109,7 +103,7 @@ def require_lookup(request: PostRequest) -> None:
     """Raise ForbiddenError for a request that would use or change a key."""
     # A compromised authentication service can sign as anyone, and lacks only a way to a front end.
     targets = [value for name, value in request.headers.items() if name.lower() == "x-amz-target"]
-    if not all(target.partition(".")[2].startswith(("Describe", "List", "GetKeyPolicy")) for target in targets):
+    if not all(target.partition(".")[2].startswith(_LOOKUP_PREFIXES) for target in targets):
         raise ForbiddenError("the pod tried to do more than look up keys", "find out whether it is compromised")
 
 

@@ -85,6 +85,12 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
                 "if it is right, repeat the command at a terminal, or with --yes",
             )
 
+    def confirm_change(self, domain: DomainDirectory, change: DomainChange, question: str) -> None:
+        """Show what a change does, and raise ForbiddenError unless the operator agrees."""
+        preview = requests.preview_request(domain, requests.build_request(domain, change, 0))
+        print_message(preview.summary, *preview.warnings)
+        self.confirm(question)
+
     def sign(self, encoded: bytes) -> change_request.ApprovedRequest:
         """Sign a request with every key, and add the other operators' signatures of it."""
         signatures = [signing.sign_with_key_file(key, encoded) for key in self.keys]

@@ -16,7 +16,6 @@ from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
-from keystead.host.advice import is_cluster_selected
 from keystead.host.data_directory import locate_repository, read_host_installations
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import KeyId, is_key_id
@@ -30,6 +29,10 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import verify
 
 RECEIPT_SUFFIX = ".receipt"
+OUTSTANDING_KEYS_ADVICE = (
+    "only the module itself can confirm that, so the receipt stays pending if its disk is lost or deleted; "
+    "see docs/how-to/shred-a-key.md#if-a-receipt-stays-pending"
+)
 _LIMITS = (
     "the receipt does not cover a recovery or recovery member that was approved but never installed",
     "backups from before the drop still hold the key for anyone with the root secrets of their time",
@@ -55,13 +58,6 @@ class ReceiptReport(msgspec.Struct, frozen=True):
     limits: tuple[str, ...] = _LIMITS
 
 
-def suggest_finishing_erasures() -> str:
-    """Return the way to receipts. On Kubernetes, no single place has both the database and an operator's key."""
-    if is_cluster_selected():
-        return "see docs/how-to/kubernetes-operations.md#run-commands"
-    return format_command("shred", "finish")
-
-
 def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
     """Write a receipt, signed by every active security module, that confirms the destruction of a shredded key."""
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
@@ -85,7 +81,7 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
         print_message(
             f"warning: the receipt says {report.status}, because these modules may still have the domain keys: "
             f"{', '.join(report.outstanding)}",
-            "next: record that their keys are destroyed, and create a new receipt; see docs/how-to/shred-a-key.md",
+            f"next: record that their keys are destroyed, and create a new receipt; {OUTSTANDING_KEYS_ADVICE}",
         )
     return ExitStatus.DONE
 
@@ -161,7 +157,7 @@ def _collect_signatures(
             raise errors.ForbiddenError(
                 f"a security module refused to sign the receipt: {refusal}",
                 f"a shredded key needs a domain key rotation ({format_command('rotation', 'status')}), a backup and "
-                f"a drop; to do all that and write the receipts: {suggest_finishing_erasures()}",
+                f"a drop; to do all that and write the receipts: {format_command('shred', 'finish')}",
             ) from refusal
         signed |= {member.id: response for member in state.members if _is_signed_by(member, response)}
     missing = [

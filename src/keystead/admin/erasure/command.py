@@ -5,7 +5,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import chdir, redirect_stdout
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
 import msgspec
@@ -16,6 +15,7 @@ from keystead.admin.domain.approval import Approval
 from keystead.admin.erasure import copies, drop
 from keystead.admin.erasure.survey import Erasure, find_erasures
 from keystead.backup.full.create import require_installation
+from keystead.backup.full.scratch import SHARED_MEMORY_DIRECTORY, create_temporary_directory
 from keystead.client.output_file import create_output_file
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_module_name
@@ -115,12 +115,12 @@ def continue_for_remote_operator(
     region = require_installation(data).region
     operator = signing.load_submitter_key(data, None)
     options = drop.Options(data=data.resolve(), region=region, operator=operator, approve=approve, wait=wait)
-    with TemporaryDirectory() as scratch:
+    with create_temporary_directory(SHARED_MEMORY_DIRECTORY) as scratch:  # a pod may have no /tmp
         for key in filter(is_key_id, known):
-            file = _locate_receipt(Path(scratch), region, key)
+            file = _locate_receipt(scratch, region, key)
             file.parent.mkdir(exist_ok=True)
             write_new_file(file, known[key], is_temporary=True)
-        result.report = _finish_region(options, Path(scratch), as_json=True)
+        result.report = _finish_region(options, scratch, as_json=True)
         result.contents = {receipt.key: Path(receipt.file).read_bytes() for receipt in result.report.receipts}
     return result
 
@@ -240,7 +240,8 @@ def _write_receipt(
     version = max(key.dropped_version for material in body.materials for key in material.domain_keys)
     status = "SHRED_PENDING" if holders else "SHRED_COMPLETE"
     report.receipts.append(WrittenReceipt(erasure.key, erasure.names, str(file), status, version))
-    advice = f"record that the old sealing keys of {', '.join(holders)} are destroyed; see docs/how-to/shred-a-key.md"
+    advice = f"record that the old sealing keys of {', '.join(holders)} are destroyed; "
+    advice += shred_receipts.OUTSTANDING_KEYS_ADVICE
     if holders and advice not in report.waiting_for:
         report.waiting_for.append(advice)
     return ""

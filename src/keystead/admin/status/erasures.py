@@ -9,9 +9,9 @@ import msgspec
 
 from keystead import errors
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.domain.shred_receipts import suggest_finishing_erasures
 from keystead.admin.erasure.survey import find_erasures
 from keystead.core.keys.shredding import are_domain_keys_destroyed, find_recipients_of_domain_keys
+from keystead.host.advice import format_command
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, locate_repository
 from keystead.identifiers import KeyId
 from keystead.persistence.database import Database
@@ -86,7 +86,8 @@ def describe_erasures(report: ErasuresReport | None) -> list[str]:
     if report is None or not (report.pending or report.unchecked):
         return []
     unchecked = f", {report.unchecked} not checked" if report.unchecked else ""
-    lines = [f"erasures   {len(report.pending)} not final yet{unchecked}; for receipts: {suggest_finishing_erasures()}"]
+    finish = format_command("shred", "finish")
+    lines = [f"erasures   {len(report.pending)} not final yet{unchecked}; for receipts: {finish}"]
     lines += [f"           {erasure.description}" for erasure in report.pending[:_MAX_PRINTED_KEYS]]
     if len(report.pending) > _MAX_PRINTED_KEYS:
         lines.append("           and more, which --json lists")

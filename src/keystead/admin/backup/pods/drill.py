@@ -2,7 +2,8 @@
 
 import dataclasses
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
@@ -49,17 +50,22 @@ def run_drill(
     pod = cluster.find_pod(service_names.COORDINATOR_SERVICE).name
     with cluster.connect(pod, pods.BACKUP_SERVICE) as pipe:
         expected = pipe.call(DrillRequest("" if source is None else source.target), _Expectation)
-    with NamedTemporaryFile() as bundle:
-        Path(bundle.name).write_text(expected.certificates or "")
-        s3 = expected.s3 and dataclasses.replace(expected.s3, ca_bundle=bundle.name if expected.certificates else None)
-        source = source or ReplayOptions(expected.target, s3)
-        options = RestoreOptions(source=source, recovery_key=recovery_key, backups=backups)
+    with open_target_of_pod(expected.target, expected.s3, expected.certificates) as own:
+        options = RestoreOptions(source=source or own, recovery_key=recovery_key, backups=backups)
         known = {expected.domain: expected.knowledge}
         drilled = drill.drill_target(options, identity, known, expected.domain, as_json=as_json)
     if drilled:
         with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
             pipe.call(DrillRecord(recovery_keys.compute_fingerprint(identity.recipient)), bool)
     return ExitStatus.DONE
+
+
+@contextmanager
+def open_target_of_pod(target: str, s3: S3Settings | None, certificates: str | None) -> Iterator[ReplayOptions]:
+    """Yield a pod's target with a ``ca_bundle`` on this computer."""
+    with NamedTemporaryFile() as bundle:
+        Path(bundle.name).write_text(certificates or "")
+        yield ReplayOptions(target, s3 and dataclasses.replace(s3, ca_bundle=bundle.name if certificates else None))
 
 
 def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str) -> None:

@@ -110,6 +110,8 @@ def _use_keys(
         raise UsageError("backups need at least one recovery key", "name its file with --recovery-key")
     coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
     secret = former.replace_keys(chosen)
+    # New pins with the old Secret would stop the backups.
+    cluster.apply([objects.build_writer_secret(secret)], "--dry-run=server")
     for name in names:
         _exchange_pin(cluster, name, secret.build_pin(pods.parse_pod_name(name)))
     cluster.apply([objects.build_writer_secret(secret)])

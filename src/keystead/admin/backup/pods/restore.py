@@ -5,13 +5,14 @@ import re
 import shlex
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from keystead.admin.backup.pods import objects
+from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.common import kubernetes
 from keystead.admin.database_options import build_pgpass_content, check_database_url
@@ -46,6 +47,7 @@ class Destination(msgspec.Struct, frozen=True):
     database: str
     password_file: Path | None
     recovery_key: Path
+    s3_settings: Path | None
 
 
 def restore_into_namespace(destination: Destination, source: Path | Callable[[Path], object]) -> int:
@@ -75,7 +77,7 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
             *_build_secrets(stored, password),
             *_build_first_files(data, modules),
         ]
-        commands = list(_list_next_commands(destination.cluster, data, modules))
+        commands = list(_list_next_commands(destination, data, modules))
         _fill_database(data, destination.database)  # last, because it is the only change
     namespace = destination.cluster.namespace
     for item in items:
@@ -97,9 +99,14 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
     return terminal.ExitStatus.DONE
 
 
-def _list_next_commands(cluster: Cluster, data: Path, modules: tuple[str, ...]) -> Iterator[str]:
+def _list_next_commands(destination: Destination, data: Path, modules: tuple[str, ...]) -> Iterator[str]:
     """Yield the rest of the restore. ``status`` says when the first files can be deleted."""
-    yield cluster.format_command("create", "secret", "generic", "keystead-bucket", "--from-file", "s3.toml")
+    cluster, settings = destination.cluster, destination.s3_settings or Path("s3.toml")
+    files = ["--from-file", f"s3.toml={settings}"]
+    with suppress(OperatorError):  # the operator may write the file later
+        if (s3 := read_s3_settings(settings)) and s3.ca_bundle:
+            files += ["--from-file", s3.ca_bundle]
+    yield cluster.format_command("create", "secret", "generic", "keystead-bucket", *files)
     options = shlex.join("--kube-context" if word == "--context" else word for word in cluster.options)
     values = f"--values values.yaml --set modules.count={len(modules)}"
     install = f"helm install keystead deploy/helm/keystead {options} {values}"

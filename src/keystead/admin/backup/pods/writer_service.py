@@ -107,6 +107,9 @@ class WriterService:
                 f"put {file.name} into the Secret keystead-bucket, or the one in backup.bucketSecret",
             )
         s3 = read_s3_settings(file if file.exists() else None)
+        # A Secret has no directories, whatever path the certificate had on the operator's computer.
+        if s3 and s3.ca_bundle and (bundle := file.absolute().with_name(Path(s3.ca_bundle).name)).exists():
+            s3 = dataclasses.replace(s3, ca_bundle=str(bundle))
         return BackupSettings(secret.stream_key, target, s3, HostClock().now(), origin=identify_origin(self._data))
 
     def _apply_settings(self, settings: BackupSettings, secret: keys.WriterSecret) -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -10,19 +10,24 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from keystead.admin.backup import advice
+from keystead.admin.backup.pods.drill import open_target_of_pod
 from keystead.admin.backup.restore import survey
 from keystead.admin.backup.restore.drill import require_own_target
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.unpacking import Unpacker
+from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.backup.full import create, recovery_keys
 from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state import continuous_files
+from keystead.backup.state.plan import read_bucket_certificates
+from keystead.backup.state.state_files import S3Settings
 from keystead.core import current_records, journal
 from keystead.core.backup.key_records import WholeKey, rebuild_records
 from keystead.core.current_records import NO_RECORD, Fingerprint
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.errors import ForbiddenError, NotFoundError, PeerUnavailable, RepositoryError, UnreachableError
 from keystead.host import service_names
+from keystead.host.advice import is_cluster_selected
 from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId
@@ -46,21 +51,20 @@ class _OutdatedKey(NamedTuple):
 
 
 def fetch_keys(
-    data: Path, names: Sequence[str], source: ReplayOptions | None, recovery_key: Path, *, as_json: bool
+    data: Directory, names: Sequence[str], source: ReplayOptions | None, recovery_key: Path, *, as_json: bool
 ) -> int:
     """Put these keys back, or else all that a coordinator has blocked; raises OperatorError."""
-    domain = create.require_installation(data).domain
-    source = source or require_own_target(data)
-    identity = recovery_keys.read_recovery_key(recovery_key)
-    key_ids = [KeyId(name.rpartition(":key/")[2]) for name in names]
-    try:
-        outdated = asyncio.run(_find_outdated_keys(data, domain, key_ids))
-        found = _search_backups(source, identity, domain, outdated) if outdated else {}
-        found = _select_readable(found, data, domain)
-        asyncio.run(_put_back(data, found, outdated))
-    except RepositoryError as error:
-        raise UnreachableError(f"cannot fetch the keys: {error}", "run this command again") from None
-    missing = sorted(outdated.keys() - found.keys())
+    domain = call_at(data, create.require_installation).domain
+    with ExitStack() as stack:
+        if source is None:
+            source = stack.enter_context(_open_own_target(data))
+        identity = recovery_keys.read_recovery_key(recovery_key)
+        key_ids = [KeyId(name.rpartition(":key/")[2]) for name in names]
+        outdated = call_at(data, _list_outdated_keys, domain, key_ids)
+        with _explain_database_errors():
+            records = _search_backups(source, identity, domain, outdated) if outdated else {}
+    found = call_at(data, _store_readable_keys, domain, records, outdated)
+    missing = sorted(outdated.keys() - found)
     if as_json:
         print_json({"fetched": sorted(found), "not_found": missing})
     else:
@@ -68,13 +72,46 @@ def fetch_keys(
     if not outdated:
         print_message("nothing to fetch: no such key is missing or rolled back")
     if found:
-        _renew_backups(data)
+        call_at(data, _renew_backups)
     if missing:
         raise NotFoundError(
             f"{source.target} has no usable current record of key {', '.join(missing)}",
-            f"try another target with --from, or give up with {format_command('repository', 'accept-loss', data=data)}",
+            f"try another target with --from, or give up with {format_command('repository', 'accept-loss')}",
         )
     return ExitStatus.DONE
+
+
+def _open_own_target(data: Directory) -> AbstractContextManager[ReplayOptions]:
+    if isinstance(data, Path):
+        return nullcontext(require_own_target(data))
+    return open_target_of_pod(*call_at(data, _describe_own_target))
+
+
+def _describe_own_target(data: Path) -> tuple[str, S3Settings | None, str | None]:
+    own = require_own_target(data)
+    return own.target, own.s3, read_bucket_certificates(own.s3)
+
+
+@contextmanager
+def _explain_database_errors() -> Iterator[None]:
+    try:
+        yield
+    except RepositoryError as error:
+        raise UnreachableError(f"cannot fetch the keys: {error}", "run this command again") from None
+
+
+def _list_outdated_keys(data: Path, domain: str, key_ids: Sequence[KeyId]) -> dict[KeyId, _OutdatedKey]:
+    with _explain_database_errors():
+        return asyncio.run(_find_outdated_keys(data, domain, key_ids))
+
+
+def _store_readable_keys(
+    data: Path, domain: str, records: Mapping[KeyId, WholeKey], outdated: Mapping[KeyId, _OutdatedKey]
+) -> list[KeyId]:
+    with _explain_database_errors():
+        readable = _select_readable(records, data, domain)
+        asyncio.run(_put_back(data, readable, outdated))
+    return list(readable)
 
 
 async def _find_outdated_keys(data: Path, domain: str, key_ids: Sequence[KeyId]) -> dict[KeyId, _OutdatedKey]:
@@ -201,5 +238,5 @@ def _renew_backups(data: Path) -> None:
         print_message(f"next: take a full backup: {advice.format_backup_command(data)}")
         return
     continuous_files.write_policy(data, replace(policy, order=SystemRandomness().generate_bytes(16).hex()))
-    if is_postgresql_url(locate_repository(data)):
+    if is_postgresql_url(locate_repository(data)) and not is_cluster_selected():
         print_message(f"on any other host that takes backups, run {format_command('backup', 'now', data=data)}")

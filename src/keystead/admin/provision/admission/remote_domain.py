@@ -4,7 +4,7 @@ from functools import cached_property
 from pathlib import Path
 from tempfile import mkdtemp
 
-from keystead.admin.domain import documents, host_removal, requests
+from keystead.admin.domain import documents, host_removal
 from keystead.admin.domain.approval import Approval
 from keystead.admin.provision.admission import steps
 from keystead.admin.provision.admission.host_keys import HostKeys
@@ -39,9 +39,7 @@ class RemoteDomain:
 
     def confirm(self, change: DomainChange, question: str) -> None:
         """Show what a change does, and raise ForbiddenError unless the operator agrees."""
-        preview = requests.preview_request(self.documents, requests.build_request(self.documents, change, 0))
-        print_message(preview.summary, *preview.warnings)
-        self.approval.confirm(question)
+        self.approval.confirm_change(self.documents, change, question)
 
     def unblock_removal(self, lost: tuple[bytes, ...]) -> None:
         """Get past a change that waits for these lost modules; raises SignaturesMissingError or OperatorError."""

@@ -1,55 +1,90 @@
-"""``keystead shred finish --via``: the host does the work, and the drop is signed on the operator's computer."""
+"""``keystead shred finish`` with ``--via`` or ``--namespace``: the drop is signed on the operator's computer."""
 
+from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from keystead.admin.cluster.kubectl import Cluster
+from keystead.admin.cluster.mirror import open_mirror
+from keystead.admin.cluster.pod_directory import call_at, open_pod_directory
 from keystead.admin.domain import shred_receipts
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.erasure import command, drop
 from keystead.admin.provision.admission import steps
 from keystead.admin.provision.admission.remote_domain import RemoteDomain
 from keystead.admin.provision.admission.remote_host import RemoteHost
 from keystead.client.output_file import create_output_file
+from keystead.core.domain.change_request import ApprovedRequest
 from keystead.errors import ForbiddenError
+from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.identifiers import is_key_id
+from keystead.persistence.domain.domain_directory import DomainDirectory
+
+_Progress: TypeAlias = tuple[command.RemoteResult, DomainDirectory]
+_Advance: TypeAlias = Callable[[dict[str, bytes], ApprovedRequest | None], _Progress]
+"""Takes the operator's receipts and any approved drop, and goes on up to the next drop."""
 
 
 def finish_erasures(via: RemoteHost, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
     """Take a host's erasures to receipts in ``output``; return WAITING if one is not final. Raises OperatorError."""
     approval.check_files()
-    total = command.FinishReport()
     with TemporaryDirectory() as scratch:
         domain = RemoteDomain(via, approval, Path(scratch))
-        approved = None
-        while True:
-            files = output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}")
-            step = steps.FinishErasures({file.stem: file.read_bytes() for file in files}, approved, wait)
-            result: command.RemoteResult = via.call(step, command.RemoteResult)
+
+        def advance(known: dict[str, bytes], approved: ApprovedRequest | None) -> _Progress:
+            result = via.call(steps.FinishErasures(known, approved, wait), command.RemoteResult)
             domain.refresh()
-            total.receipts = [receipt for receipt in total.receipts if receipt.key not in result.contents]
-            total.receipts += [_save_receipt(domain, receipt, result, output) for receipt in result.report.receipts]
-            total.backups, total.waiting_for = result.report.backups, result.report.waiting_for
-            if result.wanted_drop is None:
-                break
-            # The host has chosen this change, so the operator sees what this computer makes of it.
-            domain.confirm(result.wanted_drop, drop.QUESTION)
-            try:
-                approved = approval.approve(domain.documents, result.wanted_drop)
-            except SignaturesMissingError as missing:
-                missing.print_next_steps()
-                break
+            return result, domain.documents
+
+        return _follow_erasures(advance, via.destination, approval, output, as_json=as_json)
+
+
+def finish_erasures_in_pod(cluster: Cluster, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
+    """Do the same through the coordinator's pod."""
+    approval.check_files()
+    with open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE)) as data, ExitStack() as mirrors:
+
+        def advance(known: dict[str, bytes], approved: ApprovedRequest | None) -> _Progress:
+            result = call_at(data, command.continue_for_remote_operator, known, approved, wait=wait)
+            mirrors.close()
+            return result, read_domain(DomainDocumentLocation(data=mirrors.enter_context(open_mirror(cluster))))
+
+        return _follow_erasures(advance, cluster.namespace, approval, output, as_json=as_json)
+
+
+def _follow_erasures(advance: _Advance, place: str, approval: Approval, output: Path, *, as_json: bool) -> int:
+    total = command.FinishReport()
+    approved = None
+    while True:
+        files = output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}")
+        result, domain = advance({file.stem: file.read_bytes() for file in files}, approved)
+        total.receipts = [receipt for receipt in total.receipts if receipt.key not in result.contents]
+        total.receipts += [_save_receipt(domain, receipt, result, output) for receipt in result.report.receipts]
+        total.backups, total.waiting_for = result.report.backups, result.report.waiting_for
+        if result.wanted_drop is None:
+            break
+        # The host has chosen this change, so the operator sees what this computer makes of it.
+        approval.confirm_change(domain, result.wanted_drop, drop.QUESTION)
+        try:
+            approved = approval.approve(domain, result.wanted_drop)
+        except SignaturesMissingError as missing:
+            missing.print_next_steps()
+            break
     if not as_json:
         command.print_receipts(total)
-    return command.print_outcome(total, via.destination, output, as_json=as_json)
+    return command.print_outcome(total, place, output, as_json=as_json)
 
 
 def _save_receipt(
-    domain: RemoteDomain, receipt: command.WrittenReceipt, result: command.RemoteResult, output: Path
+    domain: DomainDirectory, receipt: command.WrittenReceipt, result: command.RemoteResult, output: Path
 ) -> command.WrittenReceipt:
     # A compromised host must not write elsewhere on the operator's computer, nor replace a complete receipt.
-    history = shred_receipts.index_states_by_hash(domain.documents)
+    history = shred_receipts.index_states_by_hash(domain)
     file = output / f"{receipt.key}{shred_receipts.RECEIPT_SUFFIX}"
     if not is_key_id(receipt.key) or command.has_complete_receipt(file, history):
         raise ForbiddenError(f"the host tried to write {file}", "find out whether it is compromised")

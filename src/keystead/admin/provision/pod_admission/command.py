@@ -139,6 +139,8 @@ def _warn_about_lost_volumes(state: DomainState, keys: plan.PodKeys) -> None:
         print_message(
             "warning: a former module's volume can decrypt the current domain keys",
             "unless it is destroyed, rotate them afterwards: see docs/how-to/rotate-domain-keys.md",
+            "a lost module cannot confirm that, so shredding receipts for the existing keys will stay SHRED_PENDING",
+            "if you still have its volume, stop here: see docs/how-to/kubernetes-operations.md#remove-a-module",
         )
     if pod := plan.find_pod_with_shared_key(state, keys):
         print_message(

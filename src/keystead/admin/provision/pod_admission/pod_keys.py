@@ -45,8 +45,7 @@ class Workloads(msgspec.Struct, frozen=True):
 
 def read_workloads(cluster: Cluster) -> Workloads:
     """Return the services that should have pods; raises OperatorError."""
-    items = msgspec.json.decode(cluster.run("get", "statefulsets,deployments", "--output", "json"))["items"]
-    replicas = {item["metadata"]["name"]: item["spec"]["replicas"] for item in items}
+    replicas = cluster.count_replicas()
     counts = {service: replicas.get(pods.format_host_name(service), 0) for service in SERVICES}
     if not counts[service_names.SECURITY_MODULE]:
         raise NotFoundError(f"the namespace {cluster.namespace} has no modules", "check --namespace and --context")

@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from keystead.admin.backup.pods import keys
+from keystead.admin.backup.pods import keys, objects
 from keystead.admin.backup.pods.recipients import pin_new_volumes
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.host.terminal import ExitStatus
@@ -39,6 +39,18 @@ def test_the_pins_of_authentication_services_alone_choose_no_recipient(pods, sit
     pods.pin("authentication", "authentication-1")
     pin_new_volumes(Cluster("kms"))
     assert keys.read_pin(pods.host.data / "module-1") is None
+
+
+def test_a_secret_that_another_program_made_is_replaced(pods):
+    Cluster("kms").apply([objects.build_writer_secret(keys.WriterSecret())])
+    assert pods.secret.keys.recipients[0].public_key not in str(Cluster("kms").read_object("secret", keys.SECRET_NAME))
+
+
+def test_no_pin_changes_if_the_secret_cannot_be_replaced(pods, site):
+    pods.namespace.put("secret", keys.SECRET_NAME, objects.build_writer_secret(pods.secret) | {"immutable": True})
+    result = pods.namespace.run("backup", "recipient", "replace", "--recovery-key", "new.key", cwd=site.folder)
+    assert "immutable" in result.stderr
+    assert keys.read_pin(pods.host.data / "module-1") == pods.secret.build_pin("module-1")
 
 
 def test_a_mistyped_file_becomes_no_second_recovery_key(pods, site):

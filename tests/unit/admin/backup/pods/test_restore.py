@@ -7,10 +7,12 @@ import pytest
 
 from keystead.admin.backup.pods import keys
 from keystead.backup.state.continuous_files import read_policy
+from keystead.bootstrap.pod.volumes import write_files
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import get_postgresql_server
 from tests.simulators.backup_host import site
 from tests.simulators.backup_pods import TLS_FILES, pods
+from tests.unit.admin.backup.restore.test_single_keys import read_rows, update_index
 
 __all__ = ["pods", "site"]
 pytestmark = pytest.mark.slow
@@ -54,6 +56,33 @@ def test_a_restored_directory_without_one_module_becomes_objects(pods, site):
     assert "the backup lacks module-1" in site.messages
     assert "keystead --namespace kms host admit" in site.messages
     assert "--wait" not in site.messages
+
+
+def test_the_advised_secret_lets_the_writer_trust_the_bucket(pods, site):
+    pods.start()
+    site.restore("--data", "restored")
+    settings = b'access_key_id = "a"\nsecret_access_key = "b"\nregion = "r"\nca_bundle = "trust/s3.crt"\n'
+    (site.folder / "mine.toml").write_bytes(settings)
+    restore(site, create_database(), "restored", "--s3-settings", "mine.toml")
+    assert f"--from-file s3.toml=mine.toml --from-file {site.folder}/trust/s3.crt" in site.messages
+    mounted = pods.root.absolute() / "etc/keystead-bucket"
+    write_files(mounted, {"s3.toml": settings, "s3.crt": b"certificate"})
+    assert pods.writer._build_settings(pods.secret).s3.ca_bundle == str(mounted / "s3.crt")  # noqa: SLF001
+
+
+def test_a_missing_key_is_fetched_through_the_coordinators_pod(pods, site):
+    pods.start()
+    host = pods.host
+    host.call("CreateAlias", host.first_key, AliasName="alias/payroll")
+    host.ship()
+    update_index(host)
+    before = read_rows(host)
+    host.delete_rows(host.first_key)
+    fetch = ("--namespace", "kms", "backup", "fetch", "--recovery-key", "recovery.key")
+    assert site.run_command(*fetch, host.first_key)["fetched"] == [host.first_key]
+    assert read_rows(host) == before
+    site.run_command(*fetch, "unknown", status=ExitStatus.NOT_FOUND)
+    assert "keystead --namespace kms repository losses" in site.messages
 
 
 def test_pods_get_no_path_of_the_operators_computer(pods, site):

@@ -15,6 +15,8 @@ from tests.simulators.modules import ModuleDomain
 
 
 class Host:
+    destination = "host-a"
+
     def __init__(self, folder):
         self.domain, self.disk = ModuleDomain().install_domain_key(), HostDisk(folder)
         self.domain.publish(self.disk, 1)
