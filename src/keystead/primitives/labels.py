@@ -74,7 +74,6 @@ class DomainSeparationLabel(bytes, Enum):
     PROMISE = b"keystead/v1/promise"
     PROOF = b"keystead/v1/proof"
     REGISTER_KEY = b"keystead/v1/register-key"
-    REGISTER_KEY_REQUEST = b"keystead/v1/register-key-request"
     RELEASE = b"keystead/v1/release"
     REPLICATION_MESSAGE = b"keystead/v1/letter"
     ROOT_KEEPING = b"keystead/v1/root-keeping"

@@ -35,7 +35,6 @@ PERMITTED_SENDERS = {
     messages.ChallengeResponse: {Permission.SERVE, Permission.IDENTIFY, Permission.KMIP},
     messages.ClientCertificatesRequest: {Permission.KMIP},
     messages.IdentityRequest: {Permission.IDENTIFY},
-    messages.IdentityStoreKeyRequest: {Permission.VOUCH},
     messages.IdentityStoreSyncRequest: {Permission.VOUCH},
     messages.IdentityStoreUpdateRequest: {Permission.VOUCH},
     messages.KmipRequestBatch: {Permission.KMIP},
@@ -103,8 +102,6 @@ def is_answered(channel, message):
 
 
 def sign_message(kind, sender, key, challenge):
-    if kind is messages.IdentityStoreKeyRequest:
-        return kind(sender.operator.id, RECIPIENT, key.sign_ed25519(Label.REGISTER_KEY_REQUEST, challenge + RECIPIENT))
     if kind is messages.RegistryEncryptionKeysRequest:
         signature = key.sign_ed25519(Label.KEY_STORE_KEYS_REQUEST, challenge + RECIPIENT)
         return kind(sender.key.public_key.ed25519, RECIPIENT, signature)

@@ -205,24 +205,6 @@ class AuthenticationResultBatch(msgspec.Struct, frozen=True, array_like=True, ta
     verdicts: tuple[AuthenticationSuccess | S3AuthorizationSuccess | RequestFailure, ...]
 
 
-class IdentityStoreKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """A request from another authentication service for the key that encrypts the identity store.
-
-    The signature covers the challenge and the recipient key, so an attacker who relays the challenge gets no key.
-    """
-
-    operator: OperatorIdField
-    recipient: Annotated[bytes, msgspec.Meta(min_length=1216, max_length=1216)]
-    """The public HPKE key to encrypt the response to."""
-    signature: Bytes64
-
-
-class IdentityStoreKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """The identity store's encryption key, encrypted to the request's recipient key."""
-
-    sealed: bytes
-
-
 class IdentityStoreUpdateRequest(msgspec.Struct, frozen=True, array_like=True, tag=8, kw_only=True):
     """A request from another authentication service for a newer identity store than its own."""
 
@@ -357,7 +339,6 @@ class ClientCertificatesResponse(msgspec.Struct, frozen=True, array_like=True, t
 ToService = (
     ChallengeResponse
     | AuthenticationBatch
-    | IdentityStoreKeyRequest
     | S3RequestBatch
     | KmipRequestBatch
     | IdentityStoreUpdateRequest
@@ -368,7 +349,7 @@ ToService = (
     | ClientCertificatesRequest
 )
 ToFrontEnd = Challenge | AuthenticationResultBatch
-ToOtherService = Challenge | IdentityStoreKeyResponse | IdentityStoreResponse
+ToOtherService = Challenge | IdentityStoreResponse
 ToStorageService = Challenge | ResealBucketRecordsResponse
 ToKeyStoreService = Challenge | RegistryEncryptionKeysResponse
 ToIdentityService = Challenge | IdentityResponse

@@ -57,23 +57,6 @@ class IdentityStorePeerHandler:
         self._key = key
         self._key_stores = frozenset(key_stores)
 
-    def respond_with_store_key(
-        self, request: authentication.IdentityStoreKeyRequest, challenge: bytes
-    ) -> authentication.IdentityStoreKeyResponse:
-        """Send the identity store's key to a peer that runs version 0.2, while the store has the legacy format.
-
-        Raises SessionError, SignatureError, or NotPermitted once the store has a newer format.
-        """
-        signed = challenge + request.recipient
-        self._authenticate_peer(request.operator, DomainSeparationLabel.REGISTER_KEY_REQUEST, signed, request.signature)
-        file = self._store.file
-        if file.has_key_id_in_header(file.ciphertext):
-            raise NotPermitted("the requester runs Keystead 0.2, which cannot read the identity store's current format")
-        key = file.key
-        return authentication.IdentityStoreKeyResponse(
-            encrypt_to_public_key(request.recipient, DomainSeparationLabel.REGISTER_KEY.value, key.view)
-        )
-
     def respond_with_store(
         self, request: authentication.IdentityStoreUpdateRequest, challenge: bytes
     ) -> authentication.IdentityStoreResponse:
@@ -85,10 +68,7 @@ class IdentityStorePeerHandler:
 
         This method reads the whole file, so call it on a worker thread.
         """
-        signed = request.encode_signed_content(challenge)
-        self._authenticate_peer(
-            request.operator, DomainSeparationLabel.NEWEST_REGISTER_REQUEST, signed, request.signature
-        )
+        self._authenticate_peer(request, challenge)
         sealed, current = self._store.file.read_ciphertext_and_key()
         sealed_store = key = b""
         if sealed is not None and self._may_requester_be_outdated(sealed, request):
@@ -132,15 +112,14 @@ class IdentityStorePeerHandler:
             return compute_fingerprint(sealed) != request.fingerprint
         return self._store.file.parse_generation_number(sealed) > request.generation
 
-    def _authenticate_peer(
-        self, requester: OperatorId, label: DomainSeparationLabel, signed: bytes, signature: bytes
-    ) -> None:
-        operator = self._state().find_operator(requester)
+    def _authenticate_peer(self, request: authentication.IdentityStoreUpdateRequest, challenge: bytes) -> None:
+        operator = self._state().find_operator(request.operator)
         if operator is None:
             raise UnknownOperator("the requester's signing key is not registered in the domain")
         if Permission.VOUCH not in operator.permissions:
             raise NotPermitted("the requester is not an authentication service")
-        verify_ed25519(operator.public_key.ed25519, label, signed, signature)
+        label = DomainSeparationLabel.NEWEST_REGISTER_REQUEST
+        verify_ed25519(operator.public_key.ed25519, label, request.encode_signed_content(challenge), request.signature)
 
     def _require_trusted_requester(self, requester: OperatorId, sealed: bytes) -> None:
         """Raise NotPermitted unless the identity store lists the requester among the services that may have its key.

@@ -160,23 +160,12 @@ class ClientConnection(ChannelHandler):
             self._start_task(self._send_certificates(channel))
         elif isinstance(decoded, authentication.IdentityStoreUpdateRequest):
             self._start_task(self._send_identity_store(decoded, channel))
-        else:
-            channel.send(authentication.encode(self._respond_with_keys(decoded)))
+        else:  # the request carries its own signature, so the client need not authenticate first
+            channel.send(authentication.encode(self._handover.respond_with_registry_keys(decoded, self._nonce)))
 
     def on_channel_close(self) -> None:
         """Forget the closed connection, so that no more responses are sent on it."""
         self._channel = None
-
-    def _respond_with_keys(
-        self, request: authentication.IdentityStoreKeyRequest | authentication.RegistryEncryptionKeysRequest
-    ) -> authentication.IdentityStoreKeyResponse | authentication.RegistryEncryptionKeysResponse:
-        """Respond to another service's request for encryption keys.
-
-        The request carries its own signature, so the client need not authenticate first.
-        """
-        if isinstance(request, authentication.IdentityStoreKeyRequest):
-            return self._handover.respond_with_store_key(request, self._nonce)
-        return self._handover.respond_with_registry_keys(request, self._nonce)
 
     async def _send_identity_store(self, request: authentication.IdentityStoreUpdateRequest, channel: Channel) -> None:
         try:

@@ -56,8 +56,8 @@ class IdentityStoreClient:
         """Return the other host's identity store if it is newer than ``generation`` or has a different fingerprint.
 
         ``known_key_id`` is the ID of the key that encrypts this host's identity store. Raises PeerUnavailable if the
-        other host's service does not respond, for example because it runs version 0.2 or does not know this host's
-        service yet. Raises Refusal if the response is invalid.
+        other host's service does not respond, for example because it does not know this host's service yet. Raises
+        Refusal if the response is invalid.
         """
         nonce = self._randomness.generate_bytes(authentication.CHALLENGE_BYTES)
         try:

@@ -3,7 +3,6 @@
 import asyncio
 
 import pytest
-from msgspec import msgpack
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
@@ -123,54 +122,6 @@ def test_a_relay_cannot_change_or_replay_a_response():
         assert joining.is_refused()
 
 
-def test_a_version_0_2_service_gets_the_key_of_a_store_that_it_can_read():
-    """Until the register has keys of its own."""
-    joining = JoinScenario()
-    host = joining.first
-    host.disk.remove("credentials.sealed")
-    joining.database.row = None
-    SealedFile(host.disk, "credentials", DomainSeparationLabel.CREDENTIALS, SEEDED_RANDOMNESS).save(msgpack.encode(()))
-    host.start()
-    assert asyncio.run(_request_key_as_version_0_2(joining)) == bytes(host.credentials.file.key.view)
-    host.credentials.replace_keys((), 1)
-    assert asyncio.run(_request_key_as_version_0_2(joining)) is None
-
-
-async def _request_key_as_version_0_2(joining):
-    """Return the key that a service of version 0.2 gets, or None."""
-    received: list[bytes] = []
-
-    class Asking:
-        """Its connection."""
-
-        def on_channel_open(self, channel):
-            """Wait for the challenge."""
-
-        def on_channel_message(self, message):
-            """Take a message."""
-            received.append(message)
-
-        def on_channel_close(self):
-            """Get nothing."""
-
-    recipient, identity = RecipientKey.generate(SEEDED_RANDOMNESS), joining.second.identity
-    channel = await joining.wire.connect("a", Asking())
-    challenge = authentication.decode_message_from_other_host(received.pop())
-    signature = identity.key.sign_ed25519(
-        DomainSeparationLabel.REGISTER_KEY_REQUEST, challenge.nonce + recipient.public_key
-    )
-    channel.send(
-        authentication.encode(
-            authentication.IdentityStoreKeyRequest(identity.operator, recipient.public_key, signature)
-        )
-    )
-    if not received:
-        return None
-    answer = authentication.decode_message_from_other_host(received.pop())
-    with recipient.open(DomainSeparationLabel.REGISTER_KEY.value, answer.sealed) as key:
-        return bytes(key.view)
-
-
 def make_handler(host):
     trusted = [host.key_stores.public_key.ed25519]
     return IdentityStorePeerHandler(
@@ -178,12 +129,16 @@ def make_handler(host):
     )
 
 
-def test_a_front_end_cannot_ask_for_the_key_as_version_0_2_did():
+def test_a_front_end_cannot_ask_for_the_identity_store():
     recipient = RecipientKey.generate(SEEDED_RANDOMNESS).public_key
-    signature = FRONT_END.key.sign_ed25519(DomainSeparationLabel.REGISTER_KEY_REQUEST, b"challenge" + recipient)
-    request = authentication.IdentityStoreKeyRequest(FRONT_END.operator.id, recipient, signature)
+    unsigned = authentication.IdentityStoreUpdateRequest(
+        operator=FRONT_END.operator.id, nonce=bytes(32), recipient=recipient, generation=0, key_id=b""
+    )
+    content = unsigned.encode_signed_content(b"challenge")
+    signature = FRONT_END.key.sign_ed25519(DomainSeparationLabel.NEWEST_REGISTER_REQUEST, content)
+    request = replace(unsigned, signature=signature)
     with pytest.raises(NotPermitted, match="not an authentication service"):
-        make_handler(JoinScenario().first).respond_with_store_key(request, b"challenge")
+        make_handler(JoinScenario().first).respond_with_store(request, b"challenge")
 
 
 @pytest.mark.parametrize(
