@@ -16,8 +16,7 @@ async def reencrypt_bucket_records(
 ) -> authentication.ResealBucketRecordsResponse:
     """Have the authentication service re-encrypt the storage service's records; raises PeerUnavailable.
 
-    See ``ResealBucketRecordsRequest``. Each call uses a new connection, because a service of version 0.2 does not
-    know this request and closes the connection.
+    See ``ResealBucketRecordsRequest``. Each call uses a new connection.
     """
     connection = AuthenticationConnection(authentication.decode_message_to_storage_service)
     try:

@@ -99,11 +99,6 @@ class BucketHandler:
         bucket, configuration = request.parsed.target.bucket, parse_bucket_configuration(body)
         check_new_bucket_name(bucket)
         decision = request.decision.request
-        # An authentication service of version 0.2.0 ignores the region and the tags.
-        if configuration != CreateBucketConfiguration() and not decision.content:
-            raise ServiceError(
-                _UNAVAILABLE_CODE, "Setting a bucket's region or tags needs a newer authentication service."
-            )
         _check_tag_count(self._store.product, len(configuration.tags))
         if decision.record:
             await self._reserve_name(bucket, decision.record)

@@ -118,14 +118,8 @@ class ObjectHandler(ObjectHandlerBase):
 
         Their sizes are encrypted, so this needs the data key.
         """
-        keys = await self._key_provider.decrypt_data_keys(request, stored_object.data_keys)
-        if not keys:  # an authentication service of version 0.2.0 grants none
-            raise ServiceError(
-                "NotImplemented",
-                "Part sizes are unavailable until Keystead's authentication service is upgraded. "
-                "Until then, use GetObject with partNumber.",
-            )
-        with keys[0] as key:
+        (key,) = await self._key_provider.decrypt_data_keys(request, stored_object.data_keys)
+        with key:
             return await self._read_parts(stored_object, key)
 
     async def _read_parts(self, stored_object: StoredObject, key: Secret) -> Sequence[layout.Part]:

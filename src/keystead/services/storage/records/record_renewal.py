@@ -33,7 +33,7 @@ class BucketRecordReencryptor:
             try:
                 await self.poll()
             except PeerUnavailable:
-                pass  # a service of version 0.2 never rotates its key
+                pass  # the next poll tries again
             except ServiceError as error:
                 report(str(error))
             await asyncio.sleep(KEY_ROTATION_POLL_SECONDS)

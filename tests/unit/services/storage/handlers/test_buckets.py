@@ -156,14 +156,6 @@ def test_a_bucket_has_the_tags_of_its_request():
     assert parse_tagging_document(store.bodies["tagging"]) == {"team": "red"}
 
 
-def test_tags_need_an_authentication_service_that_authorizes_them():
-    """One of version 0.2.0 looks at no body, and says nothing of where the bucket is."""
-    store = Store(HEAD=(404, b""))
-    with pytest.raises(ServiceError, match="ServiceUnavailable"):
-        create(store, allow(b"sealed", region=""), CONFIGURATION_WITH_TAGS)
-    assert not store.asked
-
-
 def test_a_store_in_another_region_gets_a_location_constraint():
     """Amazon S3 makes none otherwise."""
     store = Store("eu-central-1")

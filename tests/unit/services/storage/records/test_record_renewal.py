@@ -176,8 +176,7 @@ def test_a_concurrent_change_by_a_client_is_not_overwritten():
     assert decrypt_bucket_record(installation.store.objects[NAMES[70]], NAMES[70], installation.keys).created == 2
 
 
-def test_an_authentication_service_of_version_0_2_is_left_alone():
-    """It closes the connection, and its key is never replaced."""
+def test_nothing_is_written_while_the_authentication_service_is_unavailable():
     installation = Installation()
 
     async def run():
