@@ -134,10 +134,7 @@ class KmipObjectStore:
         # Key IDs are looked up first, so the new object would be unreachable.
         if await self.find_by_id(caller, imported_id) is not None:
             raise ServiceError("AlreadyExistsException", "The client has an object with this ID already.")
-        (created,) = await self.create(caller, [msgspec.structs.replace(new, imported_id=imported_id)])
-        if created.imported_id is None:  # a module of the previous version has ignored it
-            await self.destroy(caller, created.key_id)
-            raise ServiceError("UnsupportedOperationException", "Finish the upgrade first: keystead upgrade finish")
+        await self.create(caller, [msgspec.structs.replace(new, imported_id=imported_id)])
 
     async def get(self, caller: KmipCaller, identifier: str) -> KmipObject:
         """Return the object with this key ID or imported ID, with its value."""
