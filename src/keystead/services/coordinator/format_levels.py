@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Protocol
 from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, get_required_format_level
 from keystead.core.domain.domain_token import BODY_CODEC, CODEC
 from keystead.core.domain.state import DomainState, MemberRole
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_SUPPORTED_FORMAT_LEVEL
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Disk
 from keystead.core.protocols import coordination
 from keystead.core.protocols.module_session.messages import (
@@ -22,7 +22,7 @@ from keystead.core.protocols.module_session.messages import (
     SupportedFormatLevelsResponse,
     UseFormatLevel,
 )
-from keystead.errors import FormatError, NeedsHigherLevel, PeerUnavailable, ProcessesTooOld, Refusal, RepositoryError
+from keystead.errors import NeedsHigherLevel, PeerUnavailable, ProcessesTooOld, Refusal, RepositoryError
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.coordinator.installation.coordinator import EventLogger
@@ -195,21 +195,13 @@ class DataFormatUpgrader:
 
     async def _send_format_level_to_module(self, module: ConnectedModule, level: int) -> None:
         greeting = module.greeting
-        if (
-            greeting is None
-            or self._get_format_level_of_module(greeting.module, greeting.incarnation) == MIN_SUPPORTED_FORMAT_LEVEL
-        ):
-            return  # a module that supports only the oldest level would close the connection on this message
+        if greeting is None:
+            return
         try:
             response = await module.send_admin_request(UseFormatLevel(level))
-        except FormatError:
-            self._supported_levels[greeting.module] = _SupportedLevels(
-                greeting.incarnation, MIN_SUPPORTED_FORMAT_LEVEL, {}
-            )
         except (PeerUnavailable, Refusal):
             return
-        else:
-            if isinstance(response, SupportedFormatLevelsResponse):
-                self._supported_levels[greeting.module] = _SupportedLevels(
-                    greeting.incarnation, response.newest, response.clients
-                )
+        if isinstance(response, SupportedFormatLevelsResponse):
+            self._supported_levels[greeting.module] = _SupportedLevels(
+                greeting.incarnation, response.newest, response.clients
+            )

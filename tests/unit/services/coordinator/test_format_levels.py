@@ -23,6 +23,7 @@ from keystead.errors import FormatError, FormatLevelError, NeedsHigherLevel, Pro
 from keystead.primitives.openssh import dearmor
 from keystead.services.coordinator.format_levels import DataFormatUpgrader
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
+from keystead.services.security_module import control
 from keystead.services.security_module.server import ModuleHandler
 from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.modules.connected_modules import ModuleClients
@@ -32,14 +33,13 @@ from tests.simulators.simulated_host import SeededRandomness, SimProcess
 
 
 class EarlierModule(ModuleHandler):
-    """A module of version 0.1.0, to which the question for its level is no valid message."""
+    """A module of the last release."""
 
     def on_channel_message(self, message: Buffer) -> None:
-        """Handle the message as that version does."""
-        asked = message[0] == messages.CONTROL_MESSAGE_TYPE and isinstance(
-            messages.decode_call(message).request, messages.UseFormatLevel
-        )
-        super().on_channel_message(message[:2] if asked else message)
+        """Handle the message with the newest level of that release."""
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(control, "MAX_SUPPORTED_FORMAT_LEVEL", MAX_SUPPORTED_FORMAT_LEVEL - 1)
+            super().on_channel_message(message)
 
 
 class StoredLevel:
@@ -113,14 +113,11 @@ def test_an_older_module_prevents_raising_the_level() -> None:
 
     async def scenario(upgrade: UpgradeScenario) -> None:
         await upgrade.replace_module(1, EarlierModule)
-        await upgrade.levels.read_status()
-        await upgrade.wait_until_connected()  # it closed the connection
         told = await upgrade.levels.read_status()
         assert [(one.name, one.newest) for one in told.modules] == [
             ("module-1", MAX_SUPPORTED_FORMAT_LEVEL),
-            ("module-2", 1),
+            ("module-2", MAX_SUPPORTED_FORMAT_LEVEL - 1),
         ]
-        assert upgrade.modules.current[1].greeting is not None, "it is asked only once"
         with pytest.raises(ProcessesTooOld, match="module-2"):
             await upgrade.raise_level()
         assert upgrade.stored.now == 1

@@ -308,10 +308,7 @@ class FindDestruction(msgspec.Struct, frozen=True, array_like=True, tag=54):
 
 
 class UseFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=60):
-    """Notifies the module of the current format level. Response: SupportedFormatLevelsResponse.
-
-    Modules of version 0.1.0 reject it and close the connection.
-    """
+    """Notifies the module of the current format level. Response: SupportedFormatLevelsResponse."""
 
     level: Level
 
