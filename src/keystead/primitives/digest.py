@@ -3,7 +3,6 @@
 import base64
 import hashlib
 import hmac
-from typing import Final
 
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.hashes import SHA256
@@ -13,8 +12,6 @@ from keystead.errors import SignatureError
 from keystead.primitives.customer_algorithms import get_hash_algorithm
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Buffer
-
-SHA256_BYTES: Final = 32
 
 
 def sha256(first: Buffer = b"", *others: Buffer) -> bytes:

@@ -88,11 +88,9 @@ def exchange_with_coordinator(data: Path, order: coordination.SignedRotationComm
     return _call_coordinator(send_rotation_command(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE), order))
 
 
-def send_rotation_action(operator: OperatorKey, action: RotationAction, limit: int = 0) -> RotationStatus:
+def send_rotation_action(operator: OperatorKey, action: RotationAction) -> RotationStatus:
     """Sign and send a command to the coordinator of the working directory; raises OperatorError."""
-    order = sign_rotation_command(
-        read_rotation_status(), action, derive_operator_id(operator.public_key), operator, limit
-    )
+    order = sign_rotation_command(read_rotation_status(), action, derive_operator_id(operator.public_key), operator)
     return _call_coordinator(send_rotation_command(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE), order))
 
 

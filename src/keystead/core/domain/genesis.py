@@ -66,7 +66,6 @@ def encode_body(
     members: Iterable[Member],
     operators: Iterable[Operator],
     rules: QuorumRules,
-    parameters: DomainSettings = DEFAULT_DOMAIN_SETTINGS,
 ) -> bytes:
     """Encode the content of a domain's founding document (genesis) for signing.
 
@@ -74,7 +73,7 @@ def encode_body(
     """
     listed = tuple(sorted(operators, key=lambda operator: operator.id))
     in_order = tuple(sorted(members, key=lambda member: member.id))
-    body = GenesisDocumentBody(nonce, created, in_order, listed, rules, parameters)
+    body = GenesisDocumentBody(nonce, created, in_order, listed, rules, DEFAULT_DOMAIN_SETTINGS)
     _validate_body(body)
     return BODY_CODEC.encode(body)
 

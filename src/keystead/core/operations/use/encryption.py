@@ -1,7 +1,6 @@
 """Encrypt, Decrypt and ReEncrypt."""
 
 from collections.abc import Callable, Mapping
-from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -42,8 +41,6 @@ from keystead.core.tokens.ciphertext_blob import (
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.secret import wipe
-
-DRY_RUN_MODIFIER_IGNORE_CIPHERTEXT: Final = "IGNORE_CIPHERTEXT"
 
 
 class DecryptionParameters(msgspec.Struct, frozen=True, gc=False):
