@@ -138,12 +138,8 @@ async def _serve_probes(
     )
     server = HttpServer(application, HostClock(), limits=_PROBE_LIMITS)
     listener = bind_listener(configuration.host, configuration.probe_port, "choose another probe_port")
-    serving = asyncio.create_task(server.serve(listener))
-    try:
+    async with server.serve_in_background(listener):
         yield
-    finally:
-        server.stop()
-        await serving
 
 
 async def _summarize_settings(directory: Path) -> MonitoringReport:

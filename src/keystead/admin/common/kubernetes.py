@@ -156,16 +156,11 @@ def build_objects_of_added_service(
     host = pods.format_host_name(service)
     secrets = {host: service_files, f"{host}{LINK_SERVICE_SECRET_SUFFIX}": link_files}
     return [
-        *(build_secret_with_files(secret, files) for secret, files in secrets.items()),
+        *(build_secret_from_files(secret, files) for secret, files in secrets.items()),
         build_tls_secret(TLS_SERVER_SECRET_NAME.format(service=service), certificate),
         # Last, because a repeated command takes the service's configuration as the sign that its Secrets exist.
         _build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts),
     ]
-
-
-def build_secret_with_files(secret: str, files: Mapping[str, bytes]) -> dict[str, Any]:
-    """Return a Secret of the installation."""
-    return _build_secret(secret, {name: _encode_base64(content) for name, content in files.items()})
 
 
 def build_tls_secret(name: str, certificate: tuple[bytes, bytes]) -> dict[str, Any]:

@@ -45,12 +45,8 @@ async def serve_metrics(
             f"cannot serve metrics at port {port}: {error.strerror}", "choose another metrics port"
         ) from None
     server = HttpServer(_MetricsApplication(read), clock, limits=_HTTP_LIMITS)
-    serving = asyncio.create_task(server.serve(listener))
-    try:
+    async with server.serve_in_background(listener):
         yield
-    finally:
-        server.stop()
-        await serving
 
 
 class _MetricsApplication(Collector):

@@ -7,7 +7,8 @@ the connection, so that no following data can be mistaken for a request.
 import asyncio
 import socket
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager
 from heapq import nsmallest
 from math import inf
 from ssl import SSLContext
@@ -408,6 +409,16 @@ class HttpServer:
         yield metrics.HTTP_CONNECTIONS_METRIC.sample(len(self._shared.connections))
         for reason, count in self._shared.rejections.items():
             yield metrics.HTTP_REJECTIONS_METRIC.sample(count, reason.name.lower())
+
+    @asynccontextmanager
+    async def serve_in_background(self, listener: socket.socket) -> AsyncIterator[None]:
+        """Serve clients while the context is active."""
+        serving = asyncio.create_task(self.serve(listener))
+        try:
+            yield
+        finally:
+            self.stop()
+            await serving
 
     async def serve(self, listener: socket.socket, proxies: TrustedProxies | None = None) -> None:
         """Serve clients on a listening socket until the server is stopped, then close the socket."""

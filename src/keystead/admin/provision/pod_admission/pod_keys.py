@@ -107,7 +107,7 @@ def _ensure_key(cluster: Cluster, secret: str, other_files: Mapping[str, bytes])
     files = cluster.read_object("secret", secret)
     if files is None:
         files = {**generate_key_files(secret), **other_files}
-        _create_secret(cluster, kubernetes.build_secret_with_files(secret, files))
+        _create_secret(cluster, kubernetes.build_secret_from_files(secret, files))
     return files.get(_PUBLIC_KEY_FILE, b"")
 
 

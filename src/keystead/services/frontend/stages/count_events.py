@@ -1,6 +1,6 @@
 """Completes CountEvents: sends the query that a module has signed to the event readers, and adds up their counts."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
@@ -9,9 +9,7 @@ from msgspec.structs import replace
 
 from keystead.core.audit.event_counts import ValidatedEventCounts, rank_names_by_event_count, validate_event_counts
 from keystead.core.audit.event_pages import select_one_result_per_module
-from keystead.core.domain.state import DomainState
 from keystead.core.operations.access.events import EventAuthorizationResponse
-from keystead.core.ports import Clock
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.event_counts import (
@@ -25,8 +23,7 @@ from keystead.core.protocols.signed import get_active_member_keys
 from keystead.errors import Refusal
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.execution import ExecutedRequest
-from keystead.services.frontend.stages.lookup_events import DomainStateSource, describe_gaps_in_audit_results
-from keystead.transport.clients.event_reader_client import EventReaderClient
+from keystead.services.frontend.stages.lookup_events import EventStage, describe_gaps_in_audit_results
 from keystead.transport.replies import ensure_task
 
 _MS_PER_SECOND: Final = 1_000
@@ -34,23 +31,8 @@ _MAX_ENTRIES_PER_TOP_LIST: Final = 10
 _permit_decoder: Final = msgspec.json.Decoder(EventAuthorizationResponse)
 
 
-class CountEventsStage:
-    """Counts events in one region. Owned by the event loop."""
-
-    def __init__(
-        self,
-        readers: EventReaderClient,
-        domain: DomainStateSource,
-        clock: Clock,
-        report: Callable[[str], object],
-        find_last_departure: Callable[[DomainState, int], int] = lambda _state, _now: 0,
-    ) -> None:
-        """The arguments are the same as for LookupEventsStage."""
-        self._readers = readers
-        self._domain = domain
-        self._clock = clock
-        self._report = report
-        self._find_last_departure = find_last_departure
+class CountEventsStage(EventStage):
+    """Counts events in one region."""
 
     async def complete(self, _admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
         """Build the CountEvents response, if a security module has authorized the request.

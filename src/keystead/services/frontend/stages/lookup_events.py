@@ -53,8 +53,8 @@ class DomainStateSource(Protocol):
         """The newest domain state."""
 
 
-class LookupEventsStage:
-    """Looks up events in one region. Owned by the event loop."""
+class EventStage:
+    """A stage that asks the event readers of one region. Owned by the event loop."""
 
     def __init__(
         self,
@@ -70,6 +70,10 @@ class LookupEventsStage:
         self._clock = clock
         self._report = report
         self._find_last_departure = find_last_departure
+
+
+class LookupEventsStage(EventStage):
+    """Looks up events in one region."""
 
     async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
         """Build the LookupEvents response, if a security module has authorized the request.
