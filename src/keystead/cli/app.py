@@ -272,6 +272,19 @@ HELP_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
     "About this program": ("help", "version"),
 }
 """The headings of ``keystead --help`` with their commands, in order."""
+HELP_PANELS_BY_GROUP: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
+    "backup": {
+        "Automatic backups (recommended)": ("setup", "drill", "now", "list", "fetch", "recipient"),
+        "For single files": ("keygen", "verify", "continuous"),
+    },
+    "host": {
+        "Add and remove hosts": ("grow", "add", "fingerprints", "remove", "admit"),
+        "Change this host": ("add-service", "endpoint", "trust", "cores", "password"),
+        "Prepare for production": ("remove-operator-key", "declare-encryption"),
+        "While most hosts are down": ("emergency",),
+        "Add hosts without SSH": ("invite", "accept", "settings"),
+    },
+}
 
 
 def build_cli(first_argument: str | None = None) -> TyperGroup:
@@ -283,14 +296,16 @@ def build_cli(first_argument: str | None = None) -> TyperGroup:
     if first_argument not in commands.commands:
         matching_groups = [group for group in COMMAND_GROUPS if group.app.info.name == first_argument]
         for group in matching_groups or COMMAND_GROUPS:
-            commands.add_command(typer.main.get_group(group.app))
-    _arrange_help(commands)
+            subcommands = typer.main.get_group(group.app)
+            _arrange_help(subcommands, HELP_PANELS_BY_GROUP.get(group.app.info.name, {}))
+            commands.add_command(subcommands)
+    _arrange_help(commands, HELP_PANELS)
     return commands
 
 
-def _arrange_help(root: TyperGroup) -> None:
-    """Sort the commands into ``HELP_PANELS``."""
-    for panel, names in HELP_PANELS.items():
+def _arrange_help(root: TyperGroup, panels: Mapping[str, tuple[str, ...]]) -> None:
+    """Sort the commands under their headings."""
+    for panel, names in panels.items():
         for name in filter(root.commands.__contains__, names):
             command = cast("TyperCommand | TyperGroup", root.commands.pop(name))
             command.rich_help_panel = panel

@@ -41,7 +41,13 @@ BackupChoiceOption = Annotated[
     ),
 ]
 
-app = typer.Typer(name="backup", help="Back up the whole installation while it is running.")
+app = typer.Typer(
+    name="backup",
+    help="Back up the whole installation while it is running.\n\n"
+    "Start with 'keystead backup setup --to TARGET --recovery-key recovery.key', "
+    "whose backups are automatic, encrypted and tested. "
+    "Without a command, the options below write a single file, which is unencrypted by default.",
+)
 
 recipient_app = typer.Typer(
     name="recipient", help="Change the recovery keys that open new backups.", no_args_is_help=True

@@ -10,7 +10,7 @@ import pytest
 from typer.core import TyperArgument, TyperGroup, TyperOption
 
 from keystead import __version__
-from keystead.cli.app import HELP_PANELS, build_cli, run_cli
+from keystead.cli.app import HELP_PANELS, HELP_PANELS_BY_GROUP, build_cli, run_cli
 from keystead.errors import OperatorError
 from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES, ExitStatus
 from keystead.transport.modules import module_client
@@ -255,6 +255,18 @@ def test_the_help_lists_each_command_under_the_people_who_need_it(capsys: pytest
     positions = [printed.index(heading) for heading in HELP_PANELS]
     assert positions == sorted(positions)
     assert positions[0] < printed.index(" encrypt ") < positions[1]
+
+
+def test_the_help_for_backups_begins_with_the_recommended_way(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_cli(["backup", "--help"]) == ExitStatus.DONE
+    assert "keystead backup setup" in capsys.readouterr().out.partition("Options")[0]
+
+
+@pytest.mark.parametrize("group", HELP_PANELS_BY_GROUP)
+def test_the_help_of_a_large_group_has_a_heading_for_each_command(group: str) -> None:
+    commands = build_cli().commands[group].commands
+    shown = [(command.rich_help_panel, name) for name, command in commands.items() if not command.hidden]
+    assert shown == [(panel, name) for panel, names in HELP_PANELS_BY_GROUP[group].items() for name in names]
 
 
 @pytest.mark.parametrize("words", [[], ["key"], ["key", "create"], ["up"]], ids=" ".join)
