@@ -1,0 +1,191 @@
+"""Follows the manual's procedures for emergencies that work with ``keystead up``."""
+
+import re
+import shlex
+import shutil
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from tests.acceptance.guides.transcripts import read_transcript_steps, run_in_one_shell
+from tests.acceptance.probes import wait_until
+from tests.acceptance.service import REPOSITORY, only_sqlite, running_keystead
+from tests.hosts import pages
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), only_sqlite("the procedures replace the database file")]
+LAST_RELEASE = max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz"))
+LOST_CHANGES_PAGE = "recover-lost-changes.md"
+SET_UP_BACKUPS = "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key"
+
+
+class Operator:
+    """Types commands in one directory, with this version or the last release."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._old_program = folder / "bin" / "keystead"
+        self._running = ExitStack()
+
+    def type(self, *commands: str) -> str:
+        """Run each command, agree to its question, and return the output. ``keystead up`` keeps running."""
+        lines = []
+        for command in commands:
+            if command.startswith("keystead up "):
+                start = self._run_last_release if self._old_program.exists() else running_keystead
+                self._running.enter_context(start(self.folder / command.removeprefix("keystead up --data ")))
+            else:
+                agreed = re.sub("confirm-clock|accept-loss", r"\g<0> --yes", command)
+                lines += run_in_one_shell([agreed], self.folder)[0]
+        return "\n".join(lines)
+
+    def start(self) -> None:
+        self.type("keystead up --data keystead-data")
+
+    def stop(self) -> None:
+        self._running.close()
+
+    def install_last_release(self) -> None:
+        shutil.unpack_archive(LAST_RELEASE, self.folder / "release")
+        command = shlex.join(["env", f"PYTHONPATH={self.folder / 'release'}", sys.executable, "-m", "keystead"])
+        self._old_program.parent.mkdir(exist_ok=True)
+        self._old_program.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+        self._old_program.chmod(0o700)
+
+    def upgrade(self) -> None:
+        self.stop()
+        self._old_program.unlink()
+        self.start()
+
+    def encrypt(self) -> None:
+        encrypt = "echo salaries | keystead encrypt --key payroll --output sealed"
+        self.type(f'eval "$(keystead env)" && keystead key create payroll && {encrypt}')
+
+    def require_decrypted(self, data: str) -> None:
+        assert self.type(f'eval "$(keystead env --data {data})" && keystead decrypt sealed') == "salaries"
+
+    @contextmanager
+    def _run_last_release(self, data: Path) -> Iterator[None]:
+        command = [self._old_program, "up", "--data", data, "--port", "0", "--cores", "2"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            try:
+                assert any("is ready" in line for line in process.stdout)
+                yield
+            finally:
+                process.terminate()
+                process.communicate()
+
+
+@pytest.fixture
+def operator(tmp_path: Path) -> Iterator[Operator]:
+    operator = Operator(tmp_path)
+    yield operator
+    operator.stop()
+
+
+def lose_data_directory(operator: Operator) -> None:
+    operator.type(SET_UP_BACKUPS)
+    operator.encrypt()
+    operator.stop()
+    shutil.rmtree(operator.folder / "keystead-data")
+
+
+def copy_database(source: Path, target: Path) -> None:
+    with closing(sqlite3.connect(source)) as reader, closing(sqlite3.connect(target)) as writer:
+        reader.backup(writer)
+
+
+def test_a_data_directory_is_restored(operator: Operator) -> None:
+    operator.start()
+    lose_data_directory(operator)
+    printed = operator.type(*pages.read_commands("restore.md", "Restore a data directory"))
+    assert "proved: " in printed
+    assert "check passed" in printed
+    operator.require_decrypted("restored")
+
+
+def test_a_data_directory_is_recovered_with_a_renewed_recovery_member(operator: Operator) -> None:
+    operator.start()
+    for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"):
+        operator.type(command.removeprefix(".venv/bin/"))
+    lose_data_directory(operator)
+    printed = operator.type(*pages.read_commands("disaster-recovery.md", "Recover a data directory"))
+    assert "continues with module-3, module-4" in printed
+    assert "check passed" in printed
+    operator.require_decrypted("restored")
+
+
+def test_lost_changes_are_recovered_and_the_recovery_is_undone(operator: Operator, tmp_path: Path) -> None:
+    database = tmp_path / "keystead-data" / "repository.sqlite"
+    operator.start()
+    operator.type(SET_UP_BACKUPS)
+    copy_database(database, tmp_path / "snapshot")
+    operator.encrypt()
+    operator.stop()
+    copy_database(tmp_path / "snapshot", database)
+    operator.start()
+    wait_until(lambda: "gone back in time" in operator.type("keystead repository losses"))
+    printed = operator.type(*pages.read_commands(LOST_CHANGES_PAGE, "Recover the changes"))
+    assert "no changes are missing\ncheck passed" in printed
+    operator.require_decrypted("keystead-data")
+
+    operator.stop()
+    operator.type("\n".join(pages.read_commands(LOST_CHANGES_PAGE, "Undo a recovery")).replace("NUMBER", "*"))
+    operator.start()
+    assert "check passed" in operator.type(
+        *pages.read_commands(LOST_CHANGES_PAGE, "If changes cannot be recovered")[2:]
+    )
+    assert "payroll" not in operator.type('eval "$(keystead env)" && keystead key list')
+
+
+def test_a_key_whose_rows_were_deleted_is_fetched(operator: Operator, tmp_path: Path) -> None:
+    operator.start()
+    operator.encrypt()
+    operator.type(SET_UP_BACKUPS)
+    operator.stop()
+    with closing(sqlite3.connect(tmp_path / "keystead-data" / "repository.sqlite")) as database:
+        database.executescript("DELETE FROM key_tokens; DELETE FROM keys")
+    operator.start()
+    wait_until(lambda: "rolled back" in operator.type("keystead repository losses"))
+    printed = operator.type(*pages.read_commands(LOST_CHANGES_PAGE, "If single keys were rolled back"))
+    assert printed.endswith("no changes are missing")
+    operator.require_decrypted("keystead-data")
+
+
+@pytest.mark.soak
+def test_going_back_before_the_upgrade_is_finished_loses_nothing(operator: Operator) -> None:
+    operator.install_last_release()
+    operator.start()
+    operator.upgrade()
+    operator.encrypt()
+    status, undo, *with_old_version = pages.read_commands("upgrade.md", "Go back with keystead up")
+    assert "is not finished" in operator.type(f"{status} || test $? = 6")
+    operator.stop()
+    operator.type(undo)
+    operator.install_last_release()
+    assert "keys can be used" in operator.type(*with_old_version)
+    operator.require_decrypted("keystead-data")
+
+
+def test_the_last_release_is_restored_from_the_automatic_backups_after_a_finished_upgrade(operator: Operator) -> None:
+    operator.install_last_release()
+    operator.start()
+    operator.encrypt()
+    operator.type(SET_UP_BACKUPS)
+    before = datetime.now(UTC).isoformat(timespec="milliseconds")
+    operator.upgrade()
+    operator.type("keystead upgrade finish --yes", 'eval "$(keystead env)" && keystead key create later')
+    operator.type("keystead backup now")
+    operator.stop()
+    commands = pages.read_commands("upgrade.md", "Restore the old version with keystead up")
+    compare, *with_old_version = (command.replace("TIME", before) for command in commands)
+    assert "left out: key" in operator.type(f"{compare} 2>&1")
+    operator.install_last_release()
+    printed = operator.type(*with_old_version)
+    assert "check passed" in printed
+    operator.require_decrypted("restored")
