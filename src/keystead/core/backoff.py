@@ -8,6 +8,12 @@ from keystead.core.ports import Randomness
 INITIAL_RECONNECT_DELAY_SECONDS: Final = 0.02
 MAX_RECONNECT_DELAY_SECONDS: Final = 0.5
 """Short, so that a client reconnects well within two seconds of its peer's restart."""
+GREETING_TIMEOUT_SECONDS: Final = 5.0
+"""How long a reconnecting client waits for its peer's first messages.
+
+It exceeds the time that a link allows for its TLS handshake. Otherwise a busy link would spend all its time on
+connections that their clients have given up, and never recover.
+"""
 
 
 class Backoff:

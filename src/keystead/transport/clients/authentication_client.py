@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from keystead.core import metrics
-from keystead.core.backoff import Backoff
+from keystead.core.backoff import GREETING_TIMEOUT_SECONDS, Backoff
 from keystead.core.common_metrics import Sample
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
@@ -60,8 +60,6 @@ _HEALTH_PROBE_INTERVAL_TICKS: Final = 4
 """If there are several services, idle ones are probed with an empty batch at this interval."""
 _FULL_BATCH_BYTES: Final = 1024 * 1024
 """S3 requests carry documents. A batch above the channel's limit would fail the requests of other clients too."""
-_CONNECT_TIMEOUT_SECONDS: Final = 1.0
-"""Includes the wait for the random challenge that the service sends, which the client signs to identify itself."""
 _MAX_LOCAL_RECONNECT_DELAY_SECONDS: Final = 0.1
 """Short, so that a restarted service on this host is found quickly."""
 _MAX_REMOTE_RECONNECT_DELAY_SECONDS: Final = 1.0
@@ -252,7 +250,7 @@ class AuthenticationClient:
         while True:
             service = _ServiceConnection(self, address)
             try:
-                async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
+                async with asyncio.timeout(GREETING_TIMEOUT_SECONDS):
                     await self._network.connect(address, service)
                     await service.challenged.wait()
                 if not service.ended.is_set():

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final, Protocol
 
-from keystead.core.backoff import Backoff
+from keystead.core.backoff import GREETING_TIMEOUT_SECONDS, Backoff
 from keystead.core.format_level import RANDOM_BYTES_IN_CONNECTION_NONCE, build_nonce_with_format_level
 from keystead.core.ports import Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
@@ -14,8 +14,6 @@ from keystead.errors import NotAMember, PeerUnavailable, Refusal, WrongDomain
 from keystead.identifiers import DomainId
 from keystead.transport.modules.module_connection import ModuleConnection
 
-CONNECT_TIMEOUT_SECONDS: Final = 1.0
-"""Includes the handshake that binds the connection to the session."""
 MIN_UPTIME_TO_RESET_BACKOFF_SECONDS: Final = 1.0
 """A connection that lasts this long resets the backoff."""
 CALL_TIMEOUT_SECONDS: Final = 5.0
@@ -154,7 +152,7 @@ class ModuleClient:
         """Try to replace the connection with a new one; return whether that succeeded."""
         fresh = ModuleConnection(self)
         try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
+            async with asyncio.timeout(GREETING_TIMEOUT_SECONDS):
                 await self._network.connect(self.address, fresh)
                 await self._attach_session(fresh)
         except (PeerUnavailable, Refusal, TimeoutError):

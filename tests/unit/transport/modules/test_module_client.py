@@ -4,12 +4,13 @@ import asyncio
 
 import pytest
 
-from keystead.core.backoff import MAX_RECONNECT_DELAY_SECONDS, Backoff
+from keystead.core.backoff import GREETING_TIMEOUT_SECONDS, MAX_RECONNECT_DELAY_SECONDS, Backoff
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session.connection import SessionOperatorAndExpiry
 from keystead.core.protocols.module_session.messages import Identify, Negotiate
 from keystead.errors import FormatError, PeerUnavailable
-from keystead.transport.modules.module_client import CALL_TIMEOUT_SECONDS, CONNECT_TIMEOUT_SECONDS, ModuleClient
+from keystead.services.link.peers import CONNECT_TIMEOUT_SECONDS
+from keystead.transport.modules.module_client import CALL_TIMEOUT_SECONDS, ModuleClient
 from keystead.transport.modules.session_keeper import SESSION_GRACE_PERIOD_MS
 from tests.simulators.session_modules import echo
 from tests.simulators.simulated_host import SeededRandomness
@@ -95,12 +96,22 @@ def test_a_peer_that_is_not_a_module_is_disconnected_and_retried(message: bytes 
     async def story(world: PoolWorld) -> None:
         world.processes[0].kill()
         listener = await world.network.make_node(world.front_end).listen("module-1", lambda: FakeModuleHandler(message))
-        await asyncio.sleep(2 * CONNECT_TIMEOUT_SECONDS)
+        await asyncio.sleep(2 * GREETING_TIMEOUT_SECONDS)
         assert world.pool.live_count == 1
         await listener.close()
         await world.start_module(0)
-        await asyncio.sleep(2 * CONNECT_TIMEOUT_SECONDS)
+        await asyncio.sleep(2 * GREETING_TIMEOUT_SECONDS)
         assert world.pool.live_count == 2
+
+    run_pool_scenario(story)
+
+
+def test_a_client_waits_for_a_greeting_as_long_as_a_busy_link_may_take() -> None:
+    async def story(world: PoolWorld) -> None:
+        world.network.delay = (CONNECT_TIMEOUT_SECONDS, CONNECT_TIMEOUT_SECONDS)
+        client = start_standalone_client(world)
+        await asyncio.sleep(10 * CONNECT_TIMEOUT_SECONDS)
+        assert client.greeting is not None
 
     run_pool_scenario(story)
 

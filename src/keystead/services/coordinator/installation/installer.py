@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
-from keystead.core.backoff import Backoff
+from keystead.core.backoff import GREETING_TIMEOUT_SECONDS, Backoff
 from keystead.core.domain.installation import DomainVersionReference
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.module_session import messages
@@ -19,7 +19,7 @@ from keystead.services.coordinator.installation.ledger import Delivery
 from keystead.transport.modules.module_connection import ModuleConnection
 
 RESPONSE_TIMEOUT_SECONDS: Final = 1.0
-"""Time in which a module must send its greeting or respond to a ping."""
+"""Time in which a module must respond to a ping."""
 PING_INTERVAL_SECONDS: Final = 3.0
 """The module is pinged after this long without activity."""
 CALL_TIMEOUT_SECONDS: Final = 5.0
@@ -91,7 +91,7 @@ class DomainTokenInstaller:
         self.next_retry_at = None
         connection = ModuleConnection(self)
         try:
-            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
+            async with asyncio.timeout(GREETING_TIMEOUT_SECONDS):
                 await self._network.connect(self._address, connection)
                 greeting = await connection.greeting
             self._process_module_greeting(greeting)
