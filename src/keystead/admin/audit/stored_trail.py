@@ -19,13 +19,16 @@ from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, TrailBroken, UnreachableError
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
-from keystead.services.archiver.archives import decompress, format_audit_file_name
+from keystead.services.archiver.archives import Archive, decompress, format_audit_file_name
 
 _AUDIT_FILE_PATTERN: Final = re.compile(r"([0-9]+)\.log|(0[0-9]{9})\.log\.gz")
 """Only archived files are compressed. Logrotate's ``1.log.gz`` is a renamed file."""
 _BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
 """How much of an audit file is read to find its first record."""
 _SAMPLE_DISTANCE_FACTOR: Final = 4
+_FILES_PER_LISTING_PAGE: Final = 1000
+_MAX_SKIPPED_FILES: Final = 2**24
+"""Over 30 years of one file per minute."""
 _INCOMPLETE_LAST_BLOCK_MESSAGE: Final = (
     "what follows was changed, or the module died while it wrote it and has done nothing since"
 )
@@ -109,13 +112,12 @@ class StoredTrail:
             # The archived copy of a file takes precedence, so that the archive gets verified too.
             files = {**list_audit_files(self.directory), **self._archived}
             numbers = sorted(files)
-            readers = [files[number] for number in numbers]
-            older = _count_older_files(readers, since)
+            older = _count_older_files(numbers, files.__getitem__, since)
             self.lacks_older_files = bool(numbers) and numbers[0] > 1 and not older
             for index in range(max(older - 1, 0), len(numbers)):
-                yield from self._read_file(numbers[index], readers[index], is_newest=index == len(numbers) - 1)
+                yield from self._read_file(numbers[index], files[numbers[index]], is_newest=index == len(numbers) - 1)
                 if until is not None and self.reader.time > until + CORRECTION_WINDOW_MS:
-                    times = [self.reader.time, *_sample_times(readers[index + 1 :])]
+                    times = [self.reader.time, *_sample_times(numbers[index + 1 :], files.__getitem__)]
                     if len(times) > 1 and times == sorted(times):  # otherwise the clock may have been ahead
                         return
         if self.reader.trailing_bytes:
@@ -276,21 +278,34 @@ def _read_bytes(directory: Path, name: str, size: int) -> bytes:
         return file.read(size)
 
 
-def _count_older_files(files: Sequence[ReadAuditFile], since: int) -> int:
+def list_archived_files(archive: Archive, trail: str, since: int) -> AuditFiles:
+    """Like ``list_audit_files``, but may omit files that end before ``since``: a year adds half a million."""
+
+    def open_file(number: int) -> ReadAuditFile:
+        return partial(archive.read, trail, number) if archive.has_audit_file(trail, number) else lambda _: b""
+
+    first = archive.find_first_number(trail) if since else 0
+    if first and archive.has_audit_file(trail, first + _FILES_PER_LISTING_PAGE):
+        # A missing file does not count as older, so it can only make the list longer.
+        first += _count_older_files(range(first, first + _MAX_SKIPPED_FILES), open_file, since) - 1
+    return {number: partial(archive.read, trail, number) for number in archive.list_audit_file_numbers(trail, first)}
+
+
+def _count_older_files(numbers: Sequence[int], open_file: Callable[[int], ReadAuditFile], since: int) -> int:
     """Return how many files at the start of a trail begin before the time ``since``."""
     if not since:
         return 0
-    count = bisect_left(files, 1, key=lambda read: (_read_first_time(read) or since) >= since)
-    times = _sample_times(files[:count][::-1])
+    count = bisect_left(numbers, 1, key=lambda number: (_read_first_time(open_file(number)) or since) >= since)
+    times = _sample_times(numbers[:count][::-1], open_file)
     return count if max(times, default=0) < since else 0  # the clock was set back
 
 
-def _sample_times(files: Sequence[ReadAuditFile]) -> list[int]:
+def _sample_times(numbers: Sequence[int], open_file: Callable[[int], ReadAuditFile]) -> list[int]:
     """Return the first times of a few files at growing distances, which reveal a clock that has jumped."""
-    indexes = [0] if files else []
-    while indexes and indexes[-1] < len(files) - 1:
-        indexes.append(min(max(indexes[-1], 1) * _SAMPLE_DISTANCE_FACTOR, len(files) - 1))
-    return [time for index in indexes if (time := _read_first_time(files[index]))]
+    indexes = [0] if numbers else []
+    while indexes and indexes[-1] < len(numbers) - 1:
+        indexes.append(min(max(indexes[-1], 1) * _SAMPLE_DISTANCE_FACTOR, len(numbers) - 1))
+    return [time for index in indexes if (time := _read_first_time(open_file(numbers[index])))]
 
 
 def _read_first_time(read: ReadAuditFile) -> int:

@@ -23,6 +23,7 @@ from keystead.admin.audit.stored_trail import (
     ReadAuditFile,
     StoredTrail,
     build_archive_error,
+    list_archived_files,
     list_audit_files,
 )
 from keystead.admin.cluster.pod_directory import Directory, call_at
@@ -78,14 +79,17 @@ def find_trails(
     wanted_digests: Collection[bytes] = (),
     *,
     all_regions: bool = False,
+    since: int = 0,
 ) -> list[StoredTrail]:
     """Return the trails in ``directories``, or else in the data directory, merged with their archived files.
 
-    If an archive is given, the data directory need not exist. Raises NotFoundError or UnreachableError.
+    If an archive is given, the data directory need not exist, and archived records before ``since`` may be left out.
+    Raises NotFoundError or UnreachableError.
     """
     local_trails: Mapping[str, Directory]
     if directories:
         local_trails = find_copied_trails(directories)
+        since = 0  # an old copy is recognized by old archived files
     elif is_cluster_selected():
         local_trails = dict(_find_trails_of_pods())
     elif archive and not _is_initialized_data_directory(data):
@@ -100,7 +104,7 @@ def find_trails(
 
     opened_archive = open_archive(archive)
     try:
-        return list(_merge_with_archive(local_trails, opened_archive, wanted_digests))
+        return list(_merge_with_archive(local_trails, opened_archive, wanted_digests, since))
     except PeerUnavailable as error:
         raise build_archive_error(error) from None
     except OSError as error:
@@ -110,10 +114,10 @@ def find_trails(
 
 
 def _merge_with_archive(
-    local_trails: Mapping[str, Directory], archive: Archive, wanted_digests: Collection[bytes]
+    local_trails: Mapping[str, Directory], archive: Archive, wanted_digests: Collection[bytes], since: int
 ) -> Iterator[StoredTrail]:
     """Yield each local trail together with its archived files, then the trails that exist only in the archive."""
-    unmatched = {trail: _list_archived_files(archive, trail) for trail in archive.list_trails()}
+    unmatched = {trail: list_archived_files(archive, trail, since) for trail in archive.list_trails()}
     local: list[StoredTrail] = []
     for name, directory in local_trails.items():
         parts = list_audit_files(directory)
@@ -141,10 +145,6 @@ def _continues_archived_trail(trail: str, archived: AuditFiles, parts: AuditFile
             read = archived.get(number - 1) or archived[number]
             return archiving.is_file_consistent_with_archive(content, archiving.verify_audit_file(read(-1)))
     return False
-
-
-def _list_archived_files(archive: Archive, trail: str) -> AuditFiles:
-    return {part: partial(archive.read, trail, part) for part in archive.list_audit_file_numbers(trail)}
 
 
 def _is_initialized_data_directory(data: Path) -> bool:
@@ -255,9 +255,10 @@ def show_audit_records(
     open_trails = partial(find_trails, data, directories, archive, all_regions=bool(options.access_key))
     # Records name the long-term access key at the start of a role chain, but not the sessions in between.
     if options.access_key and options.access_key.startswith("ASIA"):
-        sessions = _find_later_sessions(open_trails(), options.access_key, audit_filter.since)
+        start = max(audit_filter.since - MAX_SESSION_DURATION_MS, 0)
+        sessions = _find_later_sessions(open_trails(since=start), options.access_key, start)
         audit_filter = msgspec.structs.replace(audit_filter, access_keys=sessions)
-    trails = open_trails()
+    trails = open_trails(since=audit_filter.since)
     search = AuditSearch(trails, audit_filter)
     format_entry = _choose_line_format(data, as_json=as_json)
     if terminal.stream_lines(map(format_entry, search.iter_entries())):
@@ -289,9 +290,8 @@ def _choose_line_format(data: Path, *, as_json: bool) -> Callable[[AuditEntry], 
     return NamedLineFormatter(data).format_line if terminal.is_output_a_terminal() else format_line_with_arns
 
 
-def _find_later_sessions(trails: Sequence[StoredTrail], access_key: str, since: int) -> frozenset[str]:
+def _find_later_sessions(trails: Sequence[StoredTrail], access_key: str, start: int) -> frozenset[str]:
     """Return a session's access key with those that came from it; raises OperatorError."""
-    start = max(since - MAX_SESSION_DURATION_MS, 0)
     # A module's trail has no sessions, so reading it ends at its first record.
     entries = [
         takewhile(lambda entry: is_identity_event(entry.standing), trail.read_entries(start)) for trail in trails

@@ -41,7 +41,7 @@ def show_request_counts(
     if as_csv and as_json:
         raise UsageError("--csv and --json cannot be used together", "pass only one of them")
     audit_filter = resolve_filter(data, options)
-    trails = find_trails(data, directories, archive)
+    trails = find_trails(data, directories, archive, since=audit_filter.since)
     search = AuditSearch(trails, audit_filter)
     reports = [_build_report(*item) for item in sorted(count_usage(search.iter_entries()).items(), key=_get_group_key)]
     if as_json:

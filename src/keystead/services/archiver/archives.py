@@ -29,6 +29,7 @@ class Archive(ABC):
     """The directory or URL, as in the configuration."""
     _suffixes: tuple[str, str] = ("", _GZIP_SUFFIX)
     """The form that was read last comes first, which saves a request for most files."""
+    _lists_in_order = False
 
     @abstractmethod
     def list_trails(self) -> list[str]:
@@ -37,6 +38,14 @@ class Archive(ABC):
     def list_audit_file_numbers(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
         return parse_audit_file_numbers(self._iter_names(trail, first), first)
+
+    def find_first_number(self, trail: str) -> int:
+        """Return the number of a trail's oldest audit file; 0 if it has none."""
+        if self.has_audit_file(trail, 1):
+            return 1
+        matches = map(_AUDIT_FILE_NAME_PATTERN.fullmatch, self._iter_names(trail, 0))
+        numbers = (int(match[1]) for match in matches if match)
+        return next(numbers, 0) if self._lists_in_order else min(numbers, default=0)
 
     def has_audit_file(self, trail: str, part: int) -> bool:
         """Return whether the archive has file number ``part`` of this audit trail."""

@@ -20,6 +20,8 @@ _READ_TIMEOUT_SECONDS: Final = 30
 class BucketArchive(archives.Archive):
     """An archive in a bucket, below a prefix."""
 
+    _lists_in_order = True
+
     def __init__(self, url: str, authorities: str = "") -> None:
         """``url`` has the format ``s3://BUCKET/PREFIX``; raises FormatError, PeerUnavailable."""
         parts = urlsplit(url)

@@ -23,7 +23,7 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.output.formatting import format_time
 from keystead.persistence.domain.domain_directory import publish_genesis_document
-from keystead.services.archiver.archives import format_audit_file_name
+from keystead.services.archiver.archives import Archive, format_audit_file_name
 from tests.simulators.audit_trails import (
     ACCOUNT,
     KEY_ARN,
@@ -488,6 +488,36 @@ def test_a_search_reads_only_its_period_even_if_the_clock_was_wrong(tmp_path, wr
     numbers = [entry.number for entry in StoredTrail("", tmp_path / "audit").read_entries(to_time(7), to_time(13))]
     assert {7, 8, 9, 12, 13} <= set(numbers)
     assert numbers[-1] == 14
+
+
+@pytest.mark.parametrize(
+    ("missing", "ahead", "first_listed"),
+    [((), (), 16), ((1, 2), (), 16), ((9,), (), 8), ((), (14, 15), 13)],
+    ids=["whole", "pruned", "old file lost", "clock was ahead"],
+)
+def test_a_search_lists_an_archive_only_from_its_start(tmp_path, capsys, monkeypatch, missing, ahead, first_listed):
+    (tmp_path / "archive").mkdir()
+    archive = open_archive(str(tmp_path / "archive"))
+    for hour in range(1, 21):
+        time = FIXED_NOW_MS + (hour + 9000 * (hour in ahead)) * 3_600_000
+        write_audit_file(tmp_path / "audit", make_audit_block(hour, time=time))
+        if hour not in missing:
+            archive.store(
+                make_module_identity("module-1").id.hex(), hour, (tmp_path / f"audit/{hour}.log").read_bytes()
+            )
+    listed = []
+    list_numbers = Archive.list_audit_file_numbers
+
+    def record_listing(*arguments):
+        listed.extend(list_numbers(*arguments))
+        return listed
+
+    monkeypatch.setattr(Archive, "list_audit_file_numbers", record_listing)
+    monkeypatch.setattr("keystead.admin.audit.stored_trail._FILES_PER_LISTING_PAGE", 2)
+    since = format_time(FIXED_NOW_MS + 17 * 3_600_000)
+    shown = Shell(tmp_path / "none", capsys).list_shown_requests("--archive", archive.name, "--since", since)
+    assert sorted(shown) == [*ahead, 17, 18, 19, 20]
+    assert listed[0] == first_listed
 
 
 def test_an_emptied_directory_in_an_archive_fails_verification(shell, archive):

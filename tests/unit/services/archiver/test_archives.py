@@ -48,6 +48,12 @@ def archive(request: pytest.FixtureRequest, tmp_path: Path) -> Archive:
     return open_archive("s3://bucket/audit/trails/")
 
 
+def test_the_first_file_of_a_pruned_trail_is_found(archive: Archive) -> None:
+    for number in (100, 9, 11):
+        archive.store(TRAIL_ID, number, b"content", compress=True)
+    assert archive.find_first_number(TRAIL_ID) == 9
+
+
 def test_audit_files_are_stored_once(archive: Archive) -> None:
     """Storing the same part again, as after an interruption, changes nothing. Another one is refused."""
     archive.store(TRAIL_ID, 1, b"one")
