@@ -50,7 +50,7 @@ def find_region_problems(
         if report is None:
             if has_automatic_backups:
                 yield Problem(f"the region {name} has no automatic backups", format_setup_command(data))
-        elif report.failure or report.overdue or not report.restorable:
+        elif report.failure or not report.restorable:
             status = format_command("status", data=data / REGIONS_DIRECTORY / name)
             yield Problem(f"the backups of the region {name} are failing or incomplete", status)
 
