@@ -16,6 +16,7 @@ from keystead.admin.common.differing_hosts import compare_with_hosts
 from keystead.admin.common.monitoring import find_monitoring_address, query_first_process
 from keystead.admin.common.problem import Problem
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.domain.host_removal import read_host_history
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository.clock import ClockReport, read_clock_report
 from keystead.admin.repository.lost_changes import check_for_lost_changes
@@ -26,6 +27,7 @@ from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, lis
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC, Sample
+from keystead.core.domain.hosts import group_services_by_host
 from keystead.core.domain.state import DomainState
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
@@ -154,6 +156,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     repository: str = ""
     domain_state: DomainState | None = None
     domain_error: str = ""
+    disconnected_services: list[str] = []
+    """The names of the modules and other services on hosts that are not connected."""
     further_regions: list[str] = []
     is_further_region: bool = False
     module_count: int = 0
@@ -210,6 +214,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             repository=repository,
             domain_state=state,
             domain_error=domain_error,
+            disconnected_services=[] if state is None else _list_disconnected_services(services.hosts),
             further_regions=list(data_directory.DataDirectory(directory).list_additional_regions()),
             is_further_region=data_directory.find_shared_services_directory(directory) != directory,
             module_count=len(service_names.read_module_list(directory)),
@@ -370,6 +375,16 @@ def _read_domain_state() -> tuple[DomainState | None, str]:
         return read_domain(DomainDocumentLocation(data=Path())).state, ""
     except OperatorError as error:
         return None, str(error)
+
+
+def _list_disconnected_services(hosts: list[HostReport]) -> list[str]:
+    """Ask the domain's history, because the modules of a host that has grown are not named after it."""
+    disconnected = [host.name for host in hosts if not host.connected]
+    if not disconnected:
+        return []
+    domain = read_domain(DomainDocumentLocation(data=Path()))
+    by_host = group_services_by_host(domain.state, read_host_history(domain))
+    return [service.name for host in disconnected for service in by_host.get(host, ())]
 
 
 async def _read_database(repository: str, data: Path, backup_command: str) -> DatabaseFacts:

@@ -120,7 +120,13 @@ def _find_problems(facts: HostFacts) -> Iterator[Problem]:
         components.pop("modules", None)  # they answer, but cannot write their audit trails
     yield from facts.unit_problems
     yield from next_steps.find_problems(
-        components, services.domain, facts.data, facts.endpoint.isolation, disconnected, services.slow
+        components,
+        services.domain,
+        facts.data,
+        facts.endpoint.isolation,
+        disconnected,
+        services.slow,
+        facts.disconnected_services,
     )
     is_front_end_connected = components.get("repository") and components.get("primary", not facts.emergency_mode_until)
     if facts.database.error is not None and is_postgresql_url(facts.repository) and is_front_end_connected:

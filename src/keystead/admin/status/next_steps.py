@@ -45,6 +45,7 @@ def find_problems(
     isolation: str,
     disconnected_hosts: Collection[str] = (),
     running: Collection[str] = (),
+    disconnected_services: Collection[str] = (),
 ) -> Iterator[Problem]:
     """Yield the problems of this host, most urgent first.
 
@@ -83,19 +84,25 @@ def find_problems(
             _suggest_reading_log(service_names.COORDINATOR_SERVICE, data, has_supervisor=has_supervisor),
         )
     else:
-        yield from _find_domain_problems(domain, data, disconnected_hosts, running)
+        yield from _find_domain_problems(domain, data, disconnected_hosts, disconnected_services, running)
 
 
 def _find_domain_problems(
-    domain: DomainStatus, data: Path, disconnected_hosts: Collection[str], running: Collection[str]
+    domain: DomainStatus,
+    data: Path,
+    disconnected_hosts: Collection[str],
+    disconnected_services: Collection[str],
+    running: Collection[str],
 ) -> Iterator[Problem]:
     if domain.in_flight is not None:
         yield _describe_pending_domain_change(domain, data)
-    disconnected_prefixes = tuple(f"{host}-module-" for host in disconnected_hosts)
+    prefixes = tuple(f"{host}-module-" for host in disconnected_hosts)  # of hosts that are still joining, too
     for module in domain.modules:
+        if not module.reachable and (module.name in disconnected_services or module.name.startswith(prefixes)):
+            continue  # its host is reported; removing only the module would leave the host's other keys valid
         if not module.reachable and module.name in running:
             yield Problem(f"{module.name} cannot be reached, although it runs", f"{_OVERLOAD_ADVICE}read its log")
-        elif module.reachable or not module.name.startswith(disconnected_prefixes):
+        else:
             yield from _find_module_problems(module, domain, data)
 
 

@@ -19,11 +19,11 @@ from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.common_metrics import Sample
-from keystead.core.protocols.coordination import DomainStatus
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable
 from keystead.host.endpoint import Endpoint
-from keystead.identifiers import DomainId
+from keystead.identifiers import DomainId, ModuleId
 
 SOUND = HostFacts(
     data=Path("data"),
@@ -153,3 +153,11 @@ def test_another_host_s_backup_does_not_pass_for_this_one_s() -> None:
     (failure,) = list_failed_checks(facts)
     assert failure.startswith("this host can change keys, but takes no backups")
     assert build_report(facts).lacks_own_backups
+
+
+def test_a_lost_host_that_had_grown_is_not_removed_module_by_module() -> None:
+    domain = replace(SOUND.services.domain, modules=(ModuleStatus(ModuleId(bytes(16)), "module-1", reachable=False),))
+    facts = replace(SOUND, services=replace(SOUND.services, domain=domain, hosts=[HostReport("a", connected=False)]))
+    assert "remove-module" in str(build_report(facts).problems)
+    (problem,) = build_report(replace(facts, disconnected_services=["module-1"])).problems
+    assert "host remove --lost a" in problem.next_step
