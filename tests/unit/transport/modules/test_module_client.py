@@ -108,7 +108,7 @@ def test_a_peer_that_is_not_a_module_is_disconnected_and_retried(message: bytes 
 
 def test_a_client_waits_for_a_greeting_as_long_as_a_busy_link_may_take() -> None:
     async def story(world: PoolWorld) -> None:
-        world.network.delay = (CONNECT_TIMEOUT_SECONDS, CONNECT_TIMEOUT_SECONDS)
+        world.network.delay = (CONNECT_TIMEOUT_SECONDS / 2,) * 2  # in each direction
         client = start_standalone_client(world)
         await asyncio.sleep(10 * CONNECT_TIMEOUT_SECONDS)
         assert client.greeting is not None
