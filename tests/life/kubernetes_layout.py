@@ -1,6 +1,8 @@
 """The operator's side of the story on Kubernetes. It needs ``operating.running_bucket``."""
 
+from functools import partial
 from pathlib import Path
+from subprocess import CompletedProcess
 
 import yaml
 
@@ -10,7 +12,7 @@ from tests.cluster import operating
 from tests.cluster.cluster import Cluster
 from tests.cluster.operating import BUCKET_PORT, NAMESPACED_KUBECTL
 from tests.hosts import pages
-from tests.life.story import PROFILE
+from tests.life.questions import PROFILE, Terminal
 
 KEYSTEAD = "keystead --namespace kms"
 TARGET = "s3://kept/backups"
@@ -28,6 +30,8 @@ def read_commands(heading: str) -> list[str]:
 
 
 class KubernetesLayout:
+    archive = _ARCHIVE
+
     def __init__(self, cluster: Cluster, *, begins_with_last_release: bool = False) -> None:
         self._cluster, self._begins_with_last_release = cluster, begins_with_last_release
         self._values = {
@@ -67,14 +71,14 @@ class KubernetesLayout:
         self._delete_namespace()
         self._cluster.database.query("DROP DATABASE keystead WITH (FORCE)")
         self._cluster.database.query("CREATE DATABASE keystead")
-        self._restore("--database")
+        self._restore("Restore")
 
     def lose_namespace(self) -> None:
         """The database survives, with a key that never reached the bucket."""
         self._cluster.type(f"{NAMESPACED_KUBECTL} delete statefulset keystead-coordinator --cascade=foreground")
         self._cluster.type(f"keystead key create unshipped --profile {PROFILE}")
         self._delete_namespace()
-        self._restore("--old-modules-are-gone --adopt-database")
+        self._restore("Restore with a surviving database")
         self._cluster.type(f"keystead encrypt password --key unshipped --output sealed --profile {PROFILE}")
 
     def grow(self) -> None:
@@ -98,6 +102,13 @@ class KubernetesLayout:
         pods = self._cluster.nodes.get_running_pods().values()
         return [pod["status"]["podIP"] for pod in pods if pod["metadata"]["labels"].get("keystead/role") == service]
 
+    def list_operator_terminals(self) -> list[Terminal]:
+        return [Terminal("the operator's computer", self._run_as_operator)]
+
+    def list_client_terminals(self) -> list[Terminal]:
+        addresses = self.list_addresses("cryptography")
+        return [Terminal(address, partial(self._run_as_client, address)) for address in addresses]
+
     def read_archive(self) -> str:
         return self._cluster.type(f"env $(cat bucket.env) {KEYSTEAD} audit show --json --archive {_ARCHIVE}")
 
@@ -105,8 +116,13 @@ class KubernetesLayout:
         drill, _ = read_commands("Back up")
         return self._cluster.type(f"{drill} --json")
 
-    def require_no_problem(self) -> None:
-        self._cluster.type(f"{KEYSTEAD} status --check")
+    def _run_as_operator(self, command: str) -> CompletedProcess[str]:
+        return self._cluster.attempt(f"env $(cat bucket.env) {KEYSTEAD} {command}")
+
+    def _run_as_client(self, address: str, command: str) -> CompletedProcess[str]:
+        """Each shell of the cluster has its own mounts."""
+        (self._cluster.desk / "hosts").write_text(f"{address} keystead.kms.svc\n")
+        return self._cluster.attempt("mount --bind hosts /etc/hosts", f"keystead {command}")
 
     def _set_values(self, **values: object) -> None:
         self._values |= values
@@ -115,8 +131,7 @@ class KubernetesLayout:
     def _delete_namespace(self) -> None:
         self._cluster.type("kubectl delete namespace kms")
 
-    def _restore(self, database_option: str) -> None:
-        restore, *others = read_commands("Restore")
-        self._cluster.type(
-            pages.substitute(restore, {"--database ": f"{database_option} "}), _CREATE_ARCHIVE_SECRET, *others
-        )
+    def _restore(self, heading: str) -> None:
+        restore, *others = read_commands(heading)
+        (confirm,) = pages.find_commands(pages.KUBERNETES, "Finish the restore", "confirm-clock")
+        self._cluster.type(restore, _CREATE_ARCHIVE_SECRET, *others, f"{confirm} --yes")
