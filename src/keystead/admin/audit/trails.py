@@ -445,7 +445,7 @@ def verify_trails(
     if has_documents:
         _check_signers(trails, source)
     for end, restore in ends:
-        _check_not_truncated(trails, end, restore)
+        _check_not_truncated(trails, end, restore, source)
     if archive and not any(trail.is_archived for trail in trails):
         _report_empty_archive(trails, archive)
     if acknowledge:
@@ -597,7 +597,9 @@ def _check_signers(trails: Sequence[StoredTrail], source: DomainDocumentLocation
         trail.check_signer(_find_allowed_signers(states, trail.name))
 
 
-def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition, restore: RestorePoint) -> None:
+def _check_not_truncated(
+    trails: Sequence[StoredTrail], end: AuditTrailPosition, restore: RestorePoint, source: DomainDocumentLocation
+) -> None:
     """Mark an audit trail as truncated if it does not reach ``end``, the position recorded in the identity store.
 
     Does nothing if ``end`` refers to another host's audit trail, which is not in ``trails``.
@@ -616,6 +618,13 @@ def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition,
     if end in restore.positions:
         # The restore began a new trail. The former one, if it was archived or copied back, must still be complete.
         matching = [trail for trail in matching if trail.directory is None or 0 < trail.first_time < restore.time]
+    elif all(trail.directory is None for trail in matching) and read_domain(source).state.find_operator(end.operator):
+        # The identity store arrives at once, and the trail a minute later. Only its own host can tell that from a loss.
+        terminal.print_message(
+            f"warning: the archive lacks the newest records of {end.operator.hex()}, so they were not verified",
+            "another host archives them within about a minute; if this warning stays, run this command on each host",
+        )
+        return
     if matching:
         matching[0].lost_digests[end.digest] = f"cut off: the register of users knows its use {end.events}"
     else:

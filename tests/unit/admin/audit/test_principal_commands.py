@@ -89,6 +89,27 @@ def test_a_truncated_trail_is_detected_through_the_identity_store(shell: Shell) 
     shell("audit", "verify")
 
 
+@pytest.mark.parametrize("is_in_domain", [True, False])
+def test_only_a_host_of_the_domain_may_be_ahead_of_its_archive(shell: Shell, capsys, *, is_in_domain: bool) -> None:
+    writer = SERVICE if is_in_domain else make_person("removed host")
+    disk = HostDisk(shell.data / "authentication")
+    disk.write(OPERATOR_KEY_FILE, writer.key.dump())
+    folder = shell.data / "authentication" / format_audit_trail_directory_name(writer.operator.id)
+    archive = shell.data / "archive"
+    shell("principal", "put", "user/ada")
+    HostDisk(archive / writer.operator.id.hex()).write("0000000001.log", (folder / "1.log").read_bytes())
+    for name in ("bob", "eve"):
+        shell("principal", "put", f"user/{name}")
+    rmtree(folder)
+    disk.write(OPERATOR_KEY_FILE, make_person("this host").key.dump())
+
+    status = run_cli(["audit", "verify", "--archive", str(archive), "--data", str(shell.data)])
+    printed = capsys.readouterr()
+    assert (status == ExitStatus.DONE) == is_in_domain
+    assert ("the archive lacks the newest records" in printed.err) == is_in_domain
+    assert ("cut off" in printed.out) != is_in_domain
+
+
 def test_another_operator_key_begins_another_trail(shell: Shell) -> None:
     """The former one stays, and is verified as well."""
     shell("principal", "put", "user/ada")
