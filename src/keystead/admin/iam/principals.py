@@ -251,7 +251,11 @@ def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -
         tags=parse_pairs(options.attachments.tags),
     )
     check_session(session, identity)
-    with translate_store_errors(), open_audit_trail_for_command(data, "session") as (trail, event):
+    with (
+        open_store_directory(data),  # the service could not continue an audit file that belongs to root
+        translate_store_errors(),
+        open_audit_trail_for_command(data, "session") as (trail, event),
+    ):
         trail.record(replace(event, concerned={identity.arn: describe_session(session)}))
     return session, credentials.create_session_token(session)
 
