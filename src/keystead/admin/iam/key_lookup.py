@@ -113,6 +113,9 @@ class KeyLookup:
                     f"there is no key {key} in {self.region}",
                     f"check the name and --region with {format_command('key', 'list')}",
                 ) from None
+            if error.code in {"KMSInternalException", "DependencyTimeoutException"}:
+                status = format_command("status", data=self.data)
+                raise errors.UnreachableError(f"cannot look up the key {key}: {error}", f"run {status}") from None
             raise errors.ForbiddenError(
                 f"cannot look up the key {key}: {error}",
                 "check --region; if the key policy does not allow the account, name the principal in the key policy",
