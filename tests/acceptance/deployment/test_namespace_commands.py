@@ -2,7 +2,10 @@
 
 import json
 import re
+import shutil
 from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 from urllib.parse import urlsplit
@@ -10,7 +13,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from keystead.host.terminal import ExitStatus
-from tests.acceptance.namespace import Namespace
+from tests.acceptance import namespace_tour
+from tests.acceptance.domain_operator import remove_delay_before_retirement
+from tests.acceptance.namespace import Namespace, link
 from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.certificates import create_localhost_certificate
 from tests.forking.programs import get_keystead_command
@@ -18,13 +23,17 @@ from tests.forking.programs import get_keystead_command
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("namespace")]
 
 
-@pytest.fixture(scope="module")
-def namespace(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Namespace]:
-    directory = tmp_path_factory.mktemp("ns")
+@contextmanager
+def running_namespace(directory: Path, modules: int = 2) -> Iterator[Namespace]:
     certificate, key = create_localhost_certificate(directory)
-    with running_keystead(directory / "data", "--tls-cert", str(certificate), "--tls-key", str(key)) as service:
+    options = ("--tls-cert", str(certificate), "--tls-key", str(key))
+    with running_keystead(directory / "data", *options) as service:
         namespace = Namespace(directory / "kms", service.data, get_keystead_command())
-        namespace.add_pod("keystead-module-1", "module", "module-1")
+        for number in range(1, modules + 1):
+            namespace.add_pod(f"keystead-module-{number}", "module", f"module-{number}")
+        replicas = {"keystead-module": modules, "keystead-authentication": 1}
+        workloads = [{"metadata": {"name": name}, "spec": {"replicas": count}} for name, count in replicas.items()]
+        namespace.put("statefulsets,deployments", "--output", {"items": workloads})
         namespace.add_pod("keystead-coordinator-0", "coordinator", "coordinator")
         namespace.add_pod("keystead-authentication-0", "authentication", "authentication")
         port = urlsplit(service.endpoint).port
@@ -39,6 +48,59 @@ def namespace(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Namespace]:
             environment.setenv("AWS_CA_BUNDLE", str(certificate))
             assert run_keystead_command("key", "create", "payroll", "--data", str(service.data)).returncode == 0
         yield namespace
+
+
+@pytest.fixture(scope="module")
+def namespace(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Namespace]:
+    with running_namespace(tmp_path_factory.mktemp("ns")) as running:
+        yield running
+
+
+@pytest.mark.timeout(900)
+def test_every_command_works(tmp_path: Path) -> None:
+    with running_keystead(tmp_path / "data") as service:
+        add = ("module", "add", "--data", str(service.data))
+        run_keystead_command(*add)
+        fingerprint = re.findall(r"SHA256:[\w+/]+", (service.data / "logs/module-3.log").read_text())[0]
+        key = shutil.copy(service.data / "operator/operator_key", tmp_path)
+        run_keystead_command(*add, "--sign-with", key, "--fingerprint", fingerprint).check_returncode()
+    remove_delay_before_retirement(tmp_path / "data")
+    with running_namespace(tmp_path, modules=3) as namespace:
+        run = partial(namespace.run_in_shell, cwd=tmp_path)
+        setup = "keystead backup setup --data data --to target --recovery-key recovery.key"
+        for line in (*namespace_tour.PREPARATION, "mkdir target", setup):
+            run(line).check_returncode()
+        for pod in namespace.pods.values():
+            del pod["status"]["containerStatuses"][1]  # "keystead up" takes the backups
+        link(namespace.directory / "keystead-coordinator-0/run/keystead/data", namespace.data)
+        namespace.put("persistentvolumeclaim", "state-keystead-module-1", {})
+        shredded = run(f'unset AWS_CA_BUNDLE; eval "$(keystead env --data data)" && {namespace_tour.SHRED}')
+        assert shredded.returncode == 0, shredded.stderr
+        namespace_tour.run_steps(namespace_tour.STEPS, run, shredded.stdout.split()[0].rpartition("/")[2])
+
+
+def test_no_audit_command_succeeds_without_the_records_of_a_pod(namespace: Namespace, tmp_path: Path) -> None:
+    with patch.dict(namespace.pods):
+        del namespace.pods["keystead-module-2"]
+        result = namespace.run("audit", "verify", cwd=tmp_path)
+    assert result.returncode == ExitStatus.UNREACHABLE
+    assert "keystead-module-1: " in result.stdout
+    assert "the volumes of module-2 cannot be read" in result.stderr
+
+
+def test_names_and_the_newest_records_are_found_with_an_archive(namespace: Namespace, tmp_path: Path) -> None:
+    result = namespace.run("audit", "show", "--key", "payroll", "--archive", tmp_path, cwd=tmp_path)
+    assert "CreateKey" in result.stdout, result.stderr
+
+
+def test_a_break_is_acknowledged_on_the_volume_of_its_pod(namespace: Namespace, tmp_path: Path) -> None:
+    assert namespace.run("principal", "put", "user/audited", cwd=tmp_path).returncode == 0
+    for file in namespace.data.glob("authentication/*/1.log"):
+        file.unlink()
+    broken = namespace.run("audit", "verify", cwd=tmp_path)
+    assert "cut off: the register of users knows" in broken.stderr
+    assert namespace.run_in_shell(broken.stderr.partition("then run ")[2], tmp_path).returncode == 0
+    assert namespace.run("audit", "verify", cwd=tmp_path).returncode == 0
 
 
 def test_status_covers_all_pods(namespace: Namespace, tmp_path: Path) -> None:
@@ -58,9 +120,10 @@ def test_status_asks_to_delete_the_first_files_once_all_pods_are_ready(namespace
     assert delete not in namespace.run("status", cwd=tmp_path).stdout
     namespace.put("secrets", "--selector", {})
     assert delete not in namespace.run("status", cwd=tmp_path, pending=["keystead-module-1"]).stdout
-    for never_created in ("keystead-module-1", "keystead-authentication-0"):
+    for never_created in (["keystead-module-1", "keystead-module-2"], ["keystead-authentication-0"]):
         with patch.dict(namespace.pods):
-            del namespace.pods[never_created]
+            for pod in never_created:
+                del namespace.pods[pod]
             assert delete not in namespace.run("status", cwd=tmp_path).stdout
     assert delete in namespace.run("status", cwd=tmp_path).stdout
     (namespace.directory / "secrets.--selector").unlink()
@@ -131,7 +194,8 @@ def test_no_private_key_is_sent_to_a_pod(namespace: Namespace, tmp_path: Path) -
 
 
 @pytest.mark.parametrize(
-    "words", ["up", "status --data elsewhere", "--context", "rotation", "repository recover --save-in x", ""]
+    "words",
+    ["up", "key who payroll", "status --data elsewhere", "--context", "rotation", "repository recover --save-in x", ""],
 )
 def test_no_command_falls_back_to_this_computer(namespace: Namespace, tmp_path: Path, words: str) -> None:
     assert namespace.run(*words.split(), cwd=tmp_path).returncode == ExitStatus.USAGE
