@@ -78,7 +78,7 @@ def grant(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Let a user or role use keys. Creates it if needed, and writes its AWS profile. Run this on the host."""
+    """Let a user or role use keys. Creates it if needed, and writes its AWS profile. Needs the host or --namespace."""
     from keystead.admin.iam.access import AccessOptions, grant_access
 
     options = AccessOptions(data=data, keys=tuple(key or ()), jobs=tuple(job or ()), region=region, ca_bundle=ca_bundle)

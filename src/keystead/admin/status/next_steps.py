@@ -195,9 +195,10 @@ def _suggest_reading_log(service: str, data: Path, *, has_supervisor: bool) -> s
 def _find_module_problems(module: ModuleStatus, domain: DomainStatus, data: Path) -> Iterator[Problem]:
     name = _format_module_name(module)
     if is_cluster_selected() and not (module.reachable and module.name and module.version is not None):
-        what = "is not admitted" if module.reachable else "cannot be reached"
+        what = "is not admitted" if module.reachable else "cannot be reached by the coordinator"
         admit = format_command("host", "admit", "--key", "FILE")
-        yield Problem(f"{name} {what}", f"check its pod; if that has a new volume: {admit}")
+        check = format_kubectl_command("get", "pods")
+        yield Problem(f"{name} {what}", f"{check}; if its pod has a new volume: {admit}")
     elif not module.reachable:
         lost = format_command("domain", "request", "remove-module", "--lost", name, data=data)
         step = f"start it, and read its log if it stops again; only if it is permanently lost: {lost}"
