@@ -104,10 +104,11 @@ For fewer items, one larger frame slightly later is cheaper.
 MAX_BATCHING_DELAY_SECONDS: Final = 0.005
 """How long a queue below that threshold waits for the frame in flight before its items go to another module."""
 QUICK_FRAME_SECONDS: Final = 0.002
-LONG_FRAMES_FOR_SLOW_DISK: Final = 32
+LONG_FRAMES_FOR_SLOW_DISK: Final = 1024
 """The disk counts as slow if none of this many frames in a row was quick.
 
-Each frame waits for one sync, so the quickest frame shows what a sync takes, whatever the others contain.
+Each frame waits for one sync, so the quickest frame shows what a sync takes, whatever the others contain. A slow
+processor under full load has a quick frame only once in some hundreds.
 """
 SLOW_RESPONSE_THRESHOLD_SECONDS: Final = 0.1
 """After this long in flight, a frame no longer holds up other items, and its module counts as slow."""
@@ -180,7 +181,7 @@ class ModulePool(ConnectedModules):
         self._sweeps = 0
         self._is_flush_scheduled = False
         self._is_frame_late = False
-        self._long_frames_in_a_row = 0
+        self._long_frames_in_a_row = LONG_FRAMES_FOR_SLOW_DISK  # until the first quick one
         self._last_sent = 0.0
         """Event loop time at which the last frame was sent."""
         self._batch_metrics = metrics.BatchStatistics()
@@ -330,7 +331,10 @@ class ModulePool(ConnectedModules):
         if batch:
             seconds = asyncio.get_running_loop().time() - sent_at
             self._batch_metrics.count_completed_batch(len(batch), seconds)
-            self._long_frames_in_a_row = 0 if seconds < QUICK_FRAME_SECONDS else self._long_frames_in_a_row + 1
+            if seconds >= QUICK_FRAME_SECONDS:
+                self._long_frames_in_a_row += 1
+            elif any(outcome.body for outcome in decoded.outcomes):  # other outcomes may need no audit record
+                self._long_frames_in_a_row = 0
         if not connection.in_flight:
             self._busy.pop(connection, None)
         if self._waiting or self._waiting_slow:

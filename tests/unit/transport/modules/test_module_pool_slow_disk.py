@@ -9,7 +9,7 @@ from tests.unit.transport.pool_world import make_item, run_pool_scenario
 
 SLOW_SECONDS = 1.5 * QUICK_FRAME_SECONDS
 QUICK_SECONDS = 0.5 * QUICK_FRAME_SECONDS
-SLOW_DISK = [SLOW_SECONDS] * LONG_FRAMES_FOR_SLOW_DISK
+SLOW_DISK = [SLOW_SECONDS]
 
 
 def count_used_modules(earlier_frame_seconds, first, second, remote=0):
@@ -41,7 +41,11 @@ def test_a_few_items_beside_a_large_frame_wait_for_more():
 
 
 def test_one_quick_frame_shows_that_the_disk_is_not_slow():
-    assert count_used_modules([*SLOW_DISK, QUICK_SECONDS, SLOW_SECONDS], 5, 5) == 1
+    assert count_used_modules([QUICK_SECONDS] + [SLOW_SECONDS] * 300, 5, 5) == 1
+
+
+def test_a_disk_that_becomes_slow_is_noticed():
+    assert count_used_modules([QUICK_SECONDS] + [SLOW_SECONDS] * LONG_FRAMES_FOR_SLOW_DISK, 5, 5) == 2
 
 
 def test_a_slow_disk_sends_no_items_to_another_host():
