@@ -167,5 +167,5 @@ function renderTags({ Tags }) {
 }
 
 function renderLastUse({ LastUsedDate }) {
-    return LastUsedDate ? relativeTime(LastUsedDate) : h("span", { class: "muted" }, "never");
+    return LastUsedDate ? relativeTime(LastUsedDate) : h("span", { class: "muted" }, "not recorded");
 }
