@@ -225,6 +225,12 @@ IDENTITY_STORE_ROLLBACKS_METRIC: Final = define_metric(
     "keystead_register_went_back_total",
     "Number of times that the shared database had an older identity store than this host",
 )
+IDENTITY_TRAIL_FAILING_METRIC: Final = define_metric(
+    "authentication service",
+    "gauge",
+    "keystead_audit_trail_failing",
+    "1 while the service cannot open its audit trail, and so refuses new sessions and changes of users",
+)
 IDENTITY_STORE_KEY_MISSING_METRIC: Final = define_metric(
     "authentication service",
     "gauge",

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
@@ -39,3 +40,20 @@ def test_the_check_needs_backups_and_a_lasting_certificate(tmp_path: Path) -> No
         create_localhost_certificate(tmp_path, ends=time.time() + 86_400)
         wait_until(lambda: "the certificate of this host ends" in run_keystead_command(*status, "--check").stdout)
     assert run_keystead_command(*status, "--check").returncode == ExitStatus.UNREACHABLE
+
+
+def test_the_check_fails_while_the_identity_trail_cannot_be_opened(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+
+    def is_reported():
+        report = json.loads(run_keystead_command("status", "--data", str(data), "--check", "--json").stdout)
+        return any("cannot open its audit trail" in failure for failure in report["failed_checks"])
+
+    with running_keystead(data):
+        trail = data / "authentication" / get_current_trail_name(data)
+        # Unlike a file of another user, a directory also stops a service that runs as root.
+        obstacle = trail / f"{len(list(trail.glob('*.log'))) + 1}.log"
+        obstacle.mkdir(parents=True)
+        assert is_reported()
+        obstacle.rmdir()
+        assert not is_reported()

@@ -148,10 +148,19 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> list[
     failures = list_issuer_key_download_failures(report.samples)
     return [
         *find_identity_key_warnings(report),
+        *_find_identity_trail_warnings(report),
         *kmip_status.find_client_warnings(report, now),
         *kmip_status.find_permission_warnings(report),
         *[f"cannot fetch the keys of the issuer {url}: {cause}" for url, cause in failures.items()],
     ]
+
+
+def _find_identity_trail_warnings(report: MonitoringReport) -> Iterator[str]:
+    if metrics.IDENTITY_TRAIL_FAILING_METRIC.sample(1) in report.samples:
+        yield (
+            "the authentication service cannot open its audit trail, so it refuses new sessions and changes of users: "
+            "check that its disk is writable, and that its user owns all files in its directory"
+        )
 
 
 def find_module_count_warnings(front_ends: int, modules: int) -> list[str]:

@@ -78,6 +78,7 @@ class IdentityAuditTrail:
         self.directory_name: Final = log.name
         self._trail = MultiProcessAuditTrail(log, OperatorKeySigner(key))
         self.operator: Final = derive_operator_id(key.public_key)
+        self.has_inspection_failed = False
 
     @property
     def records_access_keys(self) -> bool:
@@ -131,8 +132,12 @@ class IdentityAuditTrail:
 
     def count_unacknowledged_breaks(self) -> int:
         """Look for removed and damaged files, and return the number of breaks that nobody has acknowledged."""
-        with suppress(NotWrittenDown), self._lock_and_seek_to_end() as trail:
-            trail.inspect()
+        try:
+            with self._lock_and_seek_to_end() as trail:
+                trail.inspect()
+            self.has_inspection_failed = False
+        except NotWrittenDown:
+            self.has_inspection_failed = True
         return self._trail.breaks.unacknowledged_count
 
     @contextmanager
