@@ -85,7 +85,7 @@ def test_an_admission_resumes_after_the_new_host_has_rebooted(site: Site, laptop
     site.add_serving_host(first)
     adding = f"keystead host add --via root@host-a.example --key operator_key --yes {_JOIN_OPTIONS} root@host-b.example"
     laptop.write("pausing", _PAUSING_SSH, 0o755)
-    laptop.run(f"systemd-run --unit adding --same-dir -p StandardError=file:/root/log {adding} --ssh ./pausing")
+    laptop.run(f"systemd-run --unit adding --same-dir -p StandardError=file:$PWD/log {adding} --ssh ./pausing")
     wait_until(lambda: not laptop.try_run("test -p pipe").returncode)
 
     second.lose_power()

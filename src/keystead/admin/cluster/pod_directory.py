@@ -91,7 +91,8 @@ def call_at(directory: Directory, function: Callable[Concatenate[Path, P], T], *
         while isinstance(answer := directory.pipe.receive_any(Line | _Value | _Failure), Line):
             print_message_line(answer.text)
         if isinstance(answer, _Failure):
-            raise _ERRORS_BY_NAME.get(answer.kind, OperatorError)(answer.problem, answer.next_step)
+            error_type = _ERRORS_BY_NAME.get(answer.kind, OperatorError)
+            raise error_type(answer.problem, answer.next_step)
         return cast("T", msgpack.decode(answer.encoded, type=declared.return_annotation))
     except (PipeClosedError, msgspec.DecodeError) as error:
         raise UnreachableError(

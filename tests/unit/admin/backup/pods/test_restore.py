@@ -12,7 +12,7 @@ from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import get_postgresql_server
 from tests.simulators.backup_host import site
 from tests.simulators.backup_pods import TLS_FILES, pods
-from tests.unit.admin.backup.restore.test_single_keys import read_rows, update_index
+from tests.unit.admin.backup.key_rows import read_rows, update_index
 
 __all__ = ["pods", "site"]
 pytestmark = pytest.mark.slow

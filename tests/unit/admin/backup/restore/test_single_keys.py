@@ -12,31 +12,17 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.engines import sqlite
 from keystead.persistence.history.journal import SqlJournal
-from keystead.persistence.history.journal_copy import build_copy_path
-from keystead.persistence.history.key_index import INDEX_SUFFIX, KeyIndex
 from keystead.persistence.keys import key_copies
 from tests.simulators import backup_host
+from tests.unit.admin.backup.key_rows import read_rows, update_index
 
 pytestmark = pytest.mark.slow
 site, host = backup_host.site, backup_host.host
-
-TABLES = ("keys", "key_tokens", "key_attachments", "aliases", "grant_retirers", "living_keys", "rolled_back_keys")
-
-
-def update_index(host):
-    path = build_copy_path(host.data / "coordinator/operator_key", host.domain.state.domain.hex())
-    index = KeyIndex(path.with_suffix(INDEX_SUFFIX))
-    host.run(index.add_entries(host.run(SqlJournal(host.database).read_durable_entries(None))))
-    host.run(index.close())
 
 
 def fetch(host, *keys, status=0):
     words = ("backup", "fetch", *keys, "--recovery-key", "recovery.key", "--data", host.data)
     return host.site.run_command(*words, status=status)
-
-
-def read_rows(host):
-    return [sorted(host.execute(f"SELECT * FROM {table}")) for table in TABLES]  # noqa: S608
 
 
 def test_a_missing_key_comes_back_whole_although_the_newest_backup_lacks_it(host):
