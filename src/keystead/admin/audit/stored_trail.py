@@ -157,9 +157,15 @@ class StoredTrail:
         """Store that an operator knows of the breaks that were found; raises OperatorError."""
         if self.directory is None or not self.problem:
             return
-        digests = tuple({*self.acknowledged.lost_digests, *self.lost_digests})
-        self.acknowledged = breaks.AcknowledgedBreaks(self.broken_files, digests)
-        call_at(self.directory, _write_acknowledged_breaks, self.acknowledged)
+        self.acknowledged = msgspec.structs.replace(self.acknowledged, files=self.broken_files)
+        self.acknowledge_lost_blocks(self.lost_digests)
+
+    def acknowledge_lost_blocks(self, digests: Collection[bytes]) -> None:
+        """Accept that these blocks are lost, and store that if the trail has a directory; raises OperatorError."""
+        known = tuple({*self.acknowledged.lost_digests, *digests})
+        self.acknowledged = msgspec.structs.replace(self.acknowledged, lost_digests=known)
+        if self.directory is not None:
+            call_at(self.directory, _write_acknowledged_breaks, self.acknowledged)
 
     def _read_file(self, number: int, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
         self.first_part = self.first_part or number

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from heapq import merge
-from itertools import chain, takewhile
+from itertools import chain, product, takewhile
 from pathlib import Path
 from typing import Final
 from uuid import UUID
@@ -451,6 +451,7 @@ def verify_trails(
     if acknowledge:
         for trail in trails:
             trail.acknowledge_breaks()
+    _settle_unarchived_blocks(trails, acknowledge=acknowledge)
     reports = list(map(_build_report, trails))
     if as_json:
         terminal.print_json(reports)
@@ -463,6 +464,20 @@ def verify_trails(
         _require_first_files([trail for trail in trails if archive or (directories and not trail.extent.author)])
     _require_heads(trails, digests)
     return terminal.ExitStatus.DONE
+
+
+def _settle_unarchived_blocks(trails: Sequence[StoredTrail], *, acknowledge: bool) -> None:
+    """A lost host takes its last blocks with it. Their acknowledgment is kept with this host's identity trails."""
+    own_trails = [trail for trail in trails if trail.directory and _is_identity_trail(trail.name)]
+    truncated = [trail for trail in trails if trail.directory is None and trail.lost_digests]
+    for own, archived in product(own_trails, truncated):
+        if acknowledge:
+            own.acknowledge_lost_blocks(archived.lost_digests)
+        archived.acknowledge_lost_blocks(own.acknowledged.lost_digests)
+
+
+def _is_identity_trail(name: str) -> bool:
+    return parse_pod_name(name).startswith(service_names.AUTHENTICATION_SERVICE)
 
 
 def _read_known_ends(data: Path) -> Iterator[tuple[AuditTrailPosition, RestorePoint]]:
@@ -660,7 +675,7 @@ def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collectio
     services: set[Author] = {
         party.id for state in states for party in state.operators if Permission.VOUCH in party.permissions
     }
-    if parse_pod_name(name).startswith(service_names.AUTHENTICATION_SERVICE):
+    if _is_identity_trail(name):
         return services
     members = [member for state in states for member in state.members]
     if all(party.name != name for party in members):
@@ -688,7 +703,7 @@ def _format_verified_files(trail: StoredTrail) -> Iterator[str]:
         f"{report.trail}: {_format_number_range('part', report.first_part, report.last_part)}, {uses}, "
         f"signed up to {report.signed}"
     )
-    signer = "operator" if parse_pod_name(report.trail).startswith(service_names.AUTHENTICATION_SERVICE) else "module"
+    signer = "operator" if _is_identity_trail(report.trail) else "module"
     yield f"  {signer} {report.module}"
     yield f"  head   {report.head}"
     if report.first_part > 1 and not is_covered(1, report.first_part - 1, report.breaks):
@@ -710,7 +725,7 @@ def require_intact_trails(trails: Sequence[StoredTrail], options: Sequence[objec
     """
     problems = [f"the audit trail of {trail.name} is {trail.problem}" for trail in trails if trail.problem]
     advice = "the other signed records are intact; find out what happened, and look in your audit archives"
-    if options is not None and any(trail.problem and trail.directory for trail in trails):
+    if options is not None and any(trail.problem and (trail.directory or trail.lost_digests) for trail in trails):
         advice += f"; then run {format_command('audit', 'verify', *options, '--acknowledge')}"
     if problems:
         raise OperatorError("; ".join(problems), advice)

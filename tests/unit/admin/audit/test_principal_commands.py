@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from keystead.admin.audit import trails
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.cli.app import run_cli
 from keystead.core.audit.archiving import compute_file_digest
@@ -89,9 +90,8 @@ def test_a_truncated_trail_is_detected_through_the_identity_store(shell: Shell) 
     shell("audit", "verify")
 
 
-@pytest.mark.parametrize("is_in_domain", [True, False])
-def test_only_a_host_of_the_domain_may_be_ahead_of_its_archive(shell: Shell, capsys, *, is_in_domain: bool) -> None:
-    writer = SERVICE if is_in_domain else make_person("removed host")
+def archive_first_record(shell: Shell, writer) -> list[str]:
+    """Leave only the start of another host's trail, in an archive. Return the command that verifies it."""
     disk = HostDisk(shell.data / "authentication")
     disk.write(OPERATOR_KEY_FILE, writer.key.dump())
     folder = shell.data / "authentication" / format_audit_trail_directory_name(writer.operator.id)
@@ -102,12 +102,29 @@ def test_only_a_host_of_the_domain_may_be_ahead_of_its_archive(shell: Shell, cap
         shell("principal", "put", f"user/{name}")
     rmtree(folder)
     disk.write(OPERATOR_KEY_FILE, make_person("this host").key.dump())
+    return ["audit", "verify", "--archive", str(archive), "--data", str(shell.data)]
 
-    status = run_cli(["audit", "verify", "--archive", str(archive), "--data", str(shell.data)])
+
+@pytest.mark.parametrize("is_in_domain", [True, False])
+def test_only_a_host_of_the_domain_may_be_ahead_of_its_archive(shell: Shell, capsys, *, is_in_domain: bool) -> None:
+    status = run_cli(archive_first_record(shell, SERVICE if is_in_domain else make_person("removed host")))
     printed = capsys.readouterr()
     assert (status == ExitStatus.DONE) == is_in_domain
     assert ("the archive lacks the newest records" in printed.err) == is_in_domain
     assert ("cut off" in printed.out) != is_in_domain
+
+
+def test_the_unarchived_records_of_a_removed_host_can_be_acknowledged(shell: Shell, capsys, monkeypatch) -> None:
+    monkeypatch.setattr(trails, "_check_signers", lambda *_: None)  # this domain has no history with former hosts
+    verify = archive_first_record(shell, make_person("removed host"))
+    assert run_cli(verify) == ExitStatus.FAILED
+    advice = capsys.readouterr().err.rpartition("then run keystead ")[2]
+    assert run_cli(advice.split()) == ExitStatus.DONE
+    capsys.readouterr()
+    assert run_cli(verify) == ExitStatus.DONE
+    assert "cut off" in capsys.readouterr().out
+
+    assert run_cli(archive_first_record(shell, make_person("second removed host"))) == ExitStatus.FAILED
 
 
 def test_another_operator_key_begins_another_trail(shell: Shell) -> None:
