@@ -198,7 +198,8 @@ def _find_module_problems(module: ModuleStatus, domain: DomainStatus, data: Path
         what = "is not admitted" if module.reachable else "cannot be reached by the coordinator"
         admit = format_command("host", "admit", "--key", "FILE")
         check = format_kubectl_command("get", "pods")
-        yield Problem(f"{name} {what}", f"{check}; if its pod has a new volume: {admit}")
+        step = f"{check}; if you have removed the module, lower modules.count; if its pod has a new volume: {admit}"
+        yield Problem(f"{name} {what}", step)
     elif not module.reachable:
         lost = format_command("domain", "request", "remove-module", "--lost", name, data=data)
         step = f"start it, and read its log if it stops again; only if it is permanently lost: {lost}"

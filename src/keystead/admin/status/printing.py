@@ -51,7 +51,7 @@ def print_status(report: StatusReport, data: Path) -> None:
     console.print(f"domain     version {report.domain.version}{in_progress}, id {report.domain.id[:16]}")
     # A module without a name is not a member, and so serves nothing.
     troubled = [entry for entry in report.modules if entry.state != "live" or entry.trouble or not entry.name]
-    console.print(f"modules    {len(report.modules)}, {len(report.modules) - len(troubled)} of them live")
+    console.print(f"modules    {_describe_modules(report, len(report.modules) - len(troubled))}")
     disconnected_prefixes = tuple(f"{entry.name}-module-" for entry in report.hosts if not entry.connected)
     # The modules of a disconnected host are not listed, because the host is the problem.
     troubled = [entry for entry in troubled if not entry.name.startswith(disconnected_prefixes)]
@@ -76,6 +76,12 @@ def _describe_service(report: StatusReport) -> str:
     if report.usable_except:
         return f"{usable}, except for {len(report.usable_except)} that a rollback has blocked"
     return usable if report.healthy else "keys cannot be used"
+
+
+def _describe_modules(report: StatusReport, live_count: int) -> str:
+    if report.healthy and not live_count:
+        return f"{len(report.modules)}; some serve clients, but the coordinator sees none as live"
+    return f"{len(report.modules)}, {live_count} of them live"
 
 
 def _print_isolation(isolation: str) -> None:

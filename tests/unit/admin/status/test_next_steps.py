@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from keystead.admin.status.next_steps import find_problems, find_systemd_service_problems
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.advice import select_cluster
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION
 from keystead.identifiers import DomainId, ModuleId
 from keystead.services.frontend.health import FrontEndHealth
@@ -167,3 +168,10 @@ def test_failing_services_are_reported_with_their_units() -> None:
         "keystead-audit is not ready: the archive is full",
         "keystead-device@1 does not answer",
     ]
+
+
+def test_the_pod_of_a_removed_module_is_not_only_told_to_be_admitted() -> None:
+    domain = make_domain_status(make_module_status(), make_module_status(""))
+    with select_cluster(("--namespace", "kms")):
+        (problem,) = find_problems(HEALTHY_FRONT_END, domain, DATA, SEPARATE_USERS_ISOLATION)
+    assert "if you have removed the module, lower modules.count" in problem.next_step

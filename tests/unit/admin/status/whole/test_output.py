@@ -21,14 +21,9 @@ from keystead.host.endpoint import (
 )
 
 
-def test_an_error_message_is_shown_verbatim(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Brackets in a message are not interpreted as markup."""
-    monkeypatch.setenv("COLUMNS", "200")
-    module = ModuleReport("module-1", "00" * 16, "unreachable", None, "[/red] no such [bold]file")
-    report = StatusReport(
-        healthy=False,
+def make_report(module: ModuleReport, *, healthy: bool = False) -> StatusReport:
+    return StatusReport(
+        healthy=healthy,
         endpoint="http://127.0.0.1:8080",
         region="eu-central-1",
         further_regions=[],
@@ -39,7 +34,22 @@ def test_an_error_message_is_shown_verbatim(
         problems=[],
         warnings=[],
     )
-    printing.print_status(report, Path())
+
+
+@pytest.mark.parametrize("healthy", [True, False])
+def test_modules_that_serve_clients_are_not_counted_as_dead(capsys, *, healthy: bool) -> None:
+    module = ModuleReport("module-1", "00" * 16, "unreachable", None, "timed out")
+    printing.print_status(make_report(module, healthy=healthy), Path())
+    assert ("0 of them live" in capsys.readouterr().out) != healthy
+
+
+def test_an_error_message_is_shown_verbatim(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Brackets in a message are not interpreted as markup."""
+    monkeypatch.setenv("COLUMNS", "200")
+    module = ModuleReport("module-1", "00" * 16, "unreachable", None, "[/red] no such [bold]file")
+    printing.print_status(make_report(module), Path())
     assert module.trouble in capsys.readouterr().out
 
 
