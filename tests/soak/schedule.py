@@ -4,8 +4,8 @@ from tests.soak.record import Result, Run
 from tests.soak.units import Unit
 
 DURATION_MARGIN = 1.2
-EXCLUSIVE_DIRECTORIES = ("cluster/", "containers/")
-"""Two Kubernetes clusters overload a small machine, and the container tests build the same cached archive."""
+EXCLUSIVE_DIRECTORIES = ("cluster/", "containers/", "hosts/")
+"""Two clusters or sets of hosts overload a small machine, and the container tests build the same cached archive."""
 
 
 def find_open_failure(runs: list[Run]) -> Run | None:

@@ -250,6 +250,11 @@ def test_a_unit_that_would_not_end_in_time_is_passed_over(workspace):
     assert [run.unit for run in runs] == ["short"]
 
 
+@pytest.mark.parametrize("other", ["hosts/other", "cluster/pods", "containers/compose", "fuzzing/http"])
+def test_hosts_run_only_beside_light_units(other):
+    assert schedule.can_run_together(ScriptUnit("hosts/life"), ScriptUnit(other)) == other.startswith("fuzzing/")
+
+
 RELEASE_KINDS = {
     "the year": "acceptance/faults/test_year.py",
     "the life of new hosts": "hosts/test_whole_life.py::test_a_new",
