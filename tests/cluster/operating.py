@@ -56,9 +56,13 @@ def install(cluster: Cluster, founding: str = "", values: str = "", prepared: Se
     )
 
 
-def install_last_release(cluster: Cluster, founding: str = "", values: str = "") -> None:
+def unpack_last_release(cluster: Cluster) -> None:
     for name in ("chart", "program"):
         shutil.unpack_archive(LAST_RELEASE / f"{name}.tar.xz", cluster.desk / name)
+
+
+def install_last_release(cluster: Cluster, founding: str = "", values: str = "") -> None:
+    unpack_last_release(cluster)
     cluster.type(
         f"PYTHONPATH=$PWD/program {PLAIN_INIT} --database-password-file password {founding}",
         *APPLY_OBJECTS,

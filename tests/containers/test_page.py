@@ -5,10 +5,12 @@ import resource
 import shlex
 import shutil
 from collections.abc import Iterator
+from itertools import dropwhile
 from pathlib import Path
 
 import pytest
 
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.host.config.schema import KMIP_PORT
 from tests import kmip_messages as kmip
 from tests import post_quantum
@@ -17,6 +19,7 @@ from tests.acceptance.kmip_setup import CREATE_CERTIFICATE_COMMAND, KmipClientFi
 from tests.acceptance.network import Namespace
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
+from tests.cluster.images import LAST_RELEASE
 from tests.containers.engine import Engine
 from tests.hosts import images, pages
 from tests.hosts.machines import can_lock_memory
@@ -72,6 +75,7 @@ def engine(stopped_engine: Engine) -> Iterator[Engine]:
             CD_COMMAND,
             "docker compose --file compose.yaml --file compose.kmip.yaml --profile '*' down --volumes --timeout 0",
             "docker rmi --force keystead",
+            "rm -rf ~/backups",
         )
 
 
@@ -93,14 +97,25 @@ def check_client_commands(engine: Engine) -> None:
     assert engine.type(CD_COMMAND, f"{client} decrypt note.enc") == "payroll"
 
 
-def type_section(engine: Engine, page: str, heading: str) -> str:
+def read_commands(heading: str, page: str = PAGE) -> list[str]:
     script = "\n".join(pages.read_commands(page, heading)).replace("confirm-clock", "confirm-clock --yes")
-    return engine.type(CD_COMMAND, *script.replace("/mnt/backup", '"$PWD/backups"').splitlines())
+    return script.replace("/mnt/backup", '"$HOME/backups"').splitlines()
 
 
-def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
-    entering, starting, copying, exporting, creating = pages.read_commands(PAGE, "Containers")
-    engine.type("cd checkout", entering, starting, copying)
+def type_section(engine: Engine, page: str, heading: str) -> str:
+    return engine.type(CD_COMMAND, *read_commands(heading, page))
+
+
+def start(engine: Engine, checkout: str = "checkout") -> None:
+    """Start the services of a checkout, and copy the client's files to that of this version."""
+    entering, starting, copying, *_ = read_commands("Containers")
+    engine.type(f"cd {checkout}", entering, starting)
+    engine.type(CD_COMMAND, copying)
+
+
+def encrypt(engine: Engine) -> None:
+    """Write the file ``sealed``, with a new key."""
+    *_, exporting, creating = read_commands("Containers")
     engine.type(
         CD_COMMAND,
         exporting,
@@ -109,10 +124,31 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
         " | base64 -d > sealed",
     )
 
-    def decrypted() -> str:
-        return engine.type(CD_COMMAND, exporting, f"{DECRYPT_COMMAND} {ENDPOINT}")
 
-    old = decrypted()
+def decrypt(engine: Engine) -> str:
+    return engine.type(CD_COMMAND, *pages.find_commands(PAGE, "Containers", "export"), f"{DECRYPT_COMMAND} {ENDPOINT}")
+
+
+def lose_new_key(engine: Engine) -> None:
+    """Encrypt with a new key, and put the database back to the state before it."""
+    psql = "docker compose exec --no-TTY --user postgres database psql --set ON_ERROR_STOP=1"
+    dump = "docker compose exec --no-TTY database pg_dump --username keystead keystead"
+    creating = "CREATE DATABASE snapshot OWNER keystead ENCODING UTF8 TEMPLATE template0"
+    engine.type(CD_COMMAND, f"{psql} postgres -c '{creating}'", f"{dump} | {psql} snapshot")
+    encrypt(engine)
+    decrypt(engine)
+    replacing = "-c 'DROP DATABASE keystead WITH (FORCE)' -c 'ALTER DATABASE snapshot RENAME TO keystead'"
+    engine.type(CD_COMMAND, f"{psql} postgres {replacing}")
+    wait_until(
+        lambda: "gone back in time" in engine.attempt(CD_COMMAND, "docker compose run --rm init status 2>&1").stdout
+    )
+
+
+def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
+    start(engine)
+    encrypt(engine)
+    (exporting,) = pages.find_commands(PAGE, "Containers", "export")
+    old = decrypt(engine)
     check_tls(engine)
     check_client_commands(engine)
     # The page copies the audit trail of module 1, which exists only once that module has served a request.
@@ -129,11 +165,46 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     wait_until(lambda: engine.attempt(CD_COMMAND, exporting, f"aws kms list-keys {ENDPOINT}").returncode == 0)
 
     engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Upgrade"))
-    assert decrypted() == old
+    assert decrypt(engine) == old
     assert "proved" in type_section(engine, PAGE, "Back up")
     assert "the clock is confirmed" in type_section(engine, PAGE, "Restore a backup")
+    lose_new_key(engine)
     assert "no changes are missing" in type_section(engine, "recover-lost-changes.md", "With Compose")
-    assert decrypted() == old
+    assert decrypt(engine) == old
+
+    engine.type(CD_COMMAND, "echo six words that dice have chosen > passphrase", "cp operator/operator_key .")
+    type_section(engine, PAGE, "Make a recovery member")
+    type_section(engine, PAGE, "Restore with a recovery member")
+    restoring = read_commands("Restore a backup")
+    engine.type(CD_COMMAND, *dropwhile(lambda command: "confirm-clock" not in command, restoring))
+    assert decrypt(engine) == old
+
+
+def test_the_last_release_returns_before_and_after_the_upgrade_is_finished(engine: Engine) -> None:
+    enter_old_checkout = "cd old/deploy/container"
+    old_version = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
+    engine.type("cp -a checkout old", "rm -r old/src/*", f"tar -xf {LAST_RELEASE}/program.tar.xz -C old/src")
+    start(engine, "old")
+    encrypt(engine)
+    old = decrypt(engine)
+    keygen, backup = read_commands("Back up")
+    engine.type(enter_old_checkout, keygen, backup, "touch ~/upgrade-began")
+
+    upgrading, finishing = read_commands("Upgrade")
+    engine.type(CD_COMMAND, upgrading)
+    showing, stopping, undoing, *returning = read_commands("Go back before you finish")
+    assert "upgrade finish" in engine.attempt(CD_COMMAND, f"{showing} 2>&1").stdout
+    engine.type(CD_COMMAND, stopping, undoing)
+    assert f"keystead {old_version}" in engine.type(enter_old_checkout, *returning)
+    assert decrypt(engine) == old
+
+    engine.type(CD_COMMAND, upgrading, finishing, backup, "find ~/backups -type f -newer ~/upgrade-began -delete")
+    restoring = read_commands("Restore a backup")
+    if old_version == "0.6.0":  # as the notes for that version say
+        restoring = [command for command in restoring if "confirm-clock" not in command]
+    engine.type(enter_old_checkout, *read_commands("Go back after you have finished"), *restoring)
+    assert old_version in engine.type(CD_COMMAND, "docker compose exec coordinator keystead --version")
+    assert decrypt(engine) == old
 
 
 def test_a_kmip_client_creates_and_gets_a_key(engine: Engine) -> None:

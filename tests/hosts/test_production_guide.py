@@ -1,13 +1,15 @@
 """Follows ``production.md`` as typed. ``test_disk_encryption.py`` covers its step that needs a TPM."""
 
 import re
+from pathlib import Path
 
 import pytest
 
 from tests.acceptance.probes import wait_until
 from tests.hosts import images, pages
-from tests.hosts.machines import Machine
+from tests.hosts.machines import Disk, Machine
 from tests.hosts.site import Ciphertext, Site
+from tests.life.story import retry_slowly
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
@@ -59,3 +61,34 @@ def test_the_guide_leads_from_nothing_to_a_restored_and_upgraded_host(site: Site
     site.type_section(host, PAGE, "6. Rehearse a restore")
     host.run("systemctl restart keystead-module@1")  # which finishes an audit file
     wait_until(lambda: host.run("find /mnt/archive -name '*.log.gz' -user keystead-audit"))
+
+
+def test_the_last_release_is_restored_after_a_finished_upgrade(site: Site, image: Disk, tmp_path: Path) -> None:
+    site.share_directories("/mnt/backup", "/mnt/new-backup", "/mnt/archive")
+    old_image = images.build_release_image(tmp_path / "release", image)
+    upgraded = site.create_machine("keys", old_image)
+    site.type_section(upgraded, PAGE, "3. Set up the host")
+    site.add_serving_host(upgraded)
+    old = Ciphertext(site)
+    drill = "keystead backup drill --recovery-key recovery.key"
+    retry_slowly(lambda: upgraded.run(drill))
+    before = upgraded.run("date --utc +%FT%T.%3NZ")
+    upgraded.run("\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]) + " --yes")
+    newer = Ciphertext(site)
+    upgraded.run("keystead backup now")
+
+    host = site.create_machine("host-b", old_image)
+    upgraded.copy("recovery.key", host)
+    restoring, stopping, *starting, checking = pages.read_commands(
+        "upgrade.md", "Restore the old version under systemd"
+    )
+    host.run(pages.substitute(restoring, {"TIME": before}))
+    site.hosts.pop(upgraded.name).run(stopping)
+    site.type_command(host, "\n".join(starting))
+    site.add_serving_host(host)
+    old.require_decrypted()
+    assert newer.key not in [key["KeyId"] for key in site.create_client(host.name).list_keys()["Keys"]]
+    host.run("keystead host declare-encryption 'by the provider'")
+    retry_slowly(lambda: host.run(checking))
+    assert host.run("ls /mnt/new-backup")
+    host.run(drill)

@@ -72,7 +72,8 @@ def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site
 
     (removing,) = re.findall(r"on your computer: (.*\S)", asked.stdout)
     laptop.run(pages.substitute(removing, {"HOST": "host-c.example", "FILE": "operator_key --yes"}))
-    host.run("keystead host grow --name host-b --address host-c.example:7601")
+    (growing,) = pages.find_commands("restore.md", "Restore several hosts", "host grow")
+    host.run(pages.substitute(growing, {"host-a": "host-b", "host-d": "host-c"}))
     added = add_host(site, host, "host-d")
     site.add_serving_host(added)
     old.require_decrypted()  # until then, the added host has no event to archive

@@ -92,11 +92,11 @@ def _check(layout: Layout, clients: "_Clients", questions: Questions, step: str)
         events = layout.read_archive()
         assert [key for key in (*clients.ciphertexts, *clients.kmip_keys) if key not in events] == []
 
-    _retry_slowly(require_backed_up)
-    _retry_slowly(require_archived)
+    retry_slowly(require_backed_up)
+    retry_slowly(require_archived)
     for terminal in terminals:
         if is_whole:
-            _retry_slowly(partial(_require_success, terminal, "status --check"))
+            retry_slowly(partial(_require_success, terminal, "status --check"))
         else:
             questions.ask_for_status(terminal)
         questions.ask_as_operator(terminal, layout.archive)
@@ -107,9 +107,9 @@ def _check(layout: Layout, clients: "_Clients", questions: Questions, step: str)
 def _replace_reader(terminal: Terminal, history: History) -> None:
     """Change who can use the first key, so that an outdated answer is a wrong one."""
     if history.reader:
-        _retry_slowly(partial(_require_success, terminal, f"access revoke {history.reader}"))
+        retry_slowly(partial(_require_success, terminal, f"access revoke {history.reader}"))
     history.reader = f"reader-{len(history.keys_by_step)}"
-    _retry_slowly(partial(_require_success, terminal, f"access grant {history.reader} --key {history.keys_by_step[0]}"))
+    retry_slowly(partial(_require_success, terminal, f"access grant {history.reader} --key {history.keys_by_step[0]}"))
 
 
 def _require_success(terminal: Terminal, command: str) -> None:
@@ -117,7 +117,7 @@ def _require_success(terminal: Terminal, command: str) -> None:
     assert result.returncode == 0, f"on {terminal.name}: {command}\n{result.stdout}{result.stderr}"
 
 
-def _retry_slowly(require: Callable[[], None]) -> None:
+def retry_slowly(require: Callable[[], Any]) -> Any:
     """Each attempt starts programs, which must leave time to the services."""
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     while True:

@@ -47,8 +47,10 @@ ONE_UNIT_PER_TEST = (
     "cluster/test_life_of_pods.py",
     "cluster/test_kmip_pods.py",
     "cluster/test_changes.py",
+    "cluster/test_emergencies.py",
 )
 LONG_STORIES = (
+    "cluster/test_emergencies.py",
     "cluster/test_life_of_pods.py",
     "hosts/test_whole_life.py",
     "hosts/test_upgrades.py",

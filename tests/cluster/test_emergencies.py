@@ -1,0 +1,97 @@
+"""The procedures for going back, lost changes, lost volumes and the recovery member, typed into a cluster."""
+
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.cluster import operating
+from tests.cluster.cluster import Cluster
+from tests.cluster.operating import BUCKET_PORT, PLAINTEXT, decrypt, encrypt, list_image_tags
+from tests.hosts import pages
+from tests.life.story import retry_slowly
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(3_600)]
+
+STATUS_COMMAND = "keystead --namespace kms status --check"
+ENTER_OLD_CHECKOUT = ("export PYTHONPATH=$PWD/program", "mount --bind chart deploy/helm")
+"""Each shell of the cluster has its own mounts."""
+
+
+@pytest.fixture(autouse=True)
+def _bucket(cluster: Cluster) -> Iterator[None]:
+    with operating.running_bucket(cluster):
+        yield
+
+
+def read_commands(heading: str, page: str = pages.KUBERNETES) -> list[str]:
+    commands = [line.replace("BUCKET", "kept") for line in pages.read_commands(page, heading)]
+    return [re.sub(r"(host admit|confirm-clock).*", r"\g<0> --yes", line) for line in commands]
+
+
+def install(cluster: Cluster, tag: str, *preparing: str) -> None:
+    *creating, helm, delete = read_commands("Run Keystead on Kubernetes")
+    helm = pages.substitute(helm, {"TAG": tag})
+    cluster.type(*preparing, *creating, f"{helm} --set networkPolicy.upload.port={BUCKET_PORT}", delete)
+    encrypt(cluster)
+    wait_for_passed_check(cluster, *preparing)
+
+
+def wait_for_passed_check(cluster: Cluster, *preparing: str) -> None:
+    retry_slowly(lambda: cluster.type(*preparing, STATUS_COMMAND))
+
+
+def follow_procedure(cluster: Cluster, commands: list[str], *preparing: str) -> None:
+    assert commands[-1] == STATUS_COMMAND
+    cluster.type(*preparing, *commands[:-1])
+    wait_for_passed_check(cluster, *preparing)
+    assert decrypt(cluster) == PLAINTEXT
+
+
+def test_the_last_release_returns_before_and_after_the_upgrade_is_finished(cluster: Cluster) -> None:
+    operating.unpack_last_release(cluster)
+    install(cluster, "LAST", *ENTER_OLD_CHECKOUT)
+    drill, *restoring = read_commands("Go back after you have finished")
+    retry_slowly(lambda: cluster.type(*ENTER_OLD_CHECKOUT, drill))
+    before = datetime.now(UTC).isoformat()
+
+    begin, wait, *finishing = read_commands("Upgrade")
+    cluster.type(begin, wait)
+    show_status, *going_back = read_commands("Go back before you finish")
+    assert "keystead-module-1" in cluster.attempt(show_status).stdout
+    cluster.type(*(line.replace("REVISION", "1") for line in going_back))
+    assert set(list_image_tags(cluster).values()) == {"LAST"}
+    assert decrypt(cluster) == PLAINTEXT
+
+    cluster.type(begin, wait, *finishing)
+    retry_slowly(lambda: cluster.type(drill))
+    cluster.database.query("CREATE DATABASE restored")
+    restoring = [line.replace("TIME", before).replace("REVISION", "1") for line in restoring]
+    follow_procedure(cluster, restoring, *ENTER_OLD_CHECKOUT)
+    assert set(list_image_tags(cluster).values()) == {"LAST"}
+
+
+def test_lost_changes_a_lost_volume_and_lost_root_secrets_are_recovered(cluster: Cluster) -> None:
+    install(cluster, "TAG")
+    drill, _ = read_commands("Back up")
+    database = cluster.database
+    database.run("pg_dump", "--file=snapshot.sql", database.format_url("keystead"))
+    snapshot = database.create_database()
+    database.load(snapshot, database.directory / "snapshot.sql")
+    encrypt(cluster)
+    retry_slowly(lambda: cluster.type(drill))  # then the coordinator's journal has the new key too
+    database.query("DROP DATABASE keystead WITH (FORCE)")
+    database.query(f"ALTER DATABASE {snapshot} RENAME TO keystead")
+    retry_slowly(lambda: cluster.type(f"({STATUS_COMMAND} || true) | grep 'gone back in time'"))
+    follow_procedure(cluster, read_commands("On Kubernetes", "recover-lost-changes.md"))
+
+    follow_procedure(cluster, read_commands("Replace a lost volume"))
+
+    (cluster.desk / "passphrase").write_text("six words that dice have chosen\n")
+    cluster.type(*read_commands("Make a recovery member"), "keystead --namespace kms backup now")
+    save_values = pages.find_inline_code(pages.KUBERNETES, "Restore on Kubernetes", "helm get values")
+    cluster.type(f"{save_values} > values.yaml", "kubectl delete namespace kms")
+    database.reset_database("keystead")
+    cluster.type(*read_commands("Restore with a recovery member"))
+    follow_procedure(cluster, read_commands("Finish the restore"))
