@@ -15,6 +15,7 @@ import msgspec
 
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
+LOST_HOSTS_DOCS_PATH: Final = "docs/how-to/lost-hosts.md"
 SHARING_WITHOUT_SSH: Final = "without SSH, see docs/how-to/join-hosts.md#share-the-settings"
 
 # Which options a command takes, by its first words. A test compares these lists with the parser.

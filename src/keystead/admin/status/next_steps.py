@@ -11,7 +11,12 @@ from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, Rot
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryError
 from keystead.host import service_names
-from keystead.host.advice import format_kubectl_command, format_remote_command, is_cluster_selected
+from keystead.host.advice import (
+    LOST_HOSTS_DOCS_PATH,
+    format_kubectl_command,
+    format_remote_command,
+    is_cluster_selected,
+)
 from keystead.host.data_directory import LOG_DIRECTORY
 from keystead.host.endpoint import SHARED_USER_ISOLATION
 from keystead.output.formatting import format_command
@@ -77,7 +82,8 @@ def find_problems(
     for name, works in components.items():
         if not works and name in _COMPONENT_PROBLEMS:
             yield Problem(*_COMPONENT_PROBLEMS[name])
-    yield from _find_host_problems(disconnected_hosts, data)
+    has_database = all(components.get(name, True) for name in ("repository", "primary"))
+    yield from _find_host_problems(disconnected_hosts, data, has_database=has_database)
     if domain is None:
         yield Problem(
             "the coordinator does not answer, so the domain cannot change, and no key ends or rotates",
@@ -95,7 +101,7 @@ def _find_domain_problems(
     running: Collection[str],
 ) -> Iterator[Problem]:
     if domain.in_flight is not None:
-        yield _describe_pending_domain_change(domain, data)
+        yield _describe_pending_domain_change(domain, data, disconnected_hosts)
     prefixes = tuple(f"{host}-module-" for host in disconnected_hosts)  # of hosts that are still joining, too
     for module in domain.modules:
         if not module.reachable and (module.name in disconnected_services or module.name.startswith(prefixes)):
@@ -106,7 +112,7 @@ def _find_domain_problems(
             yield from _find_module_problems(module, domain, data)
 
 
-def _describe_pending_domain_change(domain: DomainStatus, data: Path) -> Problem:
+def _describe_pending_domain_change(domain: DomainStatus, data: Path, disconnected_hosts: Collection[str]) -> Problem:
     awaited = [member for member in domain.modules if member.waited_for]
     names = ", ".join(_format_module_name(member) for member in awaited) or "members"
     step = f"see why: {format_command('domain', 'status', data=data)}"
@@ -117,6 +123,8 @@ def _describe_pending_domain_change(domain: DomainStatus, data: Path) -> Problem
     if can_be_abandoned and not all(module.reachable for module in awaited):
         lost = [word for name in unreachable for word in ("--lost", name)]
         abandon = format_command("domain", "request", "abandon", *lost, data=data)
+        if disconnected_hosts and not is_cluster_selected():
+            step += "; 'host remove' abandons a rotation's change by itself, so the rest is only for other changes"
         step += f"; if {', '.join(unreachable)} will never run again, first: {abandon}"
     return Problem(f"a change of the domain waits for {names}", step)
 
@@ -160,7 +168,7 @@ def _format_module_name(module: ModuleStatus) -> str:
     return module.name or module.module.hex()[:16]
 
 
-def _find_host_problems(disconnected_hosts: Collection[str], data: Path) -> Iterator[Problem]:
+def _find_host_problems(disconnected_hosts: Collection[str], data: Path, *, has_database: bool) -> Iterator[Problem]:
     if not disconnected_hosts:
         return
     # Suggest one removal request for all hosts: a request for only one could not be installed without the other lost
@@ -170,6 +178,8 @@ def _find_host_problems(disconnected_hosts: Collection[str], data: Path) -> Iter
     if not is_cluster_selected():
         remove = format_remote_command("host", "remove", "--lost", *names, "--via", "USER@HOST", "--key", "FILE")
         lost = f"{remove} on your own computer, which also gets past a rotation; or without SSH: {lost}"
+    if not has_database:
+        lost = f"a removal needs the database, so follow {LOST_HOSTS_DOCS_PATH}"
     if len(names) == 1:
         yield Problem(
             f"{names[0]} is not connected",

@@ -175,3 +175,19 @@ def test_the_pod_of_a_removed_module_is_not_only_told_to_be_admitted() -> None:
     with select_cluster(("--namespace", "kms")):
         (problem,) = find_problems(HEALTHY_FRONT_END, domain, DATA, SEPARATE_USERS_ISOLATION)
     assert "if you have removed the module, lower modules.count" in problem.next_step
+
+
+@pytest.mark.parametrize("component", ["primary", "repository"])
+def test_a_removal_is_not_advised_without_the_database(component: str) -> None:
+    components, domain = HEALTHY_FRONT_END | {component: False}, make_domain_status(make_module_status())
+    _, problem = find_problems(components, domain, DATA, SEPARATE_USERS_ISOLATION, ["host-b"])
+    assert "--lost" not in problem.next_step
+    assert "lost-hosts.md" in problem.next_step
+
+
+@pytest.mark.parametrize("hosts", [[], ["host-b"]])
+def test_abandoning_is_left_to_the_removal_of_a_host(hosts: list[str]) -> None:
+    awaited = replace(make_module_status("host-b-module-1", reachable=False), waited_for=True)
+    domain = make_domain_status(make_module_status(), awaited, in_flight=3)
+    problems = find_problems(HEALTHY_FRONT_END, domain, DATA, SEPARATE_USERS_ISOLATION, hosts)
+    assert any("abandons a rotation's change by itself" in problem.next_step for problem in problems) == bool(hosts)

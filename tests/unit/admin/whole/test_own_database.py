@@ -99,6 +99,7 @@ def test_status_names_each_server_and_what_is_wrong() -> None:
     [
         (make_agent_report(a="primary", b="standby"), "no synchronous standby"),
         (make_agent_report(a="synchronous", b="standby"), "no primary"),
+        (make_agent_report(a="behind"), "no primary"),
         (make_agent_report(a="primary", version="3.0.2"), "on a runs Patroni 3.0.2, which can lose keys"),
         (make_agent_report(a="primary", version=None), "on a may run a Patroni that loses keys"),
         (

@@ -36,7 +36,7 @@ from keystead.core.domain.installation import AcceptedDomainToken, TokenInstalla
 from keystead.core.protocols.coordination import RotationStatus, SignedRotationCommand
 from keystead.errors import ForbiddenError, PeerUnavailable, RepositoryError, UnreachableError, UsageError
 from keystead.host import service_names
-from keystead.host.advice import format_command
+from keystead.host.advice import LOST_HOSTS_DOCS_PATH, format_command
 from keystead.host.config import production
 from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_lines
@@ -123,7 +123,8 @@ class ReadPendingToken(_Step, frozen=True):
         try:
             tokens = asyncio.run(self._read_tokens(prepend_root_directory(root, production.STATE_DIRECTORY)))
         except RepositoryError as error:
-            raise UnreachableError(f"cannot read the database: {error}", f"run {format_command('status')}") from None
+            advice = f"run {format_command('status')}; if most hosts are permanently lost, see {LOST_HOSTS_DOCS_PATH}"
+            raise UnreachableError(f"cannot read the database: {error}", advice) from None
         return next((token for token in tokens if token.stage is not TokenInstallationStage.INSTALLED), None)
 
     async def _read_tokens(self, state: Path) -> list[AcceptedDomainToken]:

@@ -11,6 +11,7 @@ from keystead.core.common_metrics import Metric, Sample
 from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_patroni_version_failover_safe
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import builtin_database
+from keystead.host.advice import LOST_HOSTS_DOCS_PATH
 from keystead.services.database.files import OLD_DATA_DIRECTORY
 from keystead.services.database.former_data import OLD_DATA_RETENTION_DAYS
 
@@ -76,23 +77,23 @@ def find_problems(agent: MonitoringReport | None, emergency_mode_until: str = ""
     if agent is None or agent.problem:
         yield Problem(
             f"this host's server of the database does not work: {agent.problem if agent else 'its agent is silent'}",
-            f"read journalctl -u 'keystead-database*'; if most hosts are permanently lost, see {_FAILOVER_DOCS_PATH}",
+            f"read journalctl -u 'keystead-database*'; if most hosts are permanently lost, see {LOST_HOSTS_DOCS_PATH}",
         )
     servers = list_servers(agent)
     standings = {server.standing for server in servers}
     is_only_member = agent is not None and metrics.DATABASE_MEMBERS_METRIC.sample(1) in agent.samples
     is_alone = is_only_member and "primary" in standings
     for server in servers:
-        yield from _find_server_problems(server, is_alone=is_alone)
+        yield from _find_server_problems(server, is_alone=is_alone, has_primary="primary" in standings)
     if emergency_mode_until:
         yield Problem(
             f"emergency mode is on until {emergency_mode_until}, so recent revocations may be ignored here",
-            f"bring back the other hosts, which ends it; if they are permanently lost, see {_FAILOVER_DOCS_PATH}",
+            f"bring back the other hosts, which ends it; if they are permanently lost, see {LOST_HOSTS_DOCS_PATH}",
         )
     elif servers and "primary" not in standings:
         yield Problem(
             "the database has no primary that this host reaches, so keys cannot be changed",
-            f"a failover takes half a minute; if most hosts are permanently lost, see {_FAILOVER_DOCS_PATH}; "
+            f"a failover takes half a minute; if most hosts are permanently lost, see {LOST_HOSTS_DOCS_PATH}; "
             "to go on decrypting until they are back: keystead host emergency on",
         )
     elif len(servers) > 1 and "synchronous" not in standings and not is_alone:
@@ -102,7 +103,7 @@ def find_problems(agent: MonitoringReport | None, emergency_mode_until: str = ""
         )
 
 
-def _find_server_problems(server: ServerReport, *, is_alone: bool) -> Iterator[Problem]:
+def _find_server_problems(server: ServerReport, *, is_alone: bool, has_primary: bool) -> Iterator[Problem]:
     host = server.host
     if server.free_bytes is not None and server.free_bytes < MIN_FREE_DISK_BYTES:
         yield Problem(
@@ -119,7 +120,7 @@ def _find_server_problems(server: ServerReport, *, is_alone: bool) -> Iterator[P
     if server.standing == "away":
         yield Problem(f"the database has no server on {host}", "start it there: systemctl start keystead.target")
         return
-    if server.standing == "behind":
+    if server.standing == "behind" and has_primary:  # without one, this server may have the only copy
         yield Problem(
             f"the server on {host} lacks changes", f"wait, or have it copy the database ({_FAILOVER_DOCS_PATH})"
         )
