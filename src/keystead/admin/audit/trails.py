@@ -681,7 +681,9 @@ def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collectio
     if all(party.name != name for party in members):
         return services.union([party.id for party in members])
     # Every host has a directory module-1, but only the first host's member can have that name.
-    return {party.id for party in members if party.name == name or party.name.endswith(f"-{name}")}
+    signers = {party.id for party in members if party.name == name or party.name.endswith(f"-{name}")}
+    # After a recovery, a new module takes over the container and the directory of a lost one.
+    return signers if signers & states[0].active_member_ids else signers | states[0].active_member_ids
 
 
 def _format_summary(trail: StoredTrail) -> Iterator[str]:

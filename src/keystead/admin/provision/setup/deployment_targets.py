@@ -236,6 +236,23 @@ class ContainerTarget(_SingleHostTarget):
             )
         super().check_options(options)
 
+    def install_host_files(
+        self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
+    ) -> ProvisionedHost:
+        """Install the files. Modules without a container, such as those of a recovery, take the unused ones."""
+        volumes = sorted(path.name for path in options.state_directory.glob("module-*"))
+        unused = [name for name in volumes if name not in settings.modules]
+        without_volume = [name for name in settings.modules if name not in volumes]
+        new_names = dict(zip(without_volume, unused, strict=False))
+        for former, name in new_names.items():
+            if (incoming / former).is_dir():
+                if (incoming / name).exists():  # the files of a lost module
+                    (incoming / name).rename(incoming / f"former-{name}")
+                (incoming / former).rename(incoming / name)
+        modules = {new_names.get(name, name): in_memory for name, in_memory in settings.modules.items()}
+        settings = msgspec.structs.replace(settings, modules=modules)
+        return super().install_host_files(incoming, installation, settings, options)
+
     def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
         """Create the socket directories, which the containers share."""
         install_files.create_runtime_directories(options.root, settings, self.read_accounts(options.root))

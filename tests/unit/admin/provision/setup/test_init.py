@@ -13,7 +13,12 @@ import msgspec
 import pytest
 from asyncpg import connect_utils
 
-from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS, require_database_without_keys
+from keystead.admin.provision.setup.deployment_targets import (
+    DEPLOYMENT_TARGETS,
+    ContainerTarget,
+    SystemdTarget,
+    require_database_without_keys,
+)
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.init import initialize_host
 from keystead.admin.provision.setup.install_files import create_runtime_directories
@@ -653,3 +658,18 @@ def test_a_run_that_was_interrupted_after_overwriting_the_operator_key_is_contin
     locate_original_key(root).write_bytes(bytes(copy.stat().st_size))
     assert run_init(root) == 0
     assert copy.read_text() == "operator/operator_key"
+
+
+@pytest.mark.parametrize(("volumes", "expected"), [((1, 2), "module-2"), ((1, 2, 4), "module-4"), ((), "module-4")])
+def test_a_module_without_a_container_takes_an_unused_one(root: Path, monkeypatch, volumes, expected) -> None:
+    monkeypatch.setattr(ContainerTarget, "read_accounts", SystemdTarget.read_accounts)  # which needs no root
+    state = root / "var" / "lib" / "keystead"
+    for number in volumes:
+        (state / f"module-{number}").mkdir()
+    lost = state / INSTALL_STAGING_DIRECTORY / "module-2"
+    lost.mkdir()
+    (lost / "module.sealed").write_text("of a lost module")
+    run_init(root, layout=DeploymentLayout.CONTAINERS)
+    assert read_module_list(state) == ("module-1", expected)
+    assert (state / expected / "module.sealed").read_text() == "module-4/module.sealed"
+    assert (root / "etc" / "keystead" / f"{expected}.toml").exists()
