@@ -42,7 +42,6 @@ CASE_PARTS = {
 """Files and tests whose test cases are distributed over several units. With 1, a test only gets a unit of its own."""
 ONE_UNIT_PER_TEST = (
     "hosts/",
-    "containers/",
     "cluster/test_page.py",
     "cluster/test_life_of_pods.py",
     "cluster/test_kmip_pods.py",
@@ -50,13 +49,14 @@ ONE_UNIT_PER_TEST = (
     "cluster/test_emergencies.py",
 )
 LONG_STORIES = (
+    "containers/",
     "cluster/test_emergencies.py",
     "cluster/test_life_of_pods.py",
     "hosts/test_whole_life.py",
     "hosts/test_upgrades.py",
     "acceptance/faults/test_year.py",
 )
-"""Each step of these tests needs all earlier ones, so they get twice the time instead of being split."""
+"""These tests share a slow setup, or each step needs all earlier ones. They get twice the time instead of a split."""
 IN_MEMORY_DIRECTORIES = ("model/", "properties/", "simulation/")
 POSTGRESQL_DIRECTORIES = ("acceptance/", "conformance/", "operators/", "scenarios/")
 MAX_FUZZING_INPUTS_PER_UNIT = 400_000
