@@ -7,6 +7,7 @@ import sys
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from itertools import compress
 from pathlib import Path
 
 import pytest
@@ -282,9 +283,16 @@ def test_the_release_selection_names_existing_units_of_every_kind():
     assert [kind for kind, pattern in kinds.items() if not any(re.match(pattern, name) for name in names)] == []
     minutes = list(map(release.read_estimated_minutes().get, names))
     assert minutes == sorted(minutes, reverse=True)
-    assert sum(minutes) <= release.MAX_RELEASE_MINUTES, "two jobs must fit even if each takes twice as long"
+    is_exclusive = [name.startswith(schedule.EXCLUSIVE_DIRECTORIES) for name in names]
+    minutes_with_two_jobs = max(sum(compress(minutes, is_exclusive)), sum(minutes) / 2)
+    assert minutes_with_two_jobs * schedule.DURATION_MARGIN <= release.MAX_RELEASE_MINUTES
     with pytest.raises(LookupError, match="test_year"):
         release.select_release_units([unit for unit in found if "test_year" not in unit.name])
+
+
+def test_no_release_unit_passes_by_skipping_its_tests_on_postgresql():
+    names = [name for name in release.read_estimated_minutes() if name.startswith("postgresql/")]
+    assert [name for name in names if "only_sqlite" in (TESTS / name.removeprefix("postgresql/")).read_text()] == []
 
 
 def test_the_status_names_the_commit_of_each_last_pass():
