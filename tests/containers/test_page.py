@@ -178,7 +178,14 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     restoring = read_commands("Restore a backup")
     engine.type(CD_COMMAND, *dropwhile(lambda command: "confirm-clock" not in command, restoring))
     assert decrypt(engine) == old
-    engine.type(CD_COMMAND, "docker compose run --rm init audit verify", "docker compose run --rm init status")
+    engine.type(CD_COMMAND, "docker compose run --rm init audit verify")
+    assert "keys can be used" in engine.type(CD_COMMAND, "docker compose run --rm init status")
+    engine.type(CD_COMMAND, "docker compose stop module-1 module-2")
+    wait_until(
+        lambda: (
+            "keys cannot be used" in engine.attempt(CD_COMMAND, "docker compose run --rm --no-deps init status").stdout
+        )
+    )
 
 
 def test_the_last_release_returns_before_and_after_the_upgrade_is_finished(engine: Engine) -> None:

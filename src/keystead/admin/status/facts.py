@@ -18,6 +18,7 @@ from keystead.admin.common.problem import Problem
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.host_removal import read_host_history
 from keystead.admin.kmip import status as kmip_status
+from keystead.admin.provision.existing_host import is_in_containers
 from keystead.admin.repository.clock import ClockReport, read_clock_report
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import journal_reach, next_steps, readiness, service_checks
@@ -34,6 +35,7 @@ from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names
+from keystead.host.config import production
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     SHARED_USER_ISOLATION,
@@ -255,7 +257,7 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
         # This installation is stopped, so whatever answers on its port is another one.
         return ServiceFacts(volumes=await _query_volumes({}))
     domain = await _query_domain_status()
-    components = await _query_components(endpoint, endpoint.url)
+    components = await _query_components(endpoint, endpoint.url, service_names.FRONT_END_SERVICE)
     reports = await asyncio.gather(*map(_query_processes, queried))
     processes = dict(zip(queried, reports, strict=True))
     first = {service: processes[service][service] for service in processes}
@@ -264,7 +266,7 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
     url = urlsplit(endpoint.url)
     return ServiceFacts(
         components=components,
-        identity_components=await _query_components(endpoint, endpoint.identity) if endpoint.identity else {},
+        identity_components=await _query_components(endpoint, endpoint.identity, service_names.IDENTITY_SERVICE),
         processes=processes,
         hosts=hosts,
         domain=domain,
@@ -296,9 +298,19 @@ async def _query_volumes(reports: Mapping[str, MonitoringReport | None]) -> list
     return list_volumes(samples)
 
 
-async def _query_components(endpoint: Endpoint, service_url: str) -> Mapping[str, bool]:
+async def _query_components(endpoint: Endpoint, service_url: str, service: str) -> Mapping[str, bool]:
+    if not service_url:
+        return {}
     url = urlsplit(service_url)
-    return await fetch_component_health(endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https")
+    host = endpoint.host or url.hostname or ""
+    if components := await fetch_component_health(host, url.port or 0, tls=url.scheme == "https"):
+        return components
+    # The container of the operator's commands has no network, but shares the services' sockets.
+    configuration = production.find_configuration_directory(Path.cwd())
+    if configuration and is_in_containers(configuration.parents[1]) and (report := await query_first_process(service)):
+        failing = report.problem.removeprefix("not working: ").split(", ")
+        return dict.fromkeys(failing, False) if report.problem else {"ready": True}
+    return {}
 
 
 async def _query_processes(service: str) -> dict[str, MonitoringReport | None]:

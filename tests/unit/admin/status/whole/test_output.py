@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -19,6 +20,7 @@ from keystead.host.endpoint import (
     fetch_component_health,
     write_endpoint_file,
 )
+from keystead.services.frontend.health import FrontEndHealth
 
 
 def make_report(module: ModuleReport, *, healthy: bool = False) -> StatusReport:
@@ -69,6 +71,24 @@ def test_the_service_is_queried_at_its_listening_address(tmp_path: Path, monkeyp
     )
     assert judging.build_report(asyncio.run(facts.collect_facts(tmp_path))).healthy
     assert asked == [("127.0.0.1", 7600)]
+
+
+@pytest.mark.parametrize("has_modules", [True, False])
+def test_a_container_without_a_network_asks_over_the_socket(tmp_path: Path, monkeypatch, *, has_modules: bool) -> None:
+    health = FrontEndHealth(modules=has_modules, authentication=True, repository=True)
+    monkeypatch.setattr(facts, "fetch_component_health", AsyncMock(return_value={}))
+    monkeypatch.setattr(
+        facts, "query_first_process", AsyncMock(return_value=monitoring.MonitoringReport(health.problem, ()))
+    )
+    monkeypatch.setattr(facts, "is_in_containers", lambda _: True)
+    data = tmp_path / "var" / "lib" / "keystead"
+    for directory in (data / "run", tmp_path / "etc" / "keystead"):
+        directory.mkdir(parents=True)
+    monkeypatch.chdir(data)
+    write_endpoint_file(data, Endpoint("https://localhost:7600", "eu-central-1", "127.0.0.1", SEPARATE_USERS_ISOLATION))
+    report = judging.build_report(asyncio.run(facts.collect_facts(data)))
+    assert report.healthy == has_modules
+    assert any(problem.what == "no security module answers" for problem in report.problems) != has_modules
 
 
 def test_clock_skew_that_breaks_authentication_causes_a_warning() -> None:
