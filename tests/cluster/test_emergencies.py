@@ -59,7 +59,7 @@ def test_the_last_release_returns_before_and_after_the_upgrade_is_finished(clust
     begin, wait, *finishing = read_commands("Upgrade")
     cluster.type(begin, wait)
     show_status, *going_back = read_commands("Go back before you finish")
-    assert "keystead-module-1" in cluster.attempt(show_status).stdout
+    assert "the upgrade is not finished" in cluster.attempt(show_status).stdout
     cluster.type(*(line.replace("REVISION", "1") for line in going_back))
     assert set(list_image_tags(cluster).values()) == {"LAST"}
     assert decrypt(cluster) == PLAINTEXT
