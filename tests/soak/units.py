@@ -68,6 +68,7 @@ SLOW_FUZZING_INPUTS_PER_UNIT = {
     "XML": 200_000,
 }
 _USES_SOAK_PATTERN = re.compile(r"tests\.effort|mark\.soak|hypothesis")
+_SQLITE_MARK_PATTERN = re.compile(r"^pytestmark = (.|\n )*only_sqlite\(", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -146,9 +147,16 @@ def list_pytest_units(tests: Path) -> Iterator[PytestUnit]:
         if file.startswith(soak_only + IN_MEMORY_DIRECTORIES) or _USES_SOAK_PATTERN.search(source):
             for unit in _split_by_function(file, source):
                 yield from _split_into_parts(unit)
-        if file.startswith(POSTGRESQL_DIRECTORIES) and not file.startswith(soak_only):
+        if file.startswith(POSTGRESQL_DIRECTORIES) and not file.startswith(soak_only) and not _needs_sqlite(source):
             for unit in _split_into_parts(PytestUnit(file, file, is_on_postgresql=True)):
                 yield replace(unit, name=f"postgresql/{unit.name}")
+
+
+def _needs_sqlite(source: str) -> bool:
+    """On PostgreSQL, such a file would skip all its tests and count as passed."""
+    if _SQLITE_MARK_PATTERN.search(source):
+        return True
+    return 0 < source.count("\n@only_sqlite(") == source.count("\ndef test_")
 
 
 def _split_by_function(file: str, source: str) -> Iterator[PytestUnit]:

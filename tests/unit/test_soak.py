@@ -79,6 +79,9 @@ def test_new_test_files_join_the_soak(tmp_path):
         "soak/soak-only.txt": "tests/hosts\ntests/acceptance/test_long.py\n",
         "acceptance/test_long.py": "",
         "acceptance/test_plain.py": "",
+        "acceptance/test_sqlite_file.py": "pytestmark = [\n    slow,\n    only_sqlite('reason'),\n]",
+        "acceptance/test_sqlite_in_part.py": "\n@only_sqlite('reason')\ndef test_a(): ...\ndef test_b(): ...",
+        "acceptance/test_sqlite_tests.py": "\n@only_sqlite('reason')\ndef test_a(): ...",
         "hosts/test_new.py": "def test_a(): ...\ndef test_b(): ...",
         "model/test_new.py": "",
         "new/test_marked.py": "@pytest.mark.soak",
@@ -90,6 +93,7 @@ def test_new_test_files_join_the_soak(tmp_path):
     assert [unit.name for unit in units.list_pytest_units(tmp_path)] == [
         "acceptance/test_long.py",
         "postgresql/acceptance/test_plain.py",
+        "postgresql/acceptance/test_sqlite_in_part.py",
         "hosts/test_new.py::test_a",
         "hosts/test_new.py::test_b",
         "model/test_new.py",
@@ -288,11 +292,6 @@ def test_the_release_selection_names_existing_units_of_every_kind():
     assert minutes_with_two_jobs * schedule.DURATION_MARGIN <= release.MAX_RELEASE_MINUTES
     with pytest.raises(LookupError, match="test_year"):
         release.select_release_units([unit for unit in found if "test_year" not in unit.name])
-
-
-def test_no_release_unit_passes_by_skipping_its_tests_on_postgresql():
-    names = [name for name in release.read_estimated_minutes() if name.startswith("postgresql/")]
-    assert [name for name in names if "only_sqlite" in (TESTS / name.removeprefix("postgresql/")).read_text()] == []
 
 
 def test_the_status_names_the_commit_of_each_last_pass():
