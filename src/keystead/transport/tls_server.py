@@ -65,6 +65,8 @@ class TlsServerProtocol(sslproto.SSLProtocol):
         except BaseException:
             self._completed.cancel()
             self._abort_handshake()
+            # uvloop omits this call after an early cancellation, and the handshake's timer would keep the buffers.
+            self.connection_lost(None)
             raise
         finally:
             self._memory.close()

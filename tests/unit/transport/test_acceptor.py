@@ -18,6 +18,8 @@ from keystead.host.system import HostClock
 from keystead.transport.acceptor import RESERVED_FILE_DESCRIPTORS, Acceptor
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
 from keystead.transport.http.server import HttpServer
+from keystead.transport.memory_budget import MemoryBudget
+from keystead.transport.tls_server import TlsServerProtocol
 from keystead.transport.unix import UnixNetwork
 
 SPARE_FILE_DESCRIPTORS = 40
@@ -187,5 +189,25 @@ def test_no_handshake_begins_with_a_client_that_has_given_up(run: Any) -> None:
                 await asyncio.sleep(0)
             assert len(handshakes) == 1
             await acceptor.close()
+
+    run(main())
+
+
+@pytest.mark.parametrize("iterations", range(5))
+def test_a_handshake_that_is_cancelled_at_any_moment_leaves_nothing_open(run, iterations):
+    async def main():
+        server, client = socket.socketpair()
+        with client:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            protocol = TlsServerProtocol(asyncio.Protocol(), context, None, 4096, MemoryBudget(stranger_bytes=1 << 20))
+            decrypted = protocol._get_app_transport()  # noqa: SLF001 - only an open connection's handler gets it
+            handshake = asyncio.create_task(protocol.accept(server))
+            for _ in range(1 + iterations):
+                await asyncio.sleep(0)
+            handshake.cancel()
+            for _ in range(ACCEPT_LOOP_ITERATIONS):
+                await asyncio.sleep(0)
+            assert client.recv(1, socket.MSG_DONTWAIT) == b""
+            assert decrypted.is_closing()
 
     run(main())
