@@ -130,16 +130,21 @@ def test_lost_changes_are_recovered_and_the_recovery_is_undone(operator: Operato
     copy_database(tmp_path / "snapshot", database)
     operator.start()
     wait_until(lambda: "gone back in time" in operator.type("keystead repository losses"))
+    wait_until(lambda: "requests are served, but some keys" in operator.type("keystead status || test $? = 4"))
     printed = operator.type(*pages.read_commands(LOST_CHANGES_PAGE, "Recover the changes"))
     assert "no changes are missing\ncheck passed" in printed
     operator.require_decrypted("keystead-data")
 
+    operator.type('eval "$(keystead env)" && keystead key create later', "keystead backup now")
     operator.stop()
     operator.type("\n".join(pages.read_commands(LOST_CHANGES_PAGE, "Undo a recovery")).replace("NUMBER", "*"))
     operator.start()
-    assert "check passed" in operator.type(
-        *pages.read_commands(LOST_CHANGES_PAGE, "If changes cannot be recovered")[2:]
-    )
+    wait_until(lambda: operator.type("keystead repository losses").count("affected key") == 2)
+    save_list, accept, *checks = pages.read_commands(LOST_CHANGES_PAGE, "If changes cannot be recovered")
+    assert "also accepts any loss that no host has reported" in operator.type(save_list, f"{accept} 2>&1")
+    operator.stop()
+    operator.start()
+    assert "check passed" in operator.type(*checks)
     assert "payroll" not in operator.type('eval "$(keystead env)" && keystead key list')
 
 

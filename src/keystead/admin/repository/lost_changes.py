@@ -280,8 +280,10 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
         "Keys created by the missing changes will be lost, along with all data encrypted under them. "
         "Keys that were disabled and grants that were revoked will work again. Accept this?"
     )
-    if not report.changes and not report.rolled_back_keys:
-        question = f"No host has reported a loss yet; this also accepts any loss that is still unreported. {question}"
+    print_message(
+        "warning: this also accepts any loss that no host has reported yet. Only running hosts report losses, "
+        "so start them first to see every affected key"
+    )
     if not yes and not confirm(question):
         raise ForbiddenError(
             "you must confirm that the lost changes will be discarded permanently",

@@ -28,6 +28,7 @@ def build_report(facts: HostFacts) -> StatusReport:
     warnings = dict.fromkeys([*_find_faults(facts), *_find_recommendations(facts)])
     return StatusReport(
         healthy=_is_healthy(facts),
+        serving=services.is_serving,
         usable_except=list(database.rolled_back_keys) if are_other_keys_usable else [],
         endpoint=endpoint.url,
         region=endpoint.region,

@@ -75,7 +75,9 @@ def _describe_service(report: StatusReport) -> str:
     usable = "emergency mode: keys can only decrypt and verify" if report.emergency_mode_until else "keys can be used"
     if report.usable_except:
         return f"{usable}, except for {len(report.usable_except)} that a rollback has blocked"
-    return usable if report.healthy else "keys cannot be used"
+    if report.healthy:
+        return usable
+    return "requests are served, but some keys cannot be used" if report.serving else "keys cannot be used"
 
 
 def _describe_modules(report: StatusReport, live_count: int) -> str:

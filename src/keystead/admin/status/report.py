@@ -75,6 +75,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """The encryption that the operator has declared, and that the host cannot see."""
     journal: journal_reach.JournalReport | None = None
     """None if no change has been recorded, or if the database does not respond."""
+    serving: bool = False
+    """Whether requests are served. They can be while ``healthy`` is false because some keys are blocked."""
     usable_except: list[str] = []
     """The IDs of the rolled-back keys, if they are the only reason why ``healthy`` is false."""
     not_backed_up: list[str] = []
