@@ -30,6 +30,7 @@ FILES_WITH_PLACEHOLDER = (
     "coordinator/full-backups/catalog",
     "backup-writer/keys",
     "run/setup.json",
+    "run/audit.toml",
 )
 DAY_SECONDS = 86400
 OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)

@@ -208,8 +208,6 @@ def test_the_last_release_returns_before_and_after_the_upgrade_is_finished(engin
 
     engine.type(CD_COMMAND, upgrading, finishing, backup, "find ~/backups -type f -newer ~/upgrade-began -delete")
     restoring = read_commands("Restore a backup")
-    if old_version == "0.6.0":  # as the notes for that version say
-        restoring = [command for command in restoring if "confirm-clock" not in command]
     engine.type(enter_old_checkout, *read_commands("Go back after you have finished"), *restoring)
     assert old_version in engine.type(CD_COMMAND, "docker compose exec coordinator keystead --version")
     assert decrypt(engine) == old

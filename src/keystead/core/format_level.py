@@ -10,11 +10,28 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 MIN_SUPPORTED_FORMAT_LEVEL: Final = 1
 """The formats of version 0.1.0, which predates format levels."""
-MAX_SUPPORTED_FORMAT_LEVEL: Final = 7
+MAX_SUPPORTED_FORMAT_LEVEL: Final = 8
 """The newest level that this version reads."""
-VERSION_BY_LEVEL: Final = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0", 5: "0.5.0", 6: "0.6.0", 7: "0.7.0"}
+VERSION_BY_LEVEL: Final = {
+    1: "0.1.0",
+    2: "0.2.0",
+    3: "0.3.0",
+    4: "0.4.0",
+    5: "0.5.0",
+    6: "0.6.0",
+    7: "0.7.0",
+    8: "0.8.0",
+}
 """The Keystead version that introduced each format level."""
-_FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {2: "0007", 3: "0009", 4: "0010", 5: "0012", 6: "0015", 7: "0016"}
+_FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {
+    2: "0007",
+    3: "0009",
+    4: "0010",
+    5: "0012",
+    6: "0015",
+    7: "0016",
+    8: "0017",
+}
 """The first database schema revision of each format level above the oldest."""
 
 

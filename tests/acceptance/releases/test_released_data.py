@@ -10,6 +10,7 @@ import time
 import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -21,12 +22,14 @@ from keystead.host.terminal import ExitStatus
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.kmip_setup import KMIP_OPTIONS
+from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success
 from tests.acceptance.released import (
     ReleasedInstallation,
     assert_audit_trails_are_intact,
     assert_complete,
     assert_responses_are_unchanged,
+    call_or_get_error,
     find_differences,
     run_successfully,
 )
@@ -50,6 +53,7 @@ SINGLE_HOST_ARCHIVES = ("installation", "dropped", "unfinished", "finished", "de
 JOURNAL_ARCHIVE = RELEASES / "4" / "installation.tar.xz"
 TARGET_ARCHIVE = RELEASES / "5" / "installation.tar.xz"
 TOMBSTONE_ARCHIVE = RELEASES / "6" / "installation.tar.xz"
+CLOCK_ARCHIVE = RELEASES / "7" / "installation.tar.xz"
 RECOVERY_ARCHIVES = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
 
@@ -175,10 +179,15 @@ def test_a_released_continuous_backup_is_restored(released: ReleasedInstallation
         assert_complete(released, service)
 
 
-@parametrize_archives(TARGET_ARCHIVE)
 @pytest.mark.parametrize(
-    "source",
-    ["newest", pytest.param("predecessor", marks=pytest.mark.soak), pytest.param("job", marks=pytest.mark.soak)],
+    ("released", "source"),
+    [
+        pytest.param(TARGET_ARCHIVE, "newest", id="5-newest"),
+        pytest.param(TARGET_ARCHIVE, "predecessor", id="5-predecessor", marks=pytest.mark.soak),
+        pytest.param(TARGET_ARCHIVE, "job", id="5-job", marks=pytest.mark.soak),
+        pytest.param(CLOCK_ARCHIVE, "newest", id="7-newest"),
+    ],
+    indirect=["released"],
 )
 def test_a_released_encrypted_backup_is_restored(released: ReleasedInstallation, source: str) -> None:
     shutil.rmtree(released.data)
@@ -254,6 +263,48 @@ def test_a_new_host_takes_released_settings_and_finishes_their_certificate_renew
     assert_certificate_is_installed("before_switch")
     run_successfully("host", "trust", "switch", "--root", host.root)
     assert_certificate_is_installed("after_switch")
+
+
+@parametrize_archives(CLOCK_ARCHIVE)
+def test_released_audit_archives_and_receipts_keep_their_verdicts(released, monkeypatch):
+    monkeypatch.chdir(released.folder)
+    for archive in ("pruned", "mixed"):
+        shutil.copytree(archive, f"{archive}-start", ignore=shutil.ignore_patterns("*-2"))  # up to the break
+    for entry in released.then["verifications"]:
+        ended = run_keystead_command(*entry["arguments"], "--json")
+        assert ended.returncode == entry["status"], ended.stderr
+        assert list(find_differences(entry["told"], json.loads(ended.stdout))) == []
+    for entry in released.then["archived_events"]:
+        lines = run_successfully("audit", "show", "--json", *entry["arguments"]).splitlines()
+        shown = {event["eventID"]: event for event in map(json.loads, lines)}
+        assert list(find_differences(entry["events"], shown)) == []
+    assert run_keystead_command("shred", "verify", "forged.receipt", "--data", "data").returncode != ExitStatus.DONE
+
+
+@parametrize_archives(CLOCK_ARCHIVE)
+@pytest.mark.parametrize("directory", ["held", pytest.param("just-restored", marks=pytest.mark.soak)])
+def test_a_released_clock_gap_stays_unconfirmed_and_holds_its_keys(released, directory, monkeypatch):
+    """The clock goes back to the directory's last use, because a new gap would hide the stored one."""
+    offset_seconds = int(released.then["stopped_at"][directory] - time.time())
+    environment = shift_clock(released.folder / "clock", offset_seconds, monkeypatch)
+    monkeypatch.setenv("PYTHONPATH", environment["PYTHONPATH"])
+    data = released.folder / directory
+    with run_service(released, data, environment) as service:
+        if directory == "held":
+            for key in released.then["held"].values():
+                assert_held_key_is_revived(released, service, key)
+        report = json.loads(run_successfully("repository", "confirm-clock", "--yes", "--json", "--data", data))
+    assert list(find_differences([{"gaps": released.then["gaps"][directory]}], report["confirmed"])) == []
+
+
+def assert_held_key_is_revived(released: ReleasedInstallation, service: Service, held: Mapping[str, Any]) -> None:
+    call = partial(call_or_get_error, released.make_caller(service, "us-east-1"))
+    decrypt = partial(call, "Decrypt", CiphertextBlob=held["blob"], EncryptionContext=held["context"])
+    assert decrypt() == "AccessDeniedException"
+    request = ("domain", "request", "--data", service.data, "--sign-with", released.folder / "operator_key")
+    retry_until_success(lambda: run_successfully(*request, "undelete-keys", held["key"]))
+    wait_until(lambda: call("EnableKey", KeyId=held["key"]) == {})
+    wait_until(lambda: not any(find_differences({"Plaintext": held["plaintext"]}, decrypt())))
 
 
 def assert_rotation_is_installed(released: ReleasedInstallation, service: Service) -> None:

@@ -146,8 +146,9 @@ def test_a_rollback_is_rejected_after_the_upgrade_was_finished(commands: list[st
 
 
 @pytest.mark.parametrize("held_count", [0, 1])
-def test_a_rollback_waits_until_the_clock_is_confirmed_in_every_region(commands, tmp_path, held_count):
+def test_a_rollback_waits_until_the_clock_is_confirmed_in_every_region(commands, tmp_path, held_count, monkeypatch):
     host_upgrade.upgrade_host(back=False, as_json=True)
+    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
     commands.clear()
     create_region(tmp_path / "data")
     create_region(tmp_path / "data/regions/eu-west-1", skipped_days=2, held_count=held_count)
@@ -161,8 +162,9 @@ def test_a_rollback_waits_until_the_clock_is_confirmed_in_every_region(commands,
 
 
 @pytest.mark.usefixtures("commands")
-def test_without_the_database_the_hosts_own_clock_history_decides_on_a_rollback(tmp_path, capsys):
+def test_without_the_database_the_hosts_own_clock_history_decides_on_a_rollback(tmp_path, capsys, monkeypatch):
     host_upgrade.upgrade_host(back=False, as_json=True)
+    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
     create_region(tmp_path / "data")
     (tmp_path / "data" / SQLITE_FILE).write_text("damaged")
     history = RetentionClock(HostDisk(tmp_path / "data/coordinator"), HostClock(), last_ran=0)
