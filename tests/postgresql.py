@@ -84,6 +84,18 @@ class PostgresqlServer:
             standby.stop_and_remove()
 
     @contextmanager
+    def run_wal_archiver(self, directory: Path) -> Iterator[None]:
+        """Run ``pg_receivewal`` within the block, as Barman does. Its slot ``archive`` stays."""
+        self.query("SELECT pg_create_physical_replication_slot('archive')")
+        source = f"host={self.directory} user=keystead application_name=barman_receive_wal"
+        command = [find_program_directory() / "pg_receivewal", "-d", source, "-D", directory, "-S", "archive", "-n"]
+        with subprocess.Popen(command) as receiver:
+            try:
+                yield
+            finally:
+                receiver.kill()
+
+    @contextmanager
     def freeze(self) -> Iterator[None]:
         """Suspend the server within the block without closing any connection, like a host that has vanished."""
         first = psutil.Process(int((self.data / "postmaster.pid").read_text().partition("\n")[0]))

@@ -78,7 +78,7 @@ class Database(Queries, Protocol):
         """
 
     async def list_lagging_replicas(self) -> list[str]:
-        """Return the replicas that are unreachable or have not caught up with the changes made so far."""
+        """Describe the replicas that are unreachable or have not caught up with the changes made so far."""
 
     async def close(self) -> None:
         """Finish the submitted work, and close all connections. Nothing may be submitted afterwards."""

@@ -7,6 +7,7 @@ from typing import Final
 from keystead.admin.common import systemd_units
 from keystead.admin.common.problem import Problem
 from keystead.core.domain.installation import TokenInstallationStage
+from keystead.core.domain_key_rotation.replicas import CURE_SEPARATOR
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryError
@@ -134,6 +135,12 @@ def find_rotation_problems(rotation: RotationStatus | None, data: Path) -> Itera
     if rotation is not None and (rotation.paused or rotation.trouble):
         why = "is paused" if rotation.paused else f"cannot go on: {rotation.trouble}"
         yield Problem(f"the rotation of domain keys {why}", f"see {format_command('rotation', 'status', data=data)}")
+    # While keys are being rewrapped, even a healthy standby may lag.
+    if rotation is not None and rotation.stage in {"resealed", "retired"}:
+        for obstacle in rotation.obstacles:
+            cause, has_cure, cure = obstacle.rpartition(CURE_SEPARATOR)
+            if has_cure:
+                yield Problem(f"the old domain keys cannot be dropped, because {cause}", cure)
 
 
 def find_systemd_service_problems(

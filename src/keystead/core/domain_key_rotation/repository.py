@@ -123,7 +123,7 @@ class RotationRepository(Protocol):
         """Return when the key repository started to accept records under a domain key; 0 if it never did."""
 
     async def list_lagging_replicas(self) -> Sequence[str]:
-        """Return the database replicas that lack changes made before this call, or are unreachable."""
+        """Describe the database replicas that lack changes made before this call, or are unreachable."""
 
     async def list_domain_keys_needed_by_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
         """Return the domain keys that each finished backup depends on, for backups started after the time ``after``."""

@@ -204,7 +204,7 @@ def list_reasons_to_keep_old_keys(
         is RotationStage.RETIRED
         and now < due,
         MISSING_BACKUP_REASON: not (rotation.waived or any(needed.isdisjoint(rotation.old) for needed in backups)),
-        f"replicas of the database may lack rewrapped keys: {', '.join(replicas_behind)}": bool(replicas_behind),
+        **{f"replicas of the database may lack rewrapped keys: {lag}": True for lag in replicas_behind},
     }
     return tuple([reason for reason, applies in conditions.items() if applies])
 

@@ -21,6 +21,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 import asyncpg
 
 from keystead.core.backoff import Backoff
+from keystead.core.domain_key_rotation.replicas import Replica, describe_failed_query, describe_lag
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.persistence import database, schema
 from keystead.persistence.engines import service_users
@@ -119,15 +120,28 @@ class PostgresqlDatabase(database.Database):
             self._writers.put_nowait(writer)
 
     async def list_lagging_replicas(self) -> list[str]:
-        """Return the standbys that do not catch up within a second, and the replication slots of disconnected ones."""
-        ((position,),) = await self.fetch(_SELECT_WAL_POSITION)
-        polls = 1
-        while behind := [name for (name,) in await self.fetch(_SELECT_LAGGING_REPLICAS, (position,))]:
-            if polls == _MAX_REPLICA_POLLS:
-                return behind
-            polls += 1
+        """Describe each replica that is not known to catch up within a second."""
+        try:
+            lagging = await self._wait_for_replicas()
+            ((user,),) = await self.fetch("SELECT quote_ident(current_user)")
+        except RepositoryUnavailable as error:
+            return [describe_failed_query(error)]
+        return [describe_lag(replica, user) for replica in lagging]
+
+    async def _wait_for_replicas(self) -> list[Replica]:
+        position = None
+        lagging: list[Replica] = []
+        for _ in range(_MAX_REPLICA_POLLS):
+            replicas = [Replica(*row) for row in await self.fetch(_SELECT_REPLICAS)]
+            standbys = [replica for replica in replicas if not replica.is_archiver]
+            # Some managed servers refuse the WAL functions, so ask only if there is a position to compare.
+            if position is None and any(standby.flushed is not None for standby in standbys):
+                ((position,),) = await self.fetch(_SELECT_WAL_POSITION)
+            lagging = [standby for standby in standbys if not standby.has_flushed(position)]
+            if not lagging:
+                break
             await asyncio.sleep(1 / _MAX_REPLICA_POLLS)
-        return []
+        return lagging
 
     async def close(self) -> None:
         """Finish the submitted work, and close all connections."""
@@ -249,13 +263,12 @@ async def _skip_connection_reset(_: Connection) -> None:
 
 
 _MAX_REPLICA_POLLS: Final = 10
-_SELECT_WAL_POSITION: Final = "SELECT CAST(pg_current_wal_flush_lsn() AS TEXT)"
-_SELECT_LAGGING_REPLICAS: Final = """
-SELECT application_name FROM pg_stat_replication
-WHERE flush_lsn IS NULL OR flush_lsn < CAST(CAST(? AS TEXT) AS pg_lsn)
-UNION ALL SELECT CAST(slot_name AS TEXT) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active
+_SELECT_WAL_POSITION: Final = "SELECT pg_current_wal_flush_lsn()"
+_SELECT_REPLICAS: Final = """
+SELECT application_name, state, write_lsn, flush_lsn, replay_lsn FROM pg_stat_replication
+UNION ALL SELECT CAST(slot_name AS TEXT), 'inactive', NULL, NULL, NULL FROM pg_replication_slots
+WHERE slot_type = 'physical' AND NOT active
 """
-"""Database users without the role ``pg_monitor`` see no WAL positions, so every standby appears to lag for them."""
 _BEGIN_REPLICATED_TRANSACTION_SQL: Final = "BEGIN; SELECT pg_logical_emit_message(true, 'keystead', '')"
 """Begins a transaction whose commit waits until the synchronous standby has all earlier changes.
 

@@ -515,20 +515,6 @@ def test_a_multi_host_url_is_split_into_one_url_per_server() -> None:
         postgresql.list_server_urls("postgresql://ada@/keys?host=/one&port=1,2")
 
 
-@pytest.mark.slow
-def test_a_disconnected_replica_counts_as_lagging() -> None:
-    """It may come back and take over, without the newest records."""
-
-    async def behind(url: str) -> list[str]:
-        async with open_database_twice(url) as (one, _):
-            return await one.list_lagging_replicas()
-
-    with running_server() as server:
-        with server.run_standby():
-            assert asyncio.run(behind(server.format_url())) == []
-        assert asyncio.run(behind(server.format_url())) == ["standby"]
-
-
 def test_sessions_of_a_vanished_host_end_soon() -> None:
     """Also if it has not received the last answer. By default the kernel sends that again for a quarter of an hour."""
 

@@ -1,0 +1,52 @@
+"""Decides which replicas of a PostgreSQL database keep an old domain key from being dropped."""
+
+from typing import Final, NamedTuple
+
+CURE_SEPARATOR: Final = "; next: "
+"""Precedes what an operator has to do about a replica. An obstacle without it ends by itself."""
+
+
+class Replica(NamedTuple):
+    """A receiver of the write-ahead log (WAL), or an unused slot. A position is None unless it has been reported."""
+
+    name: str
+    state: str | None
+    """As in ``pg_stat_replication``, or ``inactive`` for a slot; None if the database user may not see it."""
+    written: int | None
+    flushed: int | None
+    replayed: int | None
+
+    @property
+    def is_archiver(self) -> bool:
+        """Whether it has caught up and reports what it writes, but replays nothing, so that it cannot take over.
+
+        The name proves nothing, because each receiver chooses its own.
+        """
+        return self.state == "streaming" and self.written is not None and self.replayed is None
+
+    def has_flushed(self, position: int | None) -> bool:
+        """Whether it is known to have stored the WAL up to this position of the primary."""
+        return position is not None and self.flushed is not None and self.flushed >= position
+
+
+def describe_lag(replica: Replica, database_user: str) -> str:
+    """Say why a replica may lack changes, and what cures that."""
+    if replica.state == "backup":
+        return f"{replica.name} is still taking a base backup"
+    if replica.state == "inactive":
+        cause = "is a replication slot that nothing reads"
+        removal = f"SELECT pg_drop_replication_slot('{replica.name}')"
+        cure = f"start its standby or archiver, or if that is gone for good, run in PostgreSQL: {removal}"
+    elif replica.state is None:
+        cause = "has a position that Keystead may not read"
+        cure = f"run in PostgreSQL: GRANT pg_monitor TO {database_user}"
+    else:
+        cause = "has not confirmed the latest changes"
+        cure = "let it catch up, and check its log, disk and network if it does not"
+    return f"{replica.name} {cause}{CURE_SEPARATOR}{cure}"
+
+
+def describe_failed_query(error: Exception) -> str:
+    """Say that the replicas are unknown, which must never count as having none."""
+    cure = "see PostgreSQL's log for the query that failed, and allow it for Keystead's database user"
+    return f"their positions cannot be read, because {error}{CURE_SEPARATOR}{cure}"
