@@ -105,6 +105,10 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     source_region: Annotated[
         str | None, typer.Option(metavar="REGION", help="Region of the old keys.", show_default="the source profile's")
     ] = None,
+    give_up_key: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PROVIDER/NAME", help="Let files lose this key, which is not a KMS key. Can be repeated."),
+    ] = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
@@ -124,6 +128,7 @@ def reencrypt(  # noqa: PLR0913 - one for each option
         mode=None if mode is None else int(mode, 8),
         source_profile=source_profile,
         source_region=source_region,
+        given_up_keys=give_up_key or (),
     )
     raise typer.Exit(reencrypt_files(connection, files, changes, as_json=as_json))
 

@@ -42,7 +42,7 @@ def _print_headers(connection: ConnectionOptions, headers: Mapping[str, messages
             {
                 "file": [file],
                 "keys": [f"{names[arn]} ({arn})" if names.get(arn) else arn for arn in header.keys],
-                "other keys": header.other_providers,
+                "other keys": header.other_keys,
                 "context": [f"{name}={value}" for name, value in header.context.items()],
             }
         )

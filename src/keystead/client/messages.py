@@ -4,10 +4,12 @@ The library implements the format and all cryptography. This module only supplie
 """
 
 import io
+import re
 from base64 import b64decode
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import product
 from typing import Any, Final, Protocol, Self
+from urllib.parse import quote
 
 import msgspec
 from aws_encryption_sdk import CommitmentPolicy, EncryptionSDKClient, exceptions
@@ -35,6 +37,8 @@ _BAD_HEADER_REASON: Final = (
     "Encrypt operation, call Decrypt at the service that made it, such as AWS KMS (see docs/how-to/move-from-aws.md)"
 )
 _PUBLIC_KEY_CONTEXT_NAME: Final = "aws-crypto-public-key"
+_RAW_AES_KEY_SUFFIX_PATTERN: Final = re.compile(rb"\x00\x00\x00\x80\x00\x00\x00\x0c.{12}\Z", re.DOTALL)
+"""The tag length, the nonce length and the nonce, which follow the name of a raw AES key."""
 
 
 class Header(msgspec.Struct, frozen=True):
@@ -44,6 +48,8 @@ class Header(msgspec.Struct, frozen=True):
     other_providers: list[str]
     """The providers of the keys that are not KMS keys."""
     context: dict[str, str]
+    other_keys: list[str] = []
+    """The keys that are not KMS keys, as ``PROVIDER/NAME``."""
 
 
 class ByteReader(Protocol):
@@ -213,9 +219,17 @@ def read_header(source: ByteReader) -> Header:
     arns = {
         key.key_info.decode(errors="replace") for key in providers if key.provider_id == DataKeyProvider.provider_id
     }
-    others = {key.provider_id for key in providers} - {DataKeyProvider.provider_id}
+    others = {
+        _name_other_key(key): key.provider_id for key in providers if key.provider_id != DataKeyProvider.provider_id
+    }
     context = {name: value for name, value in header.encryption_context.items() if name != _PUBLIC_KEY_CONTEXT_NAME}
-    return Header(sorted(arns), sorted(others), context)
+    return Header(sorted(arns), sorted(set(others.values())), context, sorted(others))
+
+
+def _name_other_key(key: Any) -> str:  # noqa: ANN401
+    """Return a name that is the same in every message, and needs no quotes in a shell."""
+    name = _RAW_AES_KEY_SUFFIX_PATTERN.sub(b"", key.key_info)
+    return f"{quote(key.provider_id, safe='')}/{quote(name, safe='/:@')}"
 
 
 def encrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]:

@@ -30,6 +30,8 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
     source_profile: str | None
     """The profile of the service from which the files move."""
     source_region: str | None
+    given_up_keys: Sequence[str] = ()
+    """The keys outside a KMS that a file may lose."""
 
 
 class FileResult(msgspec.Struct, frozen=True):
@@ -140,11 +142,7 @@ def _replace_file(
     mode = stat.S_IMODE(original.st_mode)
     header = messages.read_header(source)
     source.rewind()
-    if header.other_providers and not changes.keys:
-        raise errors.ForbiddenError(
-            f"it also has a key of {', '.join(header.other_providers)}, which cannot be kept",
-            "to give that key up, name the new keys with --key",
-        )
+    _require_consent_to_lose_keys(header, changes)
     kept = {name: value for name, value in header.context.items() if name not in changes.removed_context}
     context = {**kept, **changes.context}
     if services.source is None:
@@ -168,7 +166,22 @@ def _replace_file(
         raise
     if original.st_nlink > 1:
         terminal.print_message(f"warning: the other hard links to {path} keep the old content, and need the old keys")
+    old_keys = [*header.keys, *header.other_keys]
+    if len(old_keys) > 1 and (lost := [key for key in old_keys if key not in keys.key_arns]):
+        terminal.print_message(f"warning: {path} had several keys, and no longer opens with {', '.join(lost)}")
     return "is re-encrypted", keys.key_arns
+
+
+def _require_consent_to_lose_keys(header: messages.Header, changes: Changes) -> None:
+    """Raise ForbiddenError if a file would lose a key outside a KMS, such as an offline escrow key, unasked."""
+    if changes.keys and changes.source_profile is None:
+        return  # the user chose to replace all keys, whereas a move cannot do without --key
+    if lost := [key for key in header.other_keys if key not in changes.given_up_keys]:
+        options = " ".join(f"--give-up-key {key}" for key in lost)
+        raise errors.ForbiddenError(
+            f"it also has a key of {', '.join(header.other_providers)}, which cannot be kept: {', '.join(lost)}",
+            f"the file is unchanged; if that key need not open it any more, add {options}",
+        )
 
 
 def _decrypt(client: KmsClient, source: streams.CountingSource) -> Iterator[bytes]:

@@ -15,6 +15,9 @@ import aws_encryption_sdk
 import boto3
 import botocore.session
 import pytest
+from aws_encryption_sdk.identifiers import EncryptionKeyType, WrappingAlgorithm
+from aws_encryption_sdk.internal.crypto.wrapping_keys import WrappingKey
+from aws_encryption_sdk.key_providers.raw import RawMasterKey
 
 from benchmarks.ports import wait_for_port
 from keystead.cli.app import run_cli
@@ -142,6 +145,23 @@ def test_a_repeated_move_verifies_what_has_moved(run, key, message, service, mon
     assert run("decrypt b.enc --context year=1") == "anvils"
     Path("b.enc").write_bytes(moved[:-1])
     assert "damaged" in run(move, ExitStatus.FAILED)
+
+
+def test_a_file_loses_only_the_escrow_key_that_the_user_gives_up(run, old_key, key) -> None:
+    algorithm = WrappingAlgorithm.AES_256_GCM_IV12_TAG16_NO_PADDING
+    wrapping = WrappingKey(algorithm, os.urandom(32), EncryptionKeyType.SYMMETRIC)
+    originals = {}
+    for file, name in {"a.enc": b"our safe", "b.enc": b"our safe", "c.enc": b"bank"}.items():
+        keys = create_provider(old_key)
+        keys.add_master_key_provider(RawMasterKey(provider_id="escrow", key_id=name, wrapping_key=wrapping))
+        originals[file], _ = aws_encryption_sdk.EncryptionSDKClient().encrypt(source=b"anvils", key_provider=keys)
+        Path(file).write_bytes(originals[file])
+    move = f"reencrypt a.enc b.enc c.enc --source-profile old --profile new --key {key}"
+    advised = run(move, ExitStatus.REFUSED).partition(", add ")[2].splitlines()[0]
+    assert {file: Path(file).read_bytes() for file in originals} == originals
+    assert f"no longer opens with {old_key}, escrow/our%20safe" in run(f"{move} {advised}", ExitStatus.REFUSED)
+    assert run("decrypt b.enc --profile new") == "anvils"
+    assert Path("c.enc").read_bytes() == originals["c.enc"]
 
 
 def test_a_user_who_may_only_encrypt_can_repeat_a_move(run, key, message, service) -> None:

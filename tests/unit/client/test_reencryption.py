@@ -7,7 +7,7 @@ from base64 import b64encode
 import pytest
 
 from keystead.client import messages, reencryption
-from keystead.errors import OperatorError
+from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.client_options import ConnectionOptions
 from tests.unit.host.access_lists import encode_access_list
 
@@ -43,6 +43,12 @@ def test_a_damaged_file_with_the_new_key_does_not_count_as_moved(file):
     move(file)
     file.write_bytes(file.read_bytes()[:-1])
     with pytest.raises(OperatorError, match="1 of 1 files"):
+        move(file)
+
+
+def test_a_move_leaves_a_file_with_a_key_outside_a_kms(file):
+    file.write_bytes(file.read_bytes().replace(b"aws-kms", b"raw-rsa"))
+    with pytest.raises(ForbiddenError):
         move(file)
 
 
