@@ -6,6 +6,7 @@ the leader lease coordinates the domain.
 
 import asyncio
 import socket
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.backup.shipping.shipper import run_in_thread
 from keystead.bootstrap.runtime.continuous_backup import build_continuous_backup
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
@@ -212,17 +214,22 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
             if await standby.wait_for_leadership(database, network, configuration.listen, get_leader_address, stopped):
                 log.info("leads")
                 holds = KeyHolds(database, HostClock(), last_ran)
-                await _run_as_leader(
-                    config, configuration, database, network, stopped, log, monitored, journal, rollbacks, holds
-                )
+                # Renew from the start, because loading the domain's history can take longer than the lease lasts.
+                lease_lost = asyncio.create_task(database.keep_renewing_lease())
+                endings = (stopped, lease_lost)
+                try:
+                    await _run_as_leader(
+                        config, configuration, database, network, endings, log, monitored, journal, rollbacks, holds
+                    )
+                finally:
+                    if lease_lost.done():
+                        log.warning("lead_lost")  # the next start waits to become the leader again
+                    lease_lost.cancel()
             if stopped.done():
                 await backup.ship_remaining_changes()
     finally:
-        format_level_task.cancel()
-        journal_task.cancel()
-        rollback_task.cancel()
-        backup_task.cancel()
-        retention_task.cancel()
+        for task in (format_level_task, journal_task, rollback_task, backup_task, retention_task):
+            task.cancel()
         await key_index.close()
         await journal_copy.close()
         await database.close()
@@ -248,7 +255,9 @@ async def _build_monitoring_report(
 
 async def _is_operator_of_domain(configuration: CoordinatorConfiguration, database: Database) -> bool:
     disk = HostDisk(Path(configuration.domain_directory), public=True)
-    documents = domain_directory.DomainDirectory(disk, DomainId(bytes.fromhex(configuration.domain)))
+    domain = DomainId(bytes.fromhex(configuration.domain))
+    # In a thread, so that a leader renews its lease while the history is verified.
+    documents = await run_in_thread(domain_directory.DomainDirectory, disk, domain)
     return await domain_rollback.is_operator_in_domain(
         load_operator_identity(configuration.operator_key).operator, documents, database
     )
@@ -259,7 +268,7 @@ async def _run_as_leader(  # noqa: PLR0913, PLR0917 - it connects the components
     configuration: CoordinatorConfiguration,
     database: LeaseGuardedDatabase,
     network: Network,
-    stopped: asyncio.Task[None],
+    endings: Sequence[asyncio.Task[None]],
     log: ServiceLog,
     monitored: MonitoredComponents,
     journal: JournalManager,
@@ -288,7 +297,7 @@ async def _run_as_leader(  # noqa: PLR0913, PLR0917 - it connects the components
         leader.undeleter.check_key = leader.sweeper.end_key_unless_held
         holds_task = tasks.create_task(holds.run())
         leader.start(config)
-        await _wait_for_end_of_leadership(coordinator, database, stopped, log, tasks)
+        await _wait_for_end_of_leadership(coordinator, database, endings, log, tasks)
         await listener.close()
         leader.stop()
         holds_task.cancel()
@@ -412,7 +421,7 @@ class _LeaderComponents:
 async def _wait_for_end_of_leadership(
     coordinator: Coordinator,
     lease: LeaseGuardedDatabase,
-    stopped: asyncio.Task[None],
+    endings: Sequence[asyncio.Task[None]],
     log: ServiceLog,
     tasks: asyncio.TaskGroup,
 ) -> None:
@@ -420,15 +429,11 @@ async def _wait_for_end_of_leadership(
 
     A rollback is detected when domain versions that were stored earlier are missing from the database.
     """
-    lease_lost = tasks.create_task(lease.keep_renewing_lease())
     rolled_back = tasks.create_task(domain_rollback.watch_for_database_rollback(coordinator.ledger, lease))
-    await asyncio.wait((stopped, lease_lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait((*endings, rolled_back), return_when=asyncio.FIRST_COMPLETED)
     if rolled_back.done():
         log.error("domain_versions_lost")  # the next start stores them again, from the domain's documents
     rolled_back.cancel()
-    if lease_lost.done():
-        log.warning("lead_lost")  # the next start waits to become the leader again
-    lease_lost.cancel()
 
 
 async def _warn_about_durability(repository: str, log: ServiceLog) -> None:

@@ -18,13 +18,16 @@ from keystead.core.domain.quorum import QuorumRules
 from keystead.errors import DropDenied, InstallationDenied, OperatorError
 from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.config.toml_io import dump
-from keystead.host.system import HostClock
+from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import OperatorId
+from keystead.persistence.domain import domain_tokens
 from keystead.persistence.domain.domain_tokens import SqlTokenRepository
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.engines.sqlite import connect_to_read, upgrade
-from keystead.services.coordinator.installation.ledger import DomainTokenInstallation
+from keystead.persistence.locking.lease import LeaseGuardedDatabase
+from keystead.services.coordinator.installation.ledger import DomainTokenChain, DomainTokenInstallation
 from keystead.transport.unix import UnixNetwork
+from tests.simulators.modules import ModuleDomain
 from tests.simulators.parties import Parties, Person, make_person, make_quorum_rule
 
 ADA = make_person("ada")
@@ -173,3 +176,35 @@ def test_the_leader_asks_the_journal_and_the_rotation_before_it_installs(tmp_pat
 
     monkeypatch.setattr(entry_point, "_LeaderComponents", stop_before_serving)
     run_with_database(tmp_path, ADA, scenario)
+
+
+def test_a_new_leader_can_renew_its_lease_after_each_token_that_it_verifies(tmp_path: Path, monkeypatch) -> None:
+    domain = ModuleDomain().install_domain_key()
+    config = write_coordinator_configuration(tmp_path, domain.state.domain.hex())
+    (tmp_path / "none").write_bytes(ADA.key.dump())
+    verified, renewed_after, verify = [], set(), DomainTokenChain.verify
+
+    def record_verification(chain, token, now):
+        verified.append(token)
+        return verify(chain, token, now)
+
+    async def renew_whenever_possible(_lease) -> None:
+        while True:
+            renewed_after.add(len(verified))
+            await asyncio.sleep(0)
+
+    def stop_before_serving(_configuration, coordinator, *_) -> None:
+        assert coordinator.ledger.newest[0] == domain.state
+        raise InterruptedError
+
+    monkeypatch.setattr(domain_tokens, "_TOKENS_PER_TRANSACTION", 2)
+    monkeypatch.setattr(DomainTokenChain, "verify", record_verification)
+    monkeypatch.setattr(LeaseGuardedDatabase, "keep_renewing_lease", renew_whenever_possible)
+    monkeypatch.setattr(entry_point, "build_rotation_components", stop_before_serving)
+    for _ in range(2):  # at the second start, the database lacks only the newest token
+        domain.change(AddDomainKey())
+        for version in range(domain.state.version + 1):
+            domain.publish(HostDisk(tmp_path / "domain"), version)
+        with pytest.raises(InterruptedError):
+            serve(config)
+    assert renewed_after >= set(range(len(verified)))

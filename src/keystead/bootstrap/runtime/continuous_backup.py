@@ -60,7 +60,9 @@ def build_continuous_backup(
             else Path(settings.register_copies or directory.parent)
         )
         domain = DomainId(bytes.fromhex(configuration.domain))
-        files = HostFiles(directory.parent, Path(configuration.domain_directory), domain, registers, HostDisk)
+        documents = Path(configuration.domain_directory)
+        # In a thread, so that a leader renews its lease while the history is verified.
+        files = await run_in_thread(HostFiles, directory.parent, documents, domain, registers, HostDisk)
         return JournalShipper(settings, store, files, context)
 
     def open_store(settings: BackupSettings) -> FullBackupStore:

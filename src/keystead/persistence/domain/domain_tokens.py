@@ -44,8 +44,11 @@ MARK_TOKEN_ABANDONED_SQL: Final = (
     "UPDATE domain_tokens SET stage = NULL, decision = ? WHERE hash = ? AND stage IS NOT NULL"
 )
 SELECT_ACCEPTED_TOKENS: Final = """
-SELECT hash, token, submitter, decided, stage FROM domain_tokens WHERE stage IS NOT NULL ORDER BY version
+SELECT version, hash, token, submitter, decided, stage FROM domain_tokens WHERE stage IS NOT NULL AND version > ?
+ORDER BY version LIMIT ?
 """
+_TOKENS_PER_TRANSACTION: Final = 20
+"""A statement has a timeout, and a leader cannot renew its lease during its own transaction."""
 SELECT_ABANDONED_TOKENS: Final = """
 SELECT hash, token, submitter, decided, CAST(? AS BIGINT) FROM domain_tokens WHERE decision = ? ORDER BY version
 """
@@ -82,7 +85,7 @@ async def is_database_unused(database: Database, unfinished: DomainId | None) ->
 
 
 class SqlTokenRepository(TokenRepository):
-    """Stores domain tokens in the database. Reads also use transactions, so that they see one snapshot."""
+    """Stores domain tokens in the database. Reads also use transactions, so that each token is consistent."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -141,7 +144,12 @@ class SqlTokenRepository(TokenRepository):
 
     async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the domain tokens that were accepted for installation, in order of version."""
-        return await self._database.write(_read_accepted_tokens)
+        tokens: dict[int, AcceptedDomainToken] = {}
+        while True:
+            page = await self._database.write(partial(_read_accepted_tokens, max(tokens, default=0)))
+            tokens |= page
+            if len(page) < _TOKENS_PER_TRANSACTION:
+                return list(tokens.values())
 
 
 async def _save_submitted_token(submission: TokenSubmission, transaction: Transaction) -> None:
@@ -173,8 +181,9 @@ async def _store_request_to_abandon_token(token: bytes, approved: bytes, transac
     await _set_installation_stage(transaction, token, TokenInstallationStage.ABANDONING)
 
 
-async def _read_accepted_tokens(transaction: Transaction) -> list[AcceptedDomainToken]:
-    return [await _read_token(transaction, *row) for row in await transaction.fetch(SELECT_ACCEPTED_TOKENS)]
+async def _read_accepted_tokens(after_version: int, transaction: Transaction) -> dict[int, AcceptedDomainToken]:
+    rows = await transaction.fetch(SELECT_ACCEPTED_TOKENS, (after_version, _TOKENS_PER_TRANSACTION))
+    return {version: await _read_token(transaction, *row) for version, *row in rows}
 
 
 async def _read_abandoned_tokens(transaction: Transaction) -> list[AcceptedDomainToken]:

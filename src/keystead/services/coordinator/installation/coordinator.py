@@ -324,6 +324,7 @@ class Coordinator:
             self.ledger.entries.pop()  # abandoned by another coordinator
         stored = await self._repository.list_accepted_domain_tokens()
         for accepted in stored[len(self.ledger.entries) :]:
+            await asyncio.sleep(0)  # lets the leader renew its lease during a long history
             entry = self.ledger.verify(accepted.token, None)
             _restore_progress(entry, accepted)
             self.ledger.append(entry)

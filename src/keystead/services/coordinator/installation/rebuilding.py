@@ -4,6 +4,7 @@ The repository may be lost, or restored from an old backup. The documents are no
 only with the promises of all required members, because then no other token can be installed in its place.
 """
 
+import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
@@ -56,6 +57,7 @@ async def rebuild_repository(
     writer, version = _RepositoryWriter(repository, fence, clock), 1
     try:
         while (token := documents.read_domain_token(version)) is not None:
+            await asyncio.sleep(0)  # lets the leader renew its lease during a long history
             entry = ledger.verify(token, None)
             if version > installed:
                 rival = next(
