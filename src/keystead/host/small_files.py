@@ -1,6 +1,7 @@
 """Reads the small files that people name, such as keys, certificates, signatures and profiles."""
 
 import errno
+import io
 from pathlib import Path
 from typing import Final
 
@@ -12,11 +13,14 @@ MAX_FILE_BYTES: Final = 4 * 1024 * 1024
 
 def read_small_file(path: Path | str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
     """Return the exact content of a file or pipe; raises OSError, also for one that is too large or endless."""
+    content = io.BytesIO()
     with Path(path).open("rb") as file:
-        content = file.read(max_bytes + 1)
-    if len(content) > max_bytes:
-        raise OSError(errno.EFBIG, f"the file is larger than {max_bytes >> 20} MiB", str(path))
-    return content
+        # In pieces, because a single read would allocate the whole limit.
+        while piece := file.read(io.DEFAULT_BUFFER_SIZE):
+            content.write(piece)
+            if content.tell() > max_bytes:
+                raise OSError(errno.EFBIG, f"the file is larger than {max_bytes >> 20} MiB", str(path))
+    return content.getvalue()
 
 
 def read_key_file(path: Path | str, label: str = "") -> bytes:

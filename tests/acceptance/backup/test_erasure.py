@@ -6,11 +6,15 @@ import shlex
 import shutil
 import sys
 from contextlib import chdir, contextmanager, redirect_stderr, redirect_stdout
+from unittest.mock import Mock
 
 import botocore.auth
 import pytest
 
-from keystead.admin.erasure import drop
+from keystead.admin.domain.approval import Approval
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.erasure import command, drop, receipt_stores
+from keystead.admin.provision.admission.remote_erasure import _follow_erasures
 from keystead.cli.app import run_cli
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
@@ -118,6 +122,30 @@ def test_one_command_leads_to_receipts_and_to_a_backup_of_the_other_keys(host):
     assert host.operator.read_rotation_status().number == 1
     shutil.copy(*(receipt["file"] for receipt in report["receipts"]))
     host.run("shred finish", ExitStatus.REFUSED)
+
+
+def test_a_remote_operator_gets_receipts_in_batches_and_verifies_each_once(host, monkeypatch):
+    host.set_up_backups()
+    host.run("key create other")
+    keys = {host.tenant, host.shred("other")}
+    data, output, batch_sizes = host.service.data, host.folder / "receipts", []
+    location = DomainDocumentLocation(data=data)
+    approval = Approval(keys=(data / "operator/operator_key",), yes=True)
+    verify = Mock(wraps=receipt_stores.receipts.verify_receipt)
+    monkeypatch.setattr(receipt_stores.receipts, "verify_receipt", verify)
+    monkeypatch.setattr(receipt_stores, "_MAX_BATCH_BYTES", 1)
+
+    def advance(known, approved):
+        result = command.continue_for_remote_operator(data, known, approved, wait=True)
+        batch_sizes.append(len(result.contents))
+        return result, read_domain(location)
+
+    for _ in range(2):
+        verify.reset_mock()
+        assert _follow_erasures(advance, read_domain(location), "", approval, output, as_json=True) == ExitStatus.DONE
+        assert {file.stem for file in output.iterdir()} == keys
+        assert verify.call_count == len(keys)
+    assert [size for size in batch_sizes if size] == [1, 1]
 
 
 def test_the_question_follows_the_keys_the_secrets_and_the_backups(ready, monkeypatch):

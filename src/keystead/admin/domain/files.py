@@ -4,6 +4,7 @@ A request file contains exactly the bytes that are signed (``spec/change-request
 too.
 """
 
+import errno
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, TypeVar
@@ -18,6 +19,7 @@ from keystead.core.key_text import normalize_key
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
 from keystead.host import safe_paths
+from keystead.host.small_files import read_small_file
 from keystead.primitives.openssh import armor, dearmor, read_signer_public_key
 
 T = TypeVar("T", bound=msgspec.Struct)
@@ -93,16 +95,13 @@ def _read_signature(path: Path) -> OperatorSignature:
         ) from None
 
 
-def read_document(path: Path) -> bytes:
-    """Return the content of a file; raises OperatorError.
-
-    Reading stops one byte after the size limit for domain documents, so that a huge file cannot exhaust memory.
-    """
+def read_document(path: Path, max_bytes: int = MAX_DOCUMENT_BYTES) -> bytes:
+    """Return the whole content of a file; raises OperatorError, also if it is too large."""
     try:
-        with path.open("rb") as file:
-            return file.read(MAX_DOCUMENT_BYTES + 1)
+        return read_small_file(path, max_bytes)
     except OSError as error:
-        raise NotFoundError(f"cannot read {path}: {error.strerror}", "check the path") from None
+        error_type = ForbiddenError if error.errno == errno.EFBIG else NotFoundError
+        raise error_type(f"cannot read {path}: {error.strerror}", "check the path") from None
 
 
 def read_file_owned_by_service(path: Path) -> bytes:

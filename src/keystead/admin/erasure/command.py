@@ -1,7 +1,7 @@
 """``keystead shred finish``. It keeps no state: the rotation and the receipts show where it has to continue."""
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import chdir, redirect_stdout
 from functools import partial
 from pathlib import Path
@@ -10,22 +10,19 @@ from typing import Final
 import msgspec
 
 from keystead import errors
-from keystead.admin.domain import documents, files, shred_receipts, signing
+from keystead.admin.domain import documents, shred_receipts, signing
 from keystead.admin.domain.approval import Approval
 from keystead.admin.erasure import copies, drop
+from keystead.admin.erasure.receipt_stores import ReceiptBatch, ReceiptDirectory, ReceiptStore
 from keystead.admin.erasure.survey import Erasure, find_erasures
 from keystead.backup.full.create import require_installation
-from keystead.backup.full.scratch import SHARED_MEMORY_DIRECTORY, create_temporary_directory
-from keystead.client.output_file import create_output_file
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_module_name
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import receipt as receipts
 from keystead.host.advice import complete_commands, format_command, select_region
 from keystead.host.data_directory import read_region_installations
-from keystead.host.safe_paths import write_new_file
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.identifiers import is_key_id
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
 _MAX_ROTATIONS: Final = 2
@@ -60,6 +57,8 @@ class RemoteResult(msgspec.Struct):
     contents: dict[str, bytes] = {}
     """The new receipts, by key ID."""
     wanted_drop: change_request.DropDomainKey | None = None
+    has_more: bool = False
+    """Whether the host stopped because no more receipts fit."""
 
 
 def finish_erasures(data: Path, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
@@ -76,7 +75,8 @@ def finish_erasures(data: Path, approval: Approval, output: Path, *, wait: bool,
         with select_region(directory):
             try:
                 options = _build_options(directory, region, approval, wait=wait)
-                report = _finish_region(options, output, as_json=as_json)
+                output.mkdir(parents=True, exist_ok=True)
+                report = _finish_region(options, ReceiptDirectory(output, options.data, region), as_json=as_json)
             except errors.OperatorError as error:
                 # The command line would complete the advice for the first region.
                 raise type(error)(
@@ -101,9 +101,9 @@ def _build_options(data: Path, region: str, approval: Approval, *, wait: bool) -
 
 
 def continue_for_remote_operator(
-    data: Path, known: Mapping[str, bytes], approved: change_request.ApprovedRequest | None, *, wait: bool
+    data: Path, known: set[str], approved: change_request.ApprovedRequest | None, *, wait: bool
 ) -> RemoteResult:
-    """Go on up to a drop other than ``approved``. ``known`` has the operator's receipts. Raises OperatorError."""
+    """Go on up to a drop other than ``approved``. The keys in ``known`` need no receipt. Raises OperatorError."""
     result = RemoteResult(FinishReport())
 
     def approve(_: DomainDirectory, change: change_request.DropDomainKey) -> change_request.ApprovedRequest | None:
@@ -115,20 +115,10 @@ def continue_for_remote_operator(
     region = require_installation(data).region
     operator = signing.load_submitter_key(data, None)
     options = drop.Options(data=data.resolve(), region=region, operator=operator, approve=approve, wait=wait)
-    with create_temporary_directory(SHARED_MEMORY_DIRECTORY) as scratch:  # a pod may have no /tmp
-        for key in filter(is_key_id, known):
-            file = _locate_receipt(scratch, region, key)
-            file.parent.mkdir(exist_ok=True)
-            write_new_file(file, known[key], is_temporary=True)
-        result.report = _finish_region(options, scratch, as_json=True)
-        result.contents = {receipt.key: Path(receipt.file).read_bytes() for receipt in result.report.receipts}
+    batch = ReceiptBatch(known)
+    result.report = _finish_region(options, batch, as_json=True)
+    result.contents, result.has_more = batch.contents, batch.is_full
     return result
-
-
-def _locate_receipt(output: Path, region: str, key: str) -> Path:
-    # A multi-Region key has the same ID, but another receipt, in each region.
-    directory = output / region if key.startswith("mrk-") else output
-    return directory / f"{key}{shred_receipts.RECEIPT_SUFFIX}"
 
 
 def print_receipts(report: FinishReport) -> None:
@@ -148,10 +138,9 @@ def print_outcome(total: FinishReport, place: str, output: Path, *, as_json: boo
     return ExitStatus.WAITING if total.waiting_for else ExitStatus.DONE
 
 
-def _finish_region(options: drop.Options, output: Path, *, as_json: bool) -> FinishReport:
-    output.mkdir(parents=True, exist_ok=True)
+def _finish_region(options: drop.Options, store: ReceiptStore, *, as_json: bool) -> FinishReport:
     with chdir(options.data), redirect_stdout(sys.stderr):  # noqa: TID251 - the results of the backup and the drop are progress here
-        report = _advance_erasures(options, output)
+        report = _advance_erasures(options, store)
     if not as_json:
         print_receipts(report)
     if report.receipts:
@@ -161,17 +150,17 @@ def _finish_region(options: drop.Options, output: Path, *, as_json: bool) -> Fin
     return report
 
 
-def _advance_erasures(options: drop.Options, output: Path) -> FinishReport:
+def _advance_erasures(options: drop.Options, store: ReceiptStore) -> FinishReport:
     report = FinishReport()
     survey = drop.query_database(find_erasures)
-    remaining = _write_receipts(options, survey.erasures, output, report)
+    remaining = _write_receipts(options, survey.erasures, store, report)
     obstacle = ""
     for _ in range(_MAX_ROTATIONS):
         # A deleted key is no reason for a drop while its owner may still want it back.
         due = [erasure for erasure in remaining if not erasure.reversible_until]
         if not due or (obstacle := drop.rotate_and_drop(options, due)):
             break
-        remaining = _write_receipts(options, remaining, output, report)
+        remaining = _write_receipts(options, remaining, store, report)
     if remaining:
         print_message(f"these erasures in {options.region} are not final:", *map(Erasure.describe, remaining))
         if all(erasure.reversible_until for erasure in remaining):
@@ -186,19 +175,19 @@ def _advance_erasures(options: drop.Options, output: Path) -> FinishReport:
 
 
 def _write_receipts(
-    options: drop.Options, erasures: Sequence[Erasure], output: Path, report: FinishReport
+    options: drop.Options, erasures: Sequence[Erasure], store: ReceiptStore, report: FinishReport
 ) -> list[Erasure]:
     """Write the missing receipts that the modules sign, and return the erasures that need a drop first."""
     domain = documents.read_domain(documents.DomainDocumentLocation(data=options.data))
-    history = shred_receipts.index_states_by_hash(domain)
     remaining = []
     for erasure in erasures:
-        file = _locate_receipt(output, options.region, erasure.key)
-        is_complete = has_complete_receipt(file, history)
+        if store.is_full:
+            return []  # the operator's next call continues
+        is_complete = store.has_receipt(erasure.key)
         if erasure.is_recoverable(domain.state):
             remaining.append(erasure)
         elif not is_complete:
-            refusal = _write_receipt(options, domain.state, erasure, file, report)
+            refusal = _write_receipt(options, domain.state, erasure, store, report)
             if _NEEDS_DROP_REASON in refusal:
                 remaining.append(erasure)
             elif _NO_MATERIAL_REASON in refusal:
@@ -208,22 +197,8 @@ def _write_receipts(
     return remaining
 
 
-def has_complete_receipt(file: Path, history: Mapping[bytes, DomainState]) -> bool:
-    """Return whether the file proves its key's erasure; raises ForbiddenError if it is anything but its receipt."""
-    if not file.exists():
-        return False
-    advice = "move it away, or choose another directory with --output"
-    try:
-        body = receipts.verify_receipt(files.read_document(file), history)
-    except errors.Refusal as refusal:
-        raise errors.ForbiddenError(f"{file} is not a receipt of this domain: {refusal}", advice) from None
-    if body.key_id != file.stem:
-        raise errors.ForbiddenError(f"{file} is the receipt of another key, {body.key_id}", advice)
-    return not body.sealing_keys_that_may_still_exist
-
-
 def _write_receipt(
-    options: drop.Options, state: DomainState, erasure: Erasure, file: Path, report: FinishReport
+    options: drop.Options, state: DomainState, erasure: Erasure, store: ReceiptStore, report: FinishReport
 ) -> str:
     """Return why the modules sign no receipt yet; empty if it is written."""
     try:
@@ -232,14 +207,12 @@ def _write_receipt(
         if not isinstance(error.__cause__, errors.NotShredded):
             raise
         return str(error.__cause__)
-    file.parent.mkdir(exist_ok=True)
-    with create_output_file(file, overwrite=True, advice="") as target:
-        target.write(receipts.encode_receipt(encoded, signatures))
+    file = store.save(erasure.key, receipts.encode_receipt(encoded, signatures))
     body = receipts.RECEIPT_BODY_CODEC.decode(encoded)
     holders = [format_module_name(holder.module, state) for holder in body.sealing_keys_that_may_still_exist]
     version = max(key.dropped_version for material in body.materials for key in material.domain_keys)
     status = "SHRED_PENDING" if holders else "SHRED_COMPLETE"
-    report.receipts.append(WrittenReceipt(erasure.key, erasure.names, str(file), status, version))
+    report.receipts.append(WrittenReceipt(erasure.key, erasure.names, file, status, version))
     advice = f"record that the old sealing keys of {', '.join(holders)} are destroyed; "
     advice += shred_receipts.OUTSTANDING_KEYS_ADVICE
     if holders and advice not in report.waiting_for:

@@ -1,8 +1,10 @@
 """The state of a domain at one version: members, operators, permissions, rules and domain keys."""
 
+from bisect import bisect_left
 from collections.abc import Mapping
 from enum import IntEnum, unique
 from functools import cached_property
+from itertools import accumulate
 from typing import Annotated, Any
 
 import msgspec
@@ -299,16 +301,21 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Return the domain key with this id, or None."""
         return next((entry for entry in self.domain_keys if entry.id == key), None)
 
-    def list_recipients_of_domain_key(self, key: DomainKeyId) -> tuple[Holder, ...]:
-        """Return every module public key that this domain key was ever encrypted to, including destroyed ones."""
-        lifetimes = [(entry.added_version, entry.dropped_version) for entry in self.dropped if entry.id == key]
-        lifetimes += [(entry.added_version, self.version + 1) for entry in self.domain_keys if entry.id == key]
-        return tuple(
-            holder
-            for holder in self.holders
-            for since, dropped in lifetimes
-            if holder.since < dropped and (holder.until == 0 or holder.until > since)
-        )
+    def list_recipients_of_domain_key(self, *keys: DomainKeyId) -> tuple[Holder, ...]:
+        """Return every module public key that one of these domain keys was encrypted to, including destroyed ones."""
+        wanted, future = set(keys), self.version + 1
+        lifetimes = [(entry.added_version, entry.dropped_version) for entry in self.dropped if entry.id in wanted]
+        lifetimes += [(entry.added_version, future) for entry in self.domain_keys if entry.id in wanted]
+        lifetimes.sort()
+        # Keys and holders both grow with each rotation, so comparing all pairs would take seconds.
+        additions = [added for added, _ in lifetimes]
+        latest_drops = list(accumulate((dropped for _, dropped in lifetimes), max, initial=0))
+
+        def is_recipient(holder: Holder) -> bool:
+            keys_added_before_its_end = bisect_left(additions, holder.until or future)
+            return holder.since < latest_drops[keys_added_before_its_end]
+
+        return tuple(filter(is_recipient, self.holders))
 
     def get_operators_with_permission(self, permission: Permission) -> Mapping[OperatorId, Operator]:
         """Return the operators with a permission, by id."""

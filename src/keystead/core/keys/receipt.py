@@ -14,7 +14,12 @@ from msgspec import Meta
 from keystead.core.domain.state import DomainState, DroppedDomainKey, Holder, SealingKeyStatus, Version
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.record import VerifiedKeyRecord
-from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_domain_keys_in_range
+from keystead.core.keys.shredding import (
+    ShreddingProgress,
+    compute_shredding_progress,
+    find_recipients_of_domain_keys,
+    list_domain_keys_in_range,
+)
 from keystead.errors import NotShredded, ReceiptRefused, RecordError, SignatureError
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.primitives.digest import sha256
@@ -184,11 +189,9 @@ def _check_against_domain_history(body: ShreddingReceiptBody, state: DomainState
         raise ReceiptRefused("the receipt lists no key material")
     for version in body.materials:
         _check_domain_key_range(version, state)
-    keys = {DomainKeyId(key.id) for version in body.materials for key in version.domain_keys}
+    keys = {key for version in body.materials for key in version.domain_keys}
     # Stops a receipt from claiming complete destruction by omitting a module that could still open a domain key.
-    if body.holders != tuple(
-        holder for holder in state.holders if any(holder in state.list_recipients_of_domain_key(key) for key in keys)
-    ):
+    if body.holders != find_recipients_of_domain_keys(state, keys):
         raise ReceiptRefused(
             "the receipt's list of security modules with access to the domain keys does not match the domain's history"
         )

@@ -151,9 +151,7 @@ def list_domain_keys_in_range(state: DomainState, first: DomainKeyId, *last: Dom
 
 def find_recipients_of_domain_keys(state: DomainState, domain_keys: Iterable[KnownDomainKey]) -> tuple[Holder, ...]:
     """Return the security modules' public keys that any of these domain keys was ever encrypted to, oldest first."""
-    domain_key_ids = {DomainKeyId(domain_key.id) for domain_key in domain_keys}
-    recipients = {holder for key in domain_key_ids for holder in state.list_recipients_of_domain_key(key)}
-    return tuple(holder for holder in state.holders if holder in recipients)
+    return state.list_recipients_of_domain_key(*{DomainKeyId(domain_key.id) for domain_key in domain_keys})
 
 
 def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[Holder]) -> bool:

@@ -12,7 +12,7 @@ from keystead.admin.domain import shred_receipts as receipts
 from keystead.admin.domain.documents import DomainDocumentLocation
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.domain.shred_receipts import verify_receipt
-from keystead.admin.erasure.command import has_complete_receipt
+from keystead.admin.erasure.receipt_stores import has_complete_receipt
 from keystead.cli.app import run_cli
 from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, RECEIPT_CODEC, encode_receipt, sign_receipt_body
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt

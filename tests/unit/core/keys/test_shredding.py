@@ -1,13 +1,14 @@
 """Which domain keys may have protected copies of a key's material."""
 
+from itertools import combinations
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DroppedDomainKey
+from keystead.core.domain.state import DomainKeyEntry, DroppedDomainKey, Holder, RootSlotKind
 from keystead.core.keys.metadata import MultiRegionState
-from keystead.core.keys.shredding import find_domain_keys_protecting_material
+from keystead.core.keys.shredding import find_domain_keys_protecting_material, find_recipients_of_domain_keys
 from keystead.identifiers import DomainKeyId
 from tests.simulators.operations import REGION, SimulatedService, make_single_key_domain
 
@@ -41,3 +42,21 @@ def test_external_material_depends_on_domain_keys_that_could_decrypt_it_in_trans
     version = replace(metadata.newest_version, domain_key=THIRD)
     metadata = replace(metadata, versions=(version,), **fields)
     assert [entry.id for entry in find_domain_keys_protecting_material(metadata, version, STATE, THIRD)] == expected
+
+
+def test_the_recipients_of_domain_keys_are_the_holders_that_shared_a_version_with_one():
+    periods = list(combinations(range(1, 8), 2))
+    holders = [Holder(bytes(16), bytes(32), RootSlotKind.FILE, since, until % 7) for since, until in periods]
+    dropped = [DroppedDomainKey(bytes(period) * 8, *period) for period in periods if period[1] < 7]
+    current = DomainKeyEntry(FOURTH, bytes(32), 6)
+    state = replace(STATE, version=6, holders=tuple(holders), dropped=tuple(dropped), domain_keys=(current,))
+    for count in range(4):
+        for keys in combinations([*dropped, current], count):
+            versions = {one for key in keys for one in range(key.added_version, getattr(key, "dropped_version", 7))}
+            expected = [holder for holder in holders if versions.intersection(range(holder.since, holder.until or 7))]
+            assert list(find_recipients_of_domain_keys(state, keys)) == expected
+
+
+def test_the_recipients_of_many_domain_keys_are_found_in_one_pass():
+    holder = Holder(bytes(16), bytes(32), RootSlotKind.FILE, 5)
+    assert find_recipients_of_domain_keys(replace(STATE, holders=iter([holder])), STATE.dropped) == (holder,)

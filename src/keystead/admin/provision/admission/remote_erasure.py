@@ -1,7 +1,7 @@
 """``keystead shred finish`` with ``--via`` or ``--namespace``: the drop is signed on the operator's computer."""
 
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TypeAlias
@@ -15,19 +15,21 @@ from keystead.admin.domain import shred_receipts
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.erasure import command, drop
+from keystead.admin.erasure.receipt_stores import has_complete_receipt
 from keystead.admin.provision.admission import steps
 from keystead.admin.provision.admission.remote_domain import RemoteDomain
 from keystead.admin.provision.admission.remote_host import RemoteHost
 from keystead.client.output_file import create_output_file
 from keystead.core.domain.change_request import ApprovedRequest
+from keystead.core.domain.state import DomainState
 from keystead.errors import ForbiddenError
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.identifiers import is_key_id
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
 _Progress: TypeAlias = tuple[command.RemoteResult, DomainDirectory]
-_Advance: TypeAlias = Callable[[dict[str, bytes], ApprovedRequest | None], _Progress]
-"""Takes the operator's receipts and any approved drop, and goes on up to the next drop."""
+_Advance: TypeAlias = Callable[[set[str], ApprovedRequest | None], _Progress]
+"""Takes the IDs of the keys that need no receipt and any approved drop, and goes on up to the next drop."""
 
 
 def finish_erasures(via: RemoteHost, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
@@ -36,12 +38,12 @@ def finish_erasures(via: RemoteHost, approval: Approval, output: Path, *, wait: 
     with TemporaryDirectory() as scratch:
         domain = RemoteDomain(via, approval, Path(scratch))
 
-        def advance(known: dict[str, bytes], approved: ApprovedRequest | None) -> _Progress:
+        def advance(known: set[str], approved: ApprovedRequest | None) -> _Progress:
             result = via.call(steps.FinishErasures(known, approved, wait), command.RemoteResult)
             domain.refresh()
             return result, domain.documents
 
-        return _follow_erasures(advance, via.destination, approval, output, as_json=as_json)
+        return _follow_erasures(advance, domain.documents, via.destination, approval, output, as_json=as_json)
 
 
 def finish_erasures_in_pod(cluster: Cluster, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
@@ -49,23 +51,35 @@ def finish_erasures_in_pod(cluster: Cluster, approval: Approval, output: Path, *
     approval.check_files()
     with open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE)) as data, ExitStack() as mirrors:
 
-        def advance(known: dict[str, bytes], approved: ApprovedRequest | None) -> _Progress:
-            result = call_at(data, command.continue_for_remote_operator, known, approved, wait=wait)
+        def fetch_domain() -> DomainDirectory:
             mirrors.close()
-            return result, read_domain(DomainDocumentLocation(data=mirrors.enter_context(open_mirror(cluster))))
+            return read_domain(DomainDocumentLocation(data=mirrors.enter_context(open_mirror(cluster))))
 
-        return _follow_erasures(advance, cluster.namespace, approval, output, as_json=as_json)
+        def advance(known: set[str], approved: ApprovedRequest | None) -> _Progress:
+            result = call_at(data, command.continue_for_remote_operator, known, approved, wait=wait)
+            return result, fetch_domain()
+
+        return _follow_erasures(advance, fetch_domain(), cluster.namespace, approval, output, as_json=as_json)
 
 
-def _follow_erasures(advance: _Advance, place: str, approval: Approval, output: Path, *, as_json: bool) -> int:
+def _follow_erasures(
+    advance: _Advance, domain: DomainDirectory, place: str, approval: Approval, output: Path, *, as_json: bool
+) -> int:
+    history = shred_receipts.index_states_by_hash(domain)
+    known = _find_keys_with_complete_receipts(output, history)
     total = command.FinishReport()
     approved = None
     while True:
-        files = output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}")
-        result, domain = advance({file.stem: file.read_bytes() for file in files}, approved)
+        result, domain = advance(known, approved)
+        if result.contents and domain.hash not in history:
+            history = shred_receipts.index_states_by_hash(domain)
+        known.update(result.contents)
         total.receipts = [receipt for receipt in total.receipts if receipt.key not in result.contents]
-        total.receipts += [_save_receipt(domain, receipt, result, output) for receipt in result.report.receipts]
-        total.backups, total.waiting_for = result.report.backups, result.report.waiting_for
+        total.receipts += [_save_receipt(history, receipt, result, output) for receipt in result.report.receipts]
+        total.backups += [backup for backup in result.report.backups if backup not in total.backups]
+        total.waiting_for += [step for step in result.report.waiting_for if step not in total.waiting_for]
+        if result.has_more:
+            continue
         if result.wanted_drop is None:
             break
         # The host has chosen this change, so the operator sees what this computer makes of it.
@@ -75,21 +89,32 @@ def _follow_erasures(advance: _Advance, place: str, approval: Approval, output: 
         except SignaturesMissingError as missing:
             missing.print_next_steps()
             break
+        # The drop can complete pending receipts, and changes what is left to do.
+        known -= {receipt.key for receipt in total.receipts if receipt.status != "SHRED_COMPLETE"}
+        total.backups, total.waiting_for = [], []
     if not as_json:
         command.print_receipts(total)
     return command.print_outcome(total, place, output, as_json=as_json)
 
 
+def _find_keys_with_complete_receipts(output: Path, history: Mapping[bytes, DomainState]) -> set[str]:
+    keys = set()
+    for file in output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}"):
+        with suppress(ForbiddenError):  # it may be another domain's, and is refused only if it is in the way
+            if has_complete_receipt(file, history):
+                keys.add(file.stem)
+    return keys
+
+
 def _save_receipt(
-    domain: DomainDirectory, receipt: command.WrittenReceipt, result: command.RemoteResult, output: Path
+    history: Mapping[bytes, DomainState], receipt: command.WrittenReceipt, result: command.RemoteResult, output: Path
 ) -> command.WrittenReceipt:
     # A compromised host must not write elsewhere on the operator's computer, nor replace a complete receipt.
-    history = shred_receipts.index_states_by_hash(domain)
     file = output / f"{receipt.key}{shred_receipts.RECEIPT_SUFFIX}"
-    if not is_key_id(receipt.key) or command.has_complete_receipt(file, history):
+    if not is_key_id(receipt.key) or has_complete_receipt(file, history):
         raise ForbiddenError(f"the host tried to write {file}", "find out whether it is compromised")
     output.mkdir(parents=True, exist_ok=True)
     with create_output_file(file, overwrite=True, advice="") as target:
         target.write(result.contents.get(receipt.key, b""))
-    status = "SHRED_COMPLETE" if command.has_complete_receipt(file, history) else "SHRED_PENDING"
+    status = "SHRED_COMPLETE" if has_complete_receipt(file, history) else "SHRED_PENDING"
     return replace(receipt, file=str(file), status=status)

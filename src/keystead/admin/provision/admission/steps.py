@@ -146,15 +146,15 @@ class FinishErasures(_Step, frozen=True):
     """Continue ``keystead shred finish`` up to the next drop that is not approved."""
 
     timeout_seconds: ClassVar[float | None] = None  # a quorum chooses the retirement period
-    receipts: dict[str, bytes]
-    """Those that the operator has, by key ID."""
+    known: set[str]
+    """The IDs of the keys whose receipts the operator has."""
     approved: ApprovedRequest | None
     wait: bool
 
     def run(self, root: Path) -> erasure.RemoteResult:
         """Run the step."""
         state = prepend_root_directory(root, production.STATE_DIRECTORY)
-        return erasure.continue_for_remote_operator(state, self.receipts, self.approved, wait=self.wait)
+        return erasure.continue_for_remote_operator(state, self.known, self.approved, wait=self.wait)
 
 
 class Install(_Step, frozen=True):
@@ -182,7 +182,7 @@ class Invite(_Step, frozen=True):
 
     def run(self, root: Path) -> bytes:
         """Run the step."""
-        return msgspec.json.encode(join_hosts.create_invitation(root, None))
+        return join_hosts.encode_invitation(join_hosts.create_invitation(root, None))
 
 
 class StartModules(_Step, frozen=True):

@@ -48,6 +48,8 @@ from keystead.primitives.signatures import IdentityPublicKey
 T = TypeVar("T")
 JOIN_REQUEST_FILE: Final = "application.json"
 """File in the data directory of a new host that contains its request to join the domain."""
+MAX_INVITATION_BYTES: Final = 1024 * 1024 * 1024
+"""For its writer and its reader. An invitation holds the domain's history, whose other limits come much earlier."""
 _LINK_SERVICE_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
 """Relative to the host's data directory."""
 _SETTINGS_REQUEST: Final = ("host", "settings", "request", "settings")
@@ -137,9 +139,20 @@ def format_operator_name(host: str, service: str) -> str:
     return host if service == service_names.HOST_LINK_SERVICE else f"{host}-{service}"
 
 
+def encode_invitation(invitation: Invitation) -> bytes:
+    """Return the content of an invitation's file; raises ForbiddenError if no host could read it."""
+    content = msgspec.json.format(msgspec.json.encode(invitation))
+    if len(content) > MAX_INVITATION_BYTES:
+        raise ForbiddenError(
+            f"the invitation would have {len(content)} bytes, but a host reads at most {MAX_INVITATION_BYTES}",
+            f"move any files that Keystead did not write out of {production.DOMAIN_DIRECTORY}",
+        )
+    return content
+
+
 def read_invitation(path: Path, expected_fingerprint: str | None) -> Invitation:
     """Read an invitation and print its fingerprint; raises OperatorError if that is not the expected one."""
-    content = files.read_document(path)
+    content = files.read_document(path, MAX_INVITATION_BYTES)
     fingerprint = compute_document_fingerprint(content)
     _check_fingerprint(path, fingerprint, expected_fingerprint)
     print_message(f"the fingerprint of {path.name} is {fingerprint}, which must be what keystead host invite printed")
@@ -231,7 +244,7 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
     domain_disk = system.HostDisk(prepend_root_directory(root, production.DOMAIN_DIRECTORY))
     if read_data_format_level(domain_disk) < MIN_FORMAT_LEVEL_FOR_SETTINGS:
         invitation = msgspec.structs.replace(invitation, settings=None)
-    content = msgspec.json.format(msgspec.json.encode(invitation))
+    content = encode_invitation(invitation)
     files.write_new_file(output, content)
     fingerprint = compute_document_fingerprint(content)
     if as_json:

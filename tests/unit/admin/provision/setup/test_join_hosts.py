@@ -166,3 +166,15 @@ def test_accepting_a_host_with_a_known_name_names_the_one_that_it_replaces(
         )
         join_hosts.accept_join_request(root, file, None, as_json=False)
     assert "this replaces the host host-b at 192.0.2.2:7700" in capsys.readouterr().err
+
+
+def test_every_invitation_that_is_written_can_be_read(tmp_path: Path, monkeypatch) -> None:
+    invitation = join_hosts.Invitation("00", "us-east-1", "111122223333", "", [], {"history": bytes(5 << 20)})
+    file = tmp_path / "invitation.json"
+    size = file.write_bytes(join_hosts.encode_invitation(invitation))
+    assert join_hosts.read_invitation(file, None) == invitation
+    monkeypatch.setattr(join_hosts, "MAX_INVITATION_BYTES", size - 1)
+    with pytest.raises(ForbiddenError, match="a host reads at most"):
+        join_hosts.encode_invitation(invitation)
+    with pytest.raises(ForbiddenError, match="is larger than"):
+        join_hosts.read_invitation(file, "SHA256:any")

@@ -1,0 +1,85 @@
+"""Where ``keystead shred finish`` finds earlier receipts, and puts new ones."""
+
+from collections.abc import Mapping
+from functools import cached_property
+from pathlib import Path
+from typing import Final, TypeAlias
+
+import msgspec
+
+from keystead import errors
+from keystead.admin.domain import documents, files, shred_receipts
+from keystead.client.output_file import create_output_file
+from keystead.core.domain.state import DomainState
+from keystead.core.keys import receipt as receipts
+
+_MAX_BATCH_BYTES: Final = 16 * 1024 * 1024
+
+
+class ReceiptDirectory:
+    """The receipts of one region, in a directory on its host."""
+
+    is_full = False
+
+    def __init__(self, output: Path, data: Path, region: str) -> None:
+        self._output = output
+        self._data = data
+        self._region = region
+
+    def has_receipt(self, key: str) -> bool:
+        """Whether an earlier run has proved the key's erasure; raises ForbiddenError."""
+        file = self._locate(key)
+        return file.exists() and has_complete_receipt(file, self._history)
+
+    def save(self, key: str, content: bytes) -> str:
+        """Write a receipt, and return its path."""
+        file = self._locate(key)
+        file.parent.mkdir(exist_ok=True)
+        with create_output_file(file, overwrite=True, advice="") as target:
+            target.write(content)
+        return str(file)
+
+    @cached_property
+    def _history(self) -> Mapping[bytes, DomainState]:
+        domain = documents.read_domain(documents.DomainDocumentLocation(data=self._data))
+        return shred_receipts.index_states_by_hash(domain)
+
+    def _locate(self, key: str) -> Path:
+        # A multi-Region key has the same ID, but another receipt, in each region.
+        directory = self._output / self._region if key.startswith("mrk-") else self._output
+        return directory / f"{key}{shred_receipts.RECEIPT_SUFFIX}"
+
+
+class ReceiptBatch(msgspec.Struct):
+    """As many new receipts as fit into one response to an operator, who verifies them on another computer."""
+
+    known: set[str]
+    contents: dict[str, bytes] = {}
+    is_full: bool = False
+
+    def has_receipt(self, key: str) -> bool:
+        """Whether the operator has the key's receipt."""
+        return key in self.known
+
+    def save(self, key: str, content: bytes) -> str:
+        """Add a receipt, which has no path yet."""
+        self.contents[key] = content
+        self.is_full = sum(map(len, self.contents.values())) >= _MAX_BATCH_BYTES
+        return ""
+
+
+ReceiptStore: TypeAlias = ReceiptDirectory | ReceiptBatch
+
+
+def has_complete_receipt(file: Path, history: Mapping[bytes, DomainState]) -> bool:
+    """Return whether the file proves its key's erasure; raises ForbiddenError if it is anything but its receipt."""
+    if not file.exists():
+        return False
+    advice = "move it away, or choose another directory with --output"
+    try:
+        body = receipts.verify_receipt(files.read_document(file), history)
+    except errors.Refusal as refusal:
+        raise errors.ForbiddenError(f"{file} is not a receipt of this domain: {refusal}", advice) from None
+    if body.key_id != file.stem:
+        raise errors.ForbiddenError(f"{file} is the receipt of another key, {body.key_id}", advice)
+    return not body.sealing_keys_that_may_still_exist
