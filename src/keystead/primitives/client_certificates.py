@@ -7,13 +7,21 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID, NameOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID, NameOID, PublicKeyAlgorithmOID
 
 from keystead.errors import FormatError
 from keystead.primitives.certificates import generate_tls_key
 
 _MIN_RSA_BITS: Final = 2_048
 _TLS_CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+_TLS_KEY_ALGORITHMS: Final = (
+    PublicKeyAlgorithmOID.EC_PUBLIC_KEY,
+    PublicKeyAlgorithmOID.ED448,
+    PublicKeyAlgorithmOID.ED25519,
+    PublicKeyAlgorithmOID.RSAES_PKCS1_v1_5,
+    PublicKeyAlgorithmOID.RSASSA_PSS,
+)
+"""The library may take minutes to load other types of keys."""
 _NETSCAPE_TYPE_OID: Final = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
 _NETSCAPE_CLIENT_BIT: Final = 0x80
 _SUPPORTED_CRITICAL_EXTENSIONS: Final = (
@@ -70,7 +78,8 @@ def read_client_certificate(content: bytes) -> tuple[bytes, int]:
         certificate = load(content)
         purposes = [item.value for item in certificate.extensions if isinstance(item.value, x509.ExtendedKeyUsage)]
         usages = [item.value for item in certificate.extensions if isinstance(item.value, x509.KeyUsage)]
-        key, der = certificate.public_key(), certificate.public_bytes(Encoding.DER)
+        key = certificate.public_key() if certificate.public_key_algorithm_oid in _TLS_KEY_ALGORITHMS else None
+        der = certificate.public_bytes(Encoding.DER)
         _read_subject_and_issuer(der)  # the library parses names only when they are used
         expires = int(certificate.not_valid_after_utc.timestamp()) * 1000
     except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input

@@ -2,8 +2,10 @@
 
 The modes are ECB and CBC (NIST SP 800-38A) with the padding of RFC 5652, section 6.3, and GCM (NIST SP 800-38D).
 Keystead protects none of its own data with these functions.
+The library never parses a key of another algorithm, which could stall the service (see ``public_keys``).
 """
 
+from base64 import encodebytes
 from typing import Final
 
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
@@ -14,6 +16,7 @@ from cryptography.hazmat.primitives.padding import PKCS7
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 from keystead.errors import FormatError, SealError
+from keystead.primitives import public_keys
 
 AES_BLOCK_BYTES: Final = 16
 AES_KEY_SIZES_BYTES: Final = (16, 24, 32)
@@ -72,9 +75,13 @@ def convert_rsa_private_key(der: bytes, *, pkcs1: bool) -> tuple[bytes, int]:
 
     Returns the encoded key and its size in bits. Raises FormatError.
     """
+    is_pkcs8 = public_keys.has_algorithm_identifier(der, public_keys.PKCS8_PREFIX_PATTERN, public_keys.PKCS1_OID_PREFIX)
+    # PKCS #1 names no algorithm, and starts like a DSA key. A PEM label keeps the library from trying other formats.
+    label = b"PRIVATE KEY" if is_pkcs8 else b"RSA PRIVATE KEY"
+    pem = b"-----BEGIN %b-----\n%b-----END %b-----\n" % (label, encodebytes(der), label)
     try:
         # The key is only encoded again, never used, and testing its primes would block the service for too long.
-        key = serialization.load_der_private_key(der, None, unsafe_skip_rsa_key_validation=True)
+        key = serialization.load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
         if isinstance(key, rsa.RSAPrivateKey):
             key_format = PrivateFormat.TraditionalOpenSSL if pkcs1 else PrivateFormat.PKCS8
             return key.private_bytes(Encoding.DER, key_format, NoEncryption()), key.key_size
@@ -86,7 +93,7 @@ def convert_rsa_private_key(der: bytes, *, pkcs1: bool) -> tuple[bytes, int]:
 def convert_rsa_public_key(der: bytes, *, pkcs1: bool) -> tuple[bytes, int]:
     """Return a public key in PKCS #1 or as X.509's SubjectPublicKeyInfo, and its length in bits; raises FormatError."""
     try:
-        key = serialization.load_der_public_key(der)
+        key = serialization.load_der_public_key(der) if public_keys.is_rsa_public_key(der) else None
         if isinstance(key, rsa.RSAPublicKey):
             key_format = PublicFormat.PKCS1 if pkcs1 else PublicFormat.SubjectPublicKeyInfo
             return key.public_bytes(Encoding.DER, key_format), key.key_size

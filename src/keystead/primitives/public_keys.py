@@ -21,6 +21,8 @@ PKCS8_PREFIX_PATTERN: Final = re.compile(
     rb"\x30%b\x02\x01.\x30%b" % (_DER_LENGTH_PATTERN, _DER_LENGTH_PATTERN), re.DOTALL
 )
 """Matches the DER that precedes the algorithm in PKCS #8 PrivateKeyInfo (RFC 5958, section 2)."""
+_PKCS1_PUBLIC_KEY_PATTERN: Final = re.compile(rb"\x30%b\x02" % _DER_LENGTH_PATTERN, re.DOTALL)
+"""RSAPublicKey (RFC 8017, appendix A.1.1) is the only format of public keys that starts with an integer."""
 
 EC_PUBLIC_KEY_OID: Final = bytes.fromhex("06072a8648ce3d0201")
 """Like the other object identifiers here, this one is DER-encoded."""
@@ -48,6 +50,12 @@ def has_algorithm_identifier(encoded: Buffer, prefix_pattern: re.Pattern[bytes],
     """
     prefix = prefix_pattern.match(encoded)
     return prefix is not None and bytes(encoded[prefix.end() : prefix.end() + len(algorithm)]) == algorithm
+
+
+def is_rsa_public_key(public: bytes) -> bool:
+    """Whether the library can read this DER only as an RSA key, in PKCS #1 or as SubjectPublicKeyInfo."""
+    is_pkcs1 = _PKCS1_PUBLIC_KEY_PATTERN.match(public) is not None
+    return is_pkcs1 or has_algorithm_identifier(public, SPKI_PREFIX_PATTERN, PKCS1_OID_PREFIX)
 
 
 def identify_signing_key_spec(public: bytes) -> str:
