@@ -84,7 +84,7 @@ class SimObjectStore(ObjectStore):
         self.requests: list[tuple[str, str]] = []
         """The method and name of each request that has arrived completely."""
         self.cors_rules = b""
-        self._short_pool = self._streaming_pool = self._get_free_bytes = None
+        self._short_pool = self._streaming_pool = self._upload_pool = self._get_free_bytes = None
         self.clock = SettableClock()
         self._signer = Signer("key", "secret", "us-east-1")
         self._rng = dice

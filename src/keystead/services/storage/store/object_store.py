@@ -93,6 +93,10 @@ class ObjectStore:
         """The connection pool for requests that never wait for a client."""
         self._streaming_pool: aiohttp.ClientSession | None = None
         """The connection pool for requests that run at a client's speed; ``TransferLimiter`` limits their number."""
+        self._upload_pool: aiohttp.ClientSession | None = None
+        """Uploads have their own, because aiohttp 3.14 can leave the read timeout of a finished download running. It
+        would abort a long upload on the same connection.
+        """
 
     async def start(self) -> None:
         """Open the connection pools."""
@@ -100,6 +104,7 @@ class ObjectStore:
         tls = True if URL(self._url).scheme == "http" else create_client_context()
         self._short_pool = self._open_pool(_MAX_CONCURRENT_SHORT_REQUESTS, tls=tls)
         self._streaming_pool = self._open_pool(0, tls=tls)
+        self._upload_pool = self._open_pool(0, tls=tls)
 
     def _open_pool(self, max_connections: int, *, tls: ssl.SSLContext | bool) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
@@ -114,7 +119,7 @@ class ObjectStore:
 
     async def close(self) -> None:
         """Close all connections."""
-        for pool in (self._short_pool, self._streaming_pool):
+        for pool in (self._short_pool, self._streaming_pool, self._upload_pool):
             if pool is not None:
                 await pool.close()
 
@@ -193,7 +198,7 @@ class ObjectStore:
 
         Raises the same errors as ``send``.
         """
-        pool = self._short_pool if isinstance(body, bytes) else self._streaming_pool
+        pool = self._short_pool if isinstance(body, bytes) else self._upload_pool
         async with await self._send(pool, method, name, query, headers, body) as response:
             return response, await read_body(response)
 

@@ -3,13 +3,15 @@
 import asyncio
 
 import pytest
-from aiohttp import TCPConnector
+from aiohttp import TCPConnector, web
+from aiohttp.test_utils import RawTestServer
 
 from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ServiceError
 from keystead.host.system import HostClock
 from keystead.primitives.tls import create_client_context
 from keystead.services.storage.store.object_store import ObjectStore, StoreError
+from tests.simulators.simulated_host import SettableClock
 
 HEAD = b"HTTP/1.1 %b\r\nContent-Length: %d\r\n\r\n"
 
@@ -109,4 +111,28 @@ def test_certificate_authorities_are_loaded_once_and_only_for_https(monkeypatch,
     monkeypatch.setattr("aiohttp.TCPConnector", create_connector)
     asyncio.run(start_and_close())
     assert len(contexts) == context_count
-    assert used == 2 * (contexts or [True])
+    assert used == 3 * (contexts or [True])
+
+
+def test_an_upload_does_not_use_the_connection_of_a_download():
+    """It could inherit a running read timeout."""
+    peers = set()
+
+    async def respond(request):
+        peers.add(request.transport.get_extra_info("peername"))
+        return web.Response(body=await request.read())
+
+    async def stream():
+        yield b"x"
+
+    async def main():
+        async with RawTestServer(respond) as server:
+            store = ObjectStore(str(server.make_url("")), Signer("key", "secret", "us-east-1"), SettableClock())
+            await store.start()
+            async with await store.send("GET", "bucket/a") as download:
+                await download.read()
+            await store.read("PUT", "bucket/b", "", {"content-length": "1"}, stream())
+            await store.close()
+
+    asyncio.run(main())
+    assert len(peers) == 2
