@@ -16,10 +16,21 @@ _FRACTION_AFTER_EVICTION: Final = 0.9
 """Several connections are evicted at once, because choosing them requires sorting all."""
 
 
+class EvictionLog:
+    """Where all listeners of a process report evictions, so that none can be set up without a log."""
+
+    def __init__(self) -> None:
+        self.write: Callable[[str], None] = lambda _reason: None
+
+
+EVICTION_LOG: Final = EvictionLog()
+
+
 class _Share:
     """The connections that draw on one part of a budget."""
 
-    def __init__(self, limit_bytes: int) -> None:
+    def __init__(self, name: str, limit_bytes: int) -> None:
+        self.name = name
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
         self.connections: set[ConnectionMemory] = set()
@@ -38,8 +49,8 @@ class MemoryBudget:
     """One share for connections that have authenticated, and one for strangers. Owned by one event loop."""
 
     def __init__(self, *, stranger_bytes: int, caller_bytes: int = 0) -> None:
-        self.strangers: Final = _Share(stranger_bytes)
-        self.callers: Final = _Share(caller_bytes)
+        self.strangers: Final = _Share("strangers", stranger_bytes)
+        self.callers: Final = _Share("callers", caller_bytes)
         self.reservable_bytes = int(caller_bytes * _RESERVABLE_FRACTION)
 
 
@@ -102,6 +113,7 @@ class ConnectionMemory:
     def evict(self) -> None:
         """Make the connection give up its memory."""
         if self._on_evicted is not None:
+            EVICTION_LOG.write(f"a listener's {self._share.limit_bytes // MIB} MiB for {self._share.name} are in use")
             self._on_evicted()
 
     def close(self) -> None:

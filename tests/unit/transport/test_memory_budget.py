@@ -30,6 +30,15 @@ def test_a_new_stranger_displaces_the_oldest_stranger_and_no_caller(budget):
     assert [memory.size for memory in (caller, *strangers)] == [90, 0, 40, 40]
 
 
+def test_each_eviction_is_logged_with_its_share(monkeypatch):
+    reasons = []
+    monkeypatch.setattr(memory_budget.EVICTION_LOG, "write", reasons.append)
+    budget = MemoryBudget(stranger_bytes=3 * memory_budget.MIB)
+    for _ in range(3):
+        connect(budget, 2 * memory_budget.MIB)
+    assert reasons == ["a listener's 3 MiB for strangers are in use"] * 2
+
+
 def test_small_requests_pass_while_large_ones_are_throttled(budget):
     first, *others = (connect(budget, 1) for _ in range(3))
     assert [memory.reserve(200) for memory in (first, *others)] == [True, True, False]

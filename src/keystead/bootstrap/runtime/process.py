@@ -23,9 +23,11 @@ from keystead.bootstrap import ServiceName
 from keystead.core import failpoints, log_throttle, ports
 from keystead.core.printable import escape_unprintable_json
 from keystead.errors import OperatorError
+from keystead.host.clock import HostClock
 from keystead.host.memory import choose_cache_budget, read_available_bytes
 from keystead.host.terminal import convert_os_error, print_message, report_startup_error
 from keystead.primitives.cache import PROCESS_BUDGET
+from keystead.transport.memory_budget import EVICTION_LOG
 
 T = TypeVar("T")
 _GC_GENERATION_0_THRESHOLD: Final = 20_000
@@ -217,6 +219,7 @@ def run_service(service: str, config: Path, supervisor: int | None = None) -> in
         request_long_scheduler_slices()
         raise_file_descriptor_limit()
         PROCESS_BUDGET.limit_bytes = choose_cache_budget(runs_alone=supervisor is None)
+        EVICTION_LOG.write = ServiceLog(service, HostClock()).create_throttled_logger("connection_evicted", "warning")
         entry_point = import_module(f"keystead.bootstrap.{ServiceName(service).entry_point}")
         # The collection before the event loop starts would otherwise scan all loaded modules.
         gc.freeze()

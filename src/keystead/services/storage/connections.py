@@ -46,6 +46,8 @@ class StorageConnection(RequestHandler):
         self._socket: asyncio.Transport
         self._body: StreamReader | None = None
         """The body of the request that is being served."""
+        self._refused_body: StreamReader | None = None
+        """The body that the last request left unread. aiohttp discards the rest as it arrives."""
         self._has_document = False
         self._waiting_bytes = 0
         """Bytes received for requests that are not being served yet."""
@@ -66,12 +68,13 @@ class StorageConnection(RequestHandler):
         if self._body is None and self._task_handler is not None:
             self._task_handler.cancel()  # or it would keep its last request while it waits for the rest of the body
         self._messages.clear()
+        self._refused_body = None
         super().connection_lost(exc)
         self.memory.close()
 
     def data_received(self, data: bytes) -> None:
         """Parse the data, and charge what remains buffered."""
-        body = self._body
+        body = self._body or self._refused_body
         earlier_body_bytes = 0 if body is None else body.total_bytes
         super().data_received(data)
         self._waiting_bytes += len(data)
@@ -93,19 +96,22 @@ class StorageConnection(RequestHandler):
         self.memory.is_busy = True
         try:
             response = await application(http)
-            if isinstance(response, Response):
+            # TLS keeps the buffer of its largest response. aiohttp keeps only the last response.
+            if self.ssl_context is None and not self._socket.get_write_buffer_size():
+                self._response_bytes = 0
+            # Not Content-Length, which in the response to HEAD is the size of the object.
+            if isinstance(response, Response) and isinstance(response.body, bytes):
                 copies = TLS_COPIES_OF_RESPONSE if self.ssl_context else 2
-                self._response_bytes = max(self._response_bytes, copies * (response.content_length or 0))
+                self._response_bytes = max(self._response_bytes, copies * len(response.body))
             return response
         finally:
-            if not http.content.at_eof():
-                self._response_bytes = max(self._response_bytes, min(http.content.total_bytes, _MAX_STREAMED_BYTES))
+            self._refused_body = None if self._socket.is_closing() or http.content.at_eof() else http.content
             self._body, self._is_transferring = None, False
             self.memory.finish_request()
             self._update_charge()
 
     async def receive_document(self, reading: Awaitable[bytes]) -> bytes:
-        """Charge a document as it arrives. Meanwhile, the connection can be evicted, so stalling reserves nothing."""
+        """Charge a body that is read into memory. The connection stays evictable, so stalling reserves nothing."""
         self._has_document = True
         self.memory.is_busy = False
         try:
@@ -132,10 +138,12 @@ class StorageConnection(RequestHandler):
         size += _COPIES_OF_WAITING_HEAD * self._waiting_bytes + _COPIES_OF_SERVED_HEAD * self._head_bytes
         if self._is_transferring:
             size += _TRANSFER_BYTES
-        elif self._body is not None and self._has_document:
+        if self._body is not None and self._has_document:
             size += 2 * self._body.total_bytes  # a growing buffer leaves its former copies behind in the heap
-        elif self._body is not None:
+        elif self._body is not None and not self._is_transferring:
             size += min(self._body.total_bytes, _MAX_STREAMED_BYTES)
+        if self._refused_body is not None:
+            size += min(self._refused_body.total_bytes, _MAX_STREAMED_BYTES)
         if self.ssl_context is not None:
             size += _TLS_CONNECTION_BYTES
         self.memory.resize(size)

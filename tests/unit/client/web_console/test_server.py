@@ -220,3 +220,8 @@ def test_the_page_offers_every_key_spec():
 def test_no_script_parses_markup_or_names_another_site():
     """Not every browser has Trusted Types."""
     assert re.findall(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\b|://", SCRIPTS) == []
+
+
+def test_the_largest_request_is_forwarded(console):
+    console.send(DISABLE_KEY_PATH, console.open_session(), b"{}".ljust(MAX_BODY_BYTES))
+    assert len(console.asked) == 1

@@ -1,5 +1,8 @@
 """How metrics reach Prometheus."""
 
+import asyncio
+from urllib.request import urlopen
+
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.registry import Collector
@@ -7,8 +10,11 @@ from prometheus_client.registry import Collector
 from keystead.core import metrics
 from keystead.core.common_metrics import Sample
 from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, METRICS, DurationHistogram
+from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.transport.http.prometheus import Reports, build_metric_families
+from keystead.host.clock import HostClock
+from keystead.transport.http.prometheus import Reports, build_metric_families, serve_metrics
+from tests.acceptance.service_processes import find_free_port
 
 
 def render_lines(reports: Reports) -> list[str]:
@@ -86,3 +92,23 @@ def test_names_follow_the_conventions_of_prometheus() -> None:
         assert metric.name.endswith("_total") == (metric.kind == "counter")
         assert "milliseconds" not in metric.name
         assert metric.name.endswith("_seconds") or metric.kind in {"counter", "gauge"}
+
+
+@pytest.mark.slow
+def test_an_uncompressed_scrape_of_32_front_ends_that_have_served_every_operation_fits() -> None:
+    counts = (10**9,) * (len(BUCKET_BOUNDS_SECONDS) + 1)
+    samples = tuple(Sample(metrics.REQUEST_DURATION_METRIC.name, (name,), 1.0, counts) for name in OPERATIONS)
+    port = find_free_port()
+
+    async def read_reports():
+        return {f"cryptography-{number}": MonitoringReport("", samples) for number in range(32)}
+
+    def scrape():
+        with urlopen(f"http://127.0.0.1:{port}/metrics") as response:
+            return response.read()
+
+    async def main():
+        async with serve_metrics(port, read_reports, HostClock()):
+            return await asyncio.to_thread(scrape)
+
+    assert asyncio.run(main()).count(b"_seconds_sum{") == 32 * len(OPERATIONS)

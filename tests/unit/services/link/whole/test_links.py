@@ -23,7 +23,7 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.services.link import server, trust
 from keystead.services.link.forwarding import FLUSH_ON_CLOSE_TIMEOUT_SECONDS, TunnelEndpoint, enable_dead_peer_detection
 from keystead.services.link.peers import Peer, PeerAddress, PeerRegistry
-from keystead.transport.unix import BoundSocket
+from keystead.transport.unix import MAX_MESSAGE_BYTES, BoundSocket
 from tests.certificates import create_localhost_certificate
 from tests.simulators.loop import simulate
 from tests.simulators.parties import make_person
@@ -92,7 +92,7 @@ def test_a_service_of_another_host_is_reached_at_a_local_socket(tmp_path: Path) 
     async def main() -> None:
         async with run_joined_hosts(tmp_path) as (_, first, second, _):
             path = first.forward_service(second, MODULE)
-            messages = [LARGE_MESSAGE, LARGE_MESSAGE[::-1], b"short"]
+            messages = [LARGE_MESSAGE.ljust(MAX_MESSAGE_BYTES), LARGE_MESSAGE[::-1], b"short"]
             assert await asyncio.gather(*[send_and_receive(path, one) for one in messages]) == messages
 
     run_on_uvloop(main())
