@@ -46,12 +46,13 @@ The Amazon S3 operations that the storage service supports. See [Store objects](
 """  # noqa: E501 - a line of a page
 _S3_OPERATIONS_NOTES: Final = """
 Where the table lists a second permission, such as `s3:GetObjectVersion`, that one applies to requests that specify a version. CopyObject and UploadPartCopy also need s3:GetObject on their source. GetObjectAttributes also needs s3:GetObject.
-A copy with new metadata (`x-amz-metadata-directive: REPLACE`) also needs permission to decrypt with the source's KMS key.
+UploadPartCopy needs `kms:Decrypt` on the keys of both its source and its upload. Amazon S3 also requires that permission
+to read an object's checksum with HeadObject, but Keystead returns none.
 CreateBucket also needs s3:PutBucketTagging if it sets tags, and s3:PutBucketOwnershipControls if it sets object
 ownership. Copying an object with its tags also needs s3:GetObjectTagging on the source and s3:PutObjectTagging on the
 destination. RewrapObject is a Keystead extension: `POST /BUCKET/KEY?rewrap`, or `keystead objects rewrap`.
 A policy that denies s3:UpdateObjectEncryption, or s3:*, also denies RewrapObject. RewrapObject cannot move a locked
-object version to another KMS key.
+object version to another KMS key. It lets its holder [take over any other version](../how-to/store-objects.md#move-objects-to-another-key).
 
 As in Amazon S3:
 

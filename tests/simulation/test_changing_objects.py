@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES
 from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
+from keystead.services.storage.store.write_locks import WriteLockManager
 from tests.effort import choose_repetitions, use_random_seed
 from tests.simulators.checks.linearizability import Call, ImpossibleResponseError, is_linearizable
 from tests.simulators.loop import simulate
@@ -23,12 +24,24 @@ from tests.simulators.storage_service import FakeKms, PermissiveAuthorizer, make
 NAMES = ("one", "two")
 CALLS = ("put", "put", "tag", "untag", "rewrap", "describe", "copy", "delete", "get", "get", "range", "tags")
 NOT_FOUND_OUTCOME = "gone"
+VARIANTS = (
+    (2, CALLS, True),
+    (1, CALLS, False),
+    (2, tuple(call for call in CALLS if call != "describe"), False),
+    (2, tuple(call for call in CALLS if call not in ("tag", "untag", "rewrap")), False),
+)
+"""The number of KMS keys, the calls, and whether there are write locks.
+
+Only a copy that rewrites its own source needs the locks, and only against changes that leave the content as it is.
+"""
 
 
 def make_s3_request(what, keys):
     """Return method, path, headers and body of a call."""
     kind, name, value = what
     path, key = f"/bucket/{name}", {KMS_KEY_HEADER: keys[int(value) % 2]}
+    if keys[0] == keys[1]:  # without a key in the request, "describe" works in place
+        key = {}
     tags = {"tag": value}
     return {
         "put": ("PUT", path, {"content-type": value, "x-amz-tagging": urlencode(tags), **key}, value.encode()),
@@ -135,14 +148,16 @@ class Hosts:
         self.loop, self.dice, self.level = asyncio.get_running_loop(), Random(seed), level
         self.store, self.randomness = SimObjectStore(self.dice), SeededRandomness(seed, "service")
         self.vault = FakeKms(self.randomness)
-        self.keys = [self.vault.create_key(1), self.vault.create_key(2)]
+        key_count, self.kinds, self.has_locks = VARIANTS[seed % len(VARIANTS)]
+        self.locks = WriteLockManager(None, {}, self.randomness) if self.has_locks else NoLocks()
+        self.keys = [self.vault.create_key(1), self.vault.create_key(key_count)]
         self.calls = []
         self.services = [self.start(), self.start()]
 
     def start(self):
         """Start another service."""
         owner, clock = PermissiveAuthorizer(self.keys[0]), SimClock(self.loop)
-        service = make_storage_service(self.store, self.vault, owner, clock, self.randomness, self.level, NoLocks())
+        service = make_storage_service(self.store, self.vault, owner, clock, self.randomness, self.level, self.locks)
         return SimProcess("storage", self.loop), service
 
     def kill(self):
@@ -171,9 +186,9 @@ async def run_random_history(seed, level):
         if hosts.dice.random() < 0.8:  # otherwise the bucket has no amendments yet
             await hosts.start_call("tag", name, "2")
     for number in range(3, 12):
-        hosts.start_call(hosts.dice.choice(CALLS), hosts.dice.choice(NAMES), str(number))
+        hosts.start_call(hosts.dice.choice(hosts.kinds), hosts.dice.choice(NAMES), str(number))
         await asyncio.sleep(hosts.dice.choice((0.0, 0.001, 0.004)))
-        if hosts.dice.random() < 0.05:
+        if hosts.dice.random() < 0.05 and not hosts.has_locks:  # a killed service's write can outlive its lock
             hosts.kill()
     await asyncio.sleep(30.0)
     for name in NAMES:

@@ -60,6 +60,9 @@ class ResponseWriter:
         """Receive the end."""
         await self.write(chunk)
 
+    def enable_chunking(self) -> None:
+        """Do nothing: the client removes the framing."""
+
     def send_headers(self) -> None:
         """Do nothing: they are sent."""
 

@@ -19,6 +19,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from cryptography import x509
 
+from keystead.core.objects.documents import parse_document
 from keystead.host.terminal import print_lines
 from tests.acceptance.floods import MIB, UNFINISHED_CLIENT_HELLO, flood, read_answers, read_peak_mib
 from tests.acceptance.kmip_client import KmipClient, create_tls_context
@@ -165,6 +166,14 @@ def test_batches_that_grow_are_throttled(target, operation):
 def test_unfinished_documents_of_a_caller(target):
     data = encode(*target.sign("storage", "POST", "/bucket?delete=", {}, bytes(2 * MIB)))
     with target.flood("storage", 300, data[:-1]):
+        target.check("storage")
+        wait_until(lambda: "MiB for callers are in use" in (target.service.data / "logs/storage.log").read_text())
+
+
+def test_unfinished_short_parts_of_a_caller(target):
+    upload = parse_document(target.call("storage", "POST", "/bucket/a?uploads=", {}, b"")).findtext("{*}UploadId")
+    data = encode(*target.sign("storage", "PUT", f"/bucket/a?partNumber=1&uploadId={upload}", {}, bytes(5 * MIB - 1)))
+    with target.flood("storage", 120, data[:-1]):
         target.check("storage")
 
 

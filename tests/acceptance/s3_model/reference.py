@@ -41,6 +41,7 @@ class Version:
     tags: dict[str, str] = field(default_factory=dict)
     original_tags: dict[str, str] = field(default_factory=dict)
     kms_key: str = ""
+    original_kms_key: str = ""
     lock_mode: str | None = None
     locked_until: datetime | None = None
     """Always in the future."""
@@ -163,6 +164,7 @@ class Bucket:
             headers=defaults | {name: request[name] for name in HEADERS if name in request},
             tags=dict(parse_qsl(request.get("Tagging", ""))),
             kms_key=request.get("SSEKMSKeyId", self.default_key),
+            original_kms_key=request.get("SSEKMSKeyId", self.default_key),
             lock_mode=request.get("ObjectLockMode", "GOVERNANCE" if self.has_default_retention else None),
             locked_until=request.get("ObjectLockRetainUntilDate", TOMORROW if self.has_default_retention else None),
             is_held=request.get("ObjectLockLegalHoldStatus") == "ON",
@@ -197,7 +199,8 @@ class Bucket:
             copy = replace(copy, headers=source.headers)
         if "TaggingDirective" not in request:
             copy = replace(copy, tags=source.tags)
-        is_in_place = self.is_in_place(request)
+        keeps_key = "SSEKMSKeyId" not in request and copy.kms_key == source.kms_key == source.original_kms_key
+        is_in_place = keeps_key and self.is_in_place(request)
         response = self._write(request, replace(copy, content=source.content))
         # Keystead keeps such an object in the store, unless a lifecycle rule has to see the new tags.
         if is_in_place and not has_tag_conflict(self.rules, request["Key"], replace(source, tags=copy.tags)):

@@ -20,7 +20,6 @@ from keystead.core.protocols.aws_json.extension import CREATE_KEY_OPERATION
 from keystead.errors import ServiceError
 from keystead.identifiers import Region, root_arn
 
-METADATA_DIRECTIVE_HEADER: Final = "x-amz-metadata-directive"
 ENCRYPTION_CONTEXT_KEY: Final = "aws:s3:arn"
 """The encryption context entry that holds the object's ARN, as in Amazon S3."""
 DEFAULT_KEY_MATERIAL_ID: Final = "first"
@@ -46,40 +45,43 @@ def build_key_requests(
 
     ``stored`` lists the encrypted data keys that the request uses: first the copy source's, then the target's. An empty
     list means that the object does not exist, so only a new data key can be requested. Raises ServiceError
-    InvalidRequest if the list has the wrong length for the operation.
+    InvalidRequest if the list has the wrong length for the operation. CopyObject lists its source's data key twice.
     """
     use, target, source = request.operation.key_use, request.target, request.source
     if use is KmsKeyRequirement.PARTS:
         use = KmsKeyRequirement.READ if _needs_part_sizes(request) else KmsKeyRequirement.NONE
     if bucket is None or use is KmsKeyRequirement.NONE or not (stored or use is KmsKeyRequirement.NEW):
         return ()
-    objects = (
-        [name for name in (source, target) if name is not None] if use is KmsKeyRequirement.READ else [source or target]
-    )
+    objects = [name for name in (source, target) if name is not None]
+    # Version 0.7 submits one data key, and would store the old ciphertext with the new key, which cannot decrypt it.
+    if use is KmsKeyRequirement.COPY and len(stored) == 1:
+        raise build_mixed_versions_error()
     if len(stored) != (0 if use is KmsKeyRequirement.NEW else len(objects)):
         raise ServiceError("InvalidRequest", "The number of data keys does not match the operation.")
-    key = request.key_id or bucket.key
-    if use is KmsKeyRequirement.NEW:
-        return (
-            _build_request(
-                "GenerateDataKey", KeyId=key, KeySpec="AES_256", EncryptionContext=_build_encryption_context(target)
-            ),
-        )
     if use is KmsKeyRequirement.READ:
         return tuple(build_decrypt_request(name, data_key) for name, data_key in zip(objects, stored, strict=True))
-    if source is None:  # the same object, whose key changes only if the request says so
-        key = request.key_id or stored[0].key_arn
-    reencrypt = _build_request(
-        "ReEncrypt",
-        CiphertextBlob=stored[0].encrypted,
-        SourceEncryptionContext=_build_encryption_context(objects[0]),
-        DestinationKeyId=key,
-        DestinationEncryptionContext=_build_encryption_context(target),
-    )
-    if source is None or request.headers.get(METADATA_DIRECTIVE_HEADER, "").upper() != "REPLACE":
+    context = _build_encryption_context(target)
+    if use is KmsKeyRequirement.REWRAP:
+        reencrypt = _build_request(
+            "ReEncrypt",
+            CiphertextBlob=stored[0].encrypted,
+            SourceEncryptionContext=context,
+            DestinationKeyId=request.key_id or stored[0].key_arn,
+            DestinationEncryptionContext=context,
+        )
         return (reencrypt,)
-    # The plaintext data key is needed to authenticate the copy's new headers and metadata.
-    return (reencrypt, build_decrypt_request(source, stored[0]))
+    key = request.key_id or bucket.key
+    generate = _build_request("GenerateDataKey", KeyId=key, KeySpec="AES_256", EncryptionContext=context)
+    return (generate,) if source is None else (generate, build_decrypt_request(source, stored[0]))
+
+
+def build_mixed_versions_error() -> ServiceError:
+    """Return the error for a copy whose storage service or authentication service still runs version 0.7."""
+    return ServiceError(
+        "ServiceUnavailable",
+        "CopyObject needs the storage service and the authentication service to run the same version of Keystead. "
+        "Try again when both have been upgraded.",
+    )
 
 
 def build_decrypt_request(name: ObjectName, data_key: StoredDataKey) -> KmsApiRequest:

@@ -19,10 +19,11 @@ class KmsKeyRequirement(Enum):
     """How an operation uses the KMS key."""
 
     NONE = "none"
-    NEW = "new data key"
-    READ = "decrypt the data key"
-    PARTS = "decrypt the data key, if the request asks about parts"
-    COPY = "encrypt the data key again"
+    NEW = "`kms:GenerateDataKey`"
+    READ = "`kms:Decrypt`"
+    PARTS = "`kms:Decrypt`, if the request asks about parts"
+    COPY = "`kms:Decrypt` on the source's key, and `kms:GenerateDataKey` on the copy's"
+    REWRAP = "`kms:ReEncryptFrom` on the old key, and `kms:ReEncryptTo` on the new one"
 
 
 class ObjectOperation(msgspec.Struct, frozen=True, gc=False):
@@ -172,10 +173,10 @@ OPERATIONS: Final[Mapping[tuple[Scope, str, str], ObjectOperation]] = {
     ("object", "POST", "uploadId"): _define_operation("CompleteMultipartUpload", "PutObject", _READ),
     ("object", "DELETE", "uploadId"): _define_operation("AbortMultipartUpload"),
     ("object", "GET", "uploadId"): _define_operation(
-        "ListParts", "ListMultipartUploadParts", KmsKeyRequirement.NONE, "max-parts", "part-number-marker"
+        "ListParts", "ListMultipartUploadParts", _READ, "max-parts", "part-number-marker"
     ),
     ("object", "POST", "rewrap"): ObjectOperation(
-        "RewrapObject", "keystead:RewrapObject", _COPY, _VERSION_PARAMETERS, "keystead:RewrapObject"
+        "RewrapObject", "keystead:RewrapObject", KmsKeyRequirement.REWRAP, _VERSION_PARAMETERS, "keystead:RewrapObject"
     ),
 }
 """By scope, method and subresource. Requests with a copy source have pseudo-subresources of their own."""

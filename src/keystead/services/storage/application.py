@@ -48,6 +48,7 @@ from keystead.services.storage.responses import (
     convert_etags_for_object_store,
     to_client_error,
 )
+from keystead.services.storage.slow_responses import EARLY_RESPONSE, finish_early_response
 from keystead.services.storage.store.object_store import ObjectStore
 from keystead.services.storage.store.stored_objects import ObjectReader
 from keystead.services.storage.store.transfers import TransferLimiter
@@ -152,6 +153,7 @@ class StorageApplication:
             with suppress(ServiceError):  # the request itself will fail with the same error
                 headers |= await self._get_cors_headers(http)
         response = await self._dispatch(http, request_id, headers)
+        response = await finish_early_response(http, response)
         if not response.prepared:
             response.headers.update(headers)
         if not http.content.is_eof():
@@ -181,7 +183,7 @@ class StorageApplication:
             self.request_counts[operation, to_client_error(error).code] += 1
             if not isinstance(error, ServiceError | PeerUnavailable):
                 self._report_failure(format_request_id(request_id).decode(), type(error).__name__)
-            if http.transport is not None and http.writer.output_size:
+            if http.transport is not None and http.writer.output_size and EARLY_RESPONSE not in http:
                 http.transport.abort()  # part of an object was sent: it must not look complete
             response = build_error_response(error, request_id, http.path, with_body=http.method != "HEAD")
         return response

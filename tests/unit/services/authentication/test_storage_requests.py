@@ -65,7 +65,13 @@ def test_only_the_kms_requests_that_an_s3_request_needs_get_proofs(service):
         ("PUT", "/bucket/a/key", {}, {}, ["GenerateDataKey"]),
         ("POST", "/bucket/a/key?uploads=", {}, {}, ["GenerateDataKey"]),
         ("PUT", "/bucket/a/key?partNumber=1&uploadId=x", {}, {"data_keys": (DATA_KEY,)}, ["Decrypt"]),
-        ("PUT", "/bucket/a/key", {"x-amz-copy-source": "bucket/old"}, {"data_keys": (DATA_KEY,)}, ["ReEncrypt"]),
+        (
+            "PUT",
+            "/bucket/a/key",
+            {"x-amz-copy-source": "bucket/old"},
+            {"data_keys": (DATA_KEY,) * 2},
+            ["GenerateDataKey", "Decrypt"],
+        ),
         ("POST", "/bucket/a/key?rewrap=", {}, {"data_keys": (DATA_KEY,)}, ["ReEncrypt"]),
         ("HEAD", "/bucket/a/key", {}, {"data_keys": (DATA_KEY,)}, []),
         ("HEAD", "/bucket/a/key?partNumber=1", {}, {"data_keys": (DATA_KEY,)}, ["Decrypt"]),
@@ -88,10 +94,20 @@ def test_each_s3_request_leads_to_the_expected_kms_actions(service, method, targ
     assert [one.action for one in verdict.key_requests] == actions
 
 
+def test_a_storage_service_of_0_7_gets_no_keys_for_a_copy(service):
+    """It would store the source's ciphertext with the new data key."""
+    asked = {"headers": {"x-amz-copy-source": "bucket/old"}, "source_record": service.record, "data_keys": (DATA_KEY,)}
+    assert service.expect_denied("PUT", "/bucket/a/key", **asked) == "ServiceUnavailable"
+
+
 def test_copying_tags_needs_permission_to_read_and_write_them(service):
     """A source without tags needs neither permission."""
     plain = make_policy("s3:GetObject", "*"), make_policy("s3:PutObject", "*"), make_policy("kms:*", "*")
-    asked = {"headers": {"x-amz-copy-source": "bucket/old"}, "source_record": service.record, "data_keys": (DATA_KEY,)}
+    asked = {
+        "headers": {"x-amz-copy-source": "bucket/old"},
+        "source_record": service.record,
+        "data_keys": (DATA_KEY,) * 2,
+    }
     some = service.create_user("copier", *plain, make_policy("s3:GetObjectTagging", "*"))
     service.expect_allowed("PUT", "/bucket/a/key", some, **asked)
     assert service.expect_denied("PUT", "/bucket/a/key", some, copies_tags=True, **asked) == "AccessDenied"
@@ -337,7 +353,7 @@ def test_the_expected_bucket_owner_is_checked(service, header):
     def copied(owner):
         headers = {"x-amz-copy-source": "bucket/old", header: owner}
         return service.authorize(
-            "PUT", "/bucket/key", headers=headers, source_record=service.record, data_keys=(DATA_KEY,)
+            "PUT", "/bucket/key", headers=headers, source_record=service.record, data_keys=(DATA_KEY,) * 2
         )
 
     assert isinstance(copied(OWNER), S3AuthorizationSuccess)
@@ -383,7 +399,7 @@ def test_the_source_of_a_copy_is_authorized_with_its_own_conditions(service):
     ).record
 
     def copied(user, source="bucket/secret", **headers):
-        found = {"record": theirs, "source_record": service.record, "data_keys": (DATA_KEY,)}
+        found = {"record": theirs, "source_record": service.record, "data_keys": (DATA_KEY,) * 2}
         return service.authorize("PUT", "/theirs/x", user, headers={"x-amz-copy-source": source} | headers, **found)
 
     in_theirs = {"Condition": {"StringEquals": {"aws:ResourceAccount": STRANGER}}}

@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.objects.data_keys import StoredDataKey
+from keystead.core.objects.key_requests import build_mixed_versions_error
 from keystead.core.protocols.authentication import AuthenticatedKmsRequest, StorageRequest
 from keystead.core.protocols.sigv4.s3 import SignedChunks
 from keystead.errors import FormatError, ServiceError
@@ -83,10 +84,8 @@ class DataKeyProvider:
 
     async def generate_data_key(self, request: AuthorizedRequest, *, has_parts: bool) -> DataKey:
         """Return a new data key for the object being uploaded. Raises ServiceError or PeerUnavailable."""
-        response, _ = await self._encrypt_data_key(request, request.decision)
-        return DataKey(
-            Secret.from_bytes_erasing_original(response.plaintext), _to_stored_data_key(response, has_parts=has_parts)
-        )
+        response = await self._encrypt_data_key(request, request.decision)
+        return _to_data_key(response, has_parts=has_parts)
 
     async def decrypt_data_keys(self, request: AuthorizedRequest, *stored: Sequence[StoredDataKey]) -> list[Secret]:
         """Return the plaintext data keys that the request uses; the caller wipes them.
@@ -117,30 +116,40 @@ class DataKeyProvider:
         """
         await self.authorize_request(request, chunks=chunks)
 
-    async def reencrypt_data_key(
-        self,
-        request: AuthorizedRequest,
-        stored: Sequence[StoredDataKey],
-        *,
-        copies_tags: bool = False,
-        needs_plaintext: bool = False,
-    ) -> DataKey:
-        """Re-encrypt an existing object's data key for the object that the request creates.
+    async def obtain_copy_keys(
+        self, request: AuthorizedRequest, stored: Sequence[StoredDataKey], *, copies_tags: bool
+    ) -> tuple[Secret, DataKey]:
+        """Return the data key of CopyObject's source, and a new one for the copy; the caller wipes both.
 
-        ``stored`` lists the encrypted copies of the existing data key, newest first (see ``decrypt_data_keys``). The
-        result contains the plaintext key only if ``needs_plaintext`` is set. Raises the same errors as
-        ``authorize_request``.
+        ``stored`` and the errors are as in ``decrypt_data_keys``.
         """
 
-        async def encrypt(chosen: tuple[StoredDataKey, ...]) -> DataKey:
+        async def obtain(chosen: tuple[StoredDataKey, ...]) -> tuple[Secret, DataKey]:
             fields = {"data_keys": chosen, "copies_tags": copies_tags}
-            permitted = await self.authorize_request(request, **fields)
-            response, permitted = await self._encrypt_data_key(request, permitted, **fields)
-            plaintext = (await self._execute_key_request(permitted, 1)).plaintext if needs_plaintext else bytes(1)
-            return DataKey(
-                Secret.from_bytes_erasing_original(plaintext),
-                _to_stored_data_key(response, has_parts=stored[0].has_parts),
-            )
+            try:
+                permitted = await self.authorize_request(request, **fields)
+            except ServiceError as error:
+                if error.code == "InvalidRequest":  # version 0.7 expects one data key
+                    raise build_mixed_versions_error() from None
+                raise
+            decrypted = await self._execute_key_request(permitted, 1)
+            source_key = Secret.from_bytes_erasing_original(decrypted.plaintext)
+            try:
+                generated = await self._encrypt_data_key(request, permitted, **fields)
+                return source_key, _to_data_key(generated, has_parts=False)
+            except BaseException:
+                source_key.wipe()
+                raise
+
+        return await _try_data_key_copies_newest_first((stored, stored), obtain)
+
+    async def reencrypt_data_key(self, request: AuthorizedRequest, stored: Sequence[StoredDataKey]) -> StoredDataKey:
+        """Re-encrypt a data key for RewrapObject. ``stored`` and the errors are as in ``decrypt_data_keys``."""
+
+        async def encrypt(chosen: tuple[StoredDataKey, ...]) -> StoredDataKey:
+            permitted = await self.authorize_request(request, data_keys=chosen)
+            response = await self._encrypt_data_key(request, permitted, data_keys=chosen)
+            return _to_stored_data_key(response, has_parts=stored[0].has_parts)
 
         return await _try_data_key_copies_newest_first((stored,), encrypt)
 
@@ -149,19 +158,16 @@ class DataKeyProvider:
         request: AuthorizedRequest,
         permitted: AuthorizedStorageRequest,
         **extra_fields: Any,  # noqa: ANN401 - as above
-    ) -> tuple[_KmsResponse, AuthorizedStorageRequest]:
-        """Execute the first KMS request that an S3 request needs, creating the account's default key if it is missing.
-
-        Returns the KMS response and the authorization result.
-        """
+    ) -> _KmsResponse:
+        """Execute the first KMS request of an S3 request, creating the account's default key if it is missing."""
         try:
-            return await self._execute_key_request(permitted), permitted
+            return await self._execute_key_request(permitted)
         except ServiceError as error:
             if error.code != _KEY_NOT_FOUND_CODE or request.parsed.key_id is not None:
                 raise
         await self._create_default_key(request)
         permitted = await self.authorize_request(request, **extra_fields)
-        return await self._execute_key_request(permitted), permitted
+        return await self._execute_key_request(permitted)
 
     async def _execute_key_request(self, permitted: AuthorizedStorageRequest, index: int = 0) -> _KmsResponse:
         request = permitted.request.key_requests[index]
@@ -193,6 +199,11 @@ async def _try_data_key_copies_newest_first(
             if error.code != _UNKNOWN_MATERIAL_CODE:
                 raise
     return await use(tuple([keys[-1] for keys in stored]))
+
+
+def _to_data_key(response: _KmsResponse, *, has_parts: bool) -> DataKey:
+    secret = Secret.from_bytes_erasing_original(response.plaintext)
+    return DataKey(secret, _to_stored_data_key(response, has_parts=has_parts))
 
 
 def _to_stored_data_key(response: _KmsResponse, *, has_parts: bool) -> StoredDataKey:

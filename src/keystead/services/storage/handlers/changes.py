@@ -62,7 +62,7 @@ class ObjectMetadataHandler:
         target = request.parsed.target
 
         async def rewrap_data_key(stored_object: StoredObject) -> Amendment:
-            new = (await self._key_provider.reencrypt_data_key(request, stored_object.data_keys)).stored
+            new = await self._key_provider.reencrypt_data_key(request, stored_object.data_keys)
             # The owner of the new key could make the version unreadable, which its lock is there to prevent.
             if new.key_arn != stored_object.data_key.key_arn and is_locked(
                 stored_object.response.headers, self._clock.now()

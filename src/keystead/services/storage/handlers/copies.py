@@ -1,12 +1,13 @@
 """Serves CopyObject.
 
-The ciphertext passes through the service, from a GetObject into a PutObject. The object store's own CopyObject is not
-used, because some stores copy the source's locks, ignore conditions, or choose the wrong version.
+The service decrypts the source, and encrypts the copy under a new data key. With a shared data key, whoever controls
+the copy's KMS key could read and forge the source.
 """
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from http import HTTPStatus
+from typing import Final
 
 import aiohttp
 from aiohttp.web import BaseRequest, Response
@@ -24,10 +25,11 @@ from keystead.core.objects.descriptions import (
 )
 from keystead.core.objects.documents import encode_document
 from keystead.core.objects.headers import ENCRYPTION_HEADER, KMS_KEY_HEADER, STORAGE_CLASS_HEADER
-from keystead.core.objects.key_requests import METADATA_DIRECTIVE_HEADER
 from keystead.core.objects.requests import ObjectRequest
 from keystead.errors import ServiceError
+from keystead.primitives.secret import Secret
 from keystead.services.storage.encryption import streams
+from keystead.services.storage.encryption.data_key_provider import DataKey
 from keystead.services.storage.handlers.object_handler import ObjectHandlerBase
 from keystead.services.storage.handlers.objects import select_headers
 from keystead.services.storage.lifecycle.lifecycle_tags import LifecycleConflict
@@ -39,14 +41,20 @@ from keystead.services.storage.responses import (
     extract_object_headers,
     to_xml_timestamp,
 )
-from keystead.services.storage.store.object_store import StoreError, build_store_unavailable_error
+from keystead.services.storage.slow_responses import keep_client_waiting
+from keystead.services.storage.store.object_store import StoreError
 from keystead.services.storage.store.stored_objects import Replaced, StoredObject, build_object_path, retry_on_conflict
 from keystead.services.storage.store.versions import NULL_VERSION, VERSION_HEADER, read_versioning
-from keystead.services.storage.store.writes import CONDITIONAL_WRITE_HEADERS, supports_conditional_put, write_object
+from keystead.services.storage.store.writes import CONDITIONAL_WRITE_HEADERS, supports_conditional_put
+
+_METADATA_DIRECTIVE_HEADER: Final = "x-amz-metadata-directive"
+_TAGGING_DIRECTIVE_HEADER: Final = "x-amz-tagging-directive"
+_HEADERS_THAT_NEED_A_WRITE: Final = (ENCRYPTION_HEADER, KMS_KEY_HEADER, "if-none-match", "x-amz-object-lock-")
+"""The first two ask for a new data key. The store evaluates the others only in a write."""
 
 
-class _SourceIsKept(Exception):
-    """An object is copied onto itself, and the source version must be kept instead of being changed in place."""
+class _NeedsNewObject(Exception):
+    """An object is copied onto itself, but cannot be changed in place."""
 
 
 class CopyHandler(ObjectHandlerBase):
@@ -55,8 +63,7 @@ class CopyHandler(ObjectHandlerBase):
     async def copy(self, request: AuthorizedRequest, http: BaseRequest) -> Response:
         """Serve CopyObject.
 
-        When an object is copied onto itself, this tries to update its metadata, tags and KMS key without rewriting its
-        content.
+        When an object is copied onto itself only to change its metadata or tags, its content is not rewritten.
         """
         if _is_unchanged_self_copy(request.parsed):
             raise ServiceError(
@@ -65,12 +72,11 @@ class CopyHandler(ObjectHandlerBase):
                 "object's metadata, storage class, website redirect location or encryption attributes.",
             )
         replaces_source = await self._would_overwrite_source(request.parsed)
-        # Only a write lets the store evaluate these headers: Ceph ignores If-None-Match: * in a HEAD request.
-        needs_write = _select_lock_headers(request.parsed.headers) or "if-none-match" in request.parsed.headers
+        needs_write = any(name.startswith(_HEADERS_THAT_NEED_A_WRITE) for name in request.parsed.headers)
         if replaces_source and not needs_write and await self._amendments.is_enabled():
             # If the new tags matter to a lifecycle rule, make a real copy: the store applies its rules only to the tags
             # that an object was written with.
-            with suppress(_SourceIsKept, LifecycleConflict):
+            with suppress(_NeedsNewObject, LifecycleConflict):
                 return await self._copy_in_place(request)
         return await retry_on_conflict(lambda: self._copy_content(request, http, replaces_source=replaces_source))
 
@@ -86,7 +92,7 @@ class CopyHandler(ObjectHandlerBase):
         return current.status == HTTPStatus.OK and _is_null_version(current)
 
     async def _copy_in_place(self, request: AuthorizedRequest) -> Response:
-        """Apply the copy's metadata, tags and KMS key to the source object, without copying its content."""
+        """Apply the copy's metadata and tags to the source object, without copying its content."""
         parsed = request.parsed
         latest_source: list[StoredObject] = []
 
@@ -95,81 +101,89 @@ class CopyHandler(ObjectHandlerBase):
                 await self._reader.find_copy_source(request, select_headers(parsed.headers, ("if-match",)))
             ]
             if not _is_null_version(latest_source[0].response):
-                raise _SourceIsKept
+                raise _NeedsNewObject
             return latest_source[0]
 
-        amended = await self._changes.update_metadata(
-            parsed.target, find, lambda source_object: self._build_copy_metadata(request, source_object)
-        )
-        modified = latest_source[0].response.headers["Last-Modified"]
-        return _build_copy_response(
-            latest_source[0].etag, modified, build_encryption_headers(amended.data_keys[0].key_arn)
-        )
+        await self._changes.update_metadata(parsed.target, find, lambda source: self._build_amendment(request, source))
+        (source,) = latest_source
+        modified = source.response.headers["Last-Modified"]
+        return _build_copy_response(source.etag, modified, build_encryption_headers(source.data_key.key_arn))
+
+    async def _build_amendment(self, request: AuthorizedRequest, source: StoredObject) -> Amendment:
+        source_key, new_key = await self._obtain_keys(request, source)
+        with source_key, new_key.secret:
+            # The new data key shows which key material must protect the copy. No other may be able to decrypt it.
+            data_keys = (new_key.stored, source.data_key, source.envelope.data_key)
+            if len({(data_key.key_arn, data_key.material_version) for data_key in data_keys}) > 1:
+                raise _NeedsNewObject
+            description, tags = _describe_copy(request.parsed, source, source_key)
+            seal = b""
+            if source.envelope.seal:
+                seal = streams.authenticate_metadata_headers(description, source_key.view, self._randomness)
+        return replace(source.state, tags=tags, description=description, seal=seal)
 
     async def _copy_content(self, request: AuthorizedRequest, http: BaseRequest, *, replaces_source: bool) -> Response:
-        """Store the ciphertext again, with the data key encrypted for the new object."""
-        parsed = request.parsed
-        source_object = await self._reader.find_copy_source(request)
-        state = await self._build_copy_metadata(request, source_object)
-        self._store.require_capacity(source_object.stored_size)
+        """Store the source's content as a new object."""
+        parsed, target = request.parsed, request.parsed.target
+        source = await self._reader.find_copy_source(request)
         conditions = select_headers(parsed.headers, CONDITIONAL_WRITE_HEADERS)
+        is_head_known = not conditions and not await read_versioning(self._store, target.bucket)
         # Without a condition, the copy would overwrite any write that finishes while it runs with the old content.
-        is_guarded = replaces_source and not conditions and await supports_conditional_put(self._store, parsed.target)
-        _, headers = await self._envelopes.build(state.data_keys[0], state.seal, _build_put_headers(state))
-        headers |= _select_lock_headers(parsed.headers)
-        headers["content-length"] = str(source_object.stored_size)
-        headers |= {"if-match": source_object.etag} if is_guarded else conditions
-        with self._transfers.track_transfer(http) as transfer:
-            async with await self._reader.open_ciphertext(source_object) as source:
+        is_guarded = replaces_source and not conditions and await supports_conditional_put(self._store, target)
+        if is_guarded:
+            conditions = {"if-match": source.etag}
+        source_key, new_key = await self._obtain_keys(request, source)
+        with source_key, new_key.secret, self._transfers.track_transfer(http) as transfer:
+            description, tags = _describe_copy(parsed, source, source_key)
+            described = _build_put_headers(description, tags) | _select_lock_headers(parsed.headers)
+            headers = {**request.response_headers, **build_encryption_headers(new_key.stored.key_arn)}
+            if VERSION_HEADER in source.response.headers:
+                headers["x-amz-copy-source-version-id"] = source.response.headers[VERSION_HEADER]
+            async with await self._reader.open_ciphertext(source) as ciphertext:
+                plaintext = self._reader.read_plaintext(source, source_key, 0, source.size, ciphertext)
                 try:
-                    response = await write_object(
-                        self._store, parsed.target, headers, transfer.track_stream(_stream_body(source))
-                    )
+                    with keep_client_waiting(http, headers, is_head_known=is_head_known):
+                        response = await self._encrypt_and_write(
+                            target, transfer.track_stream(plaintext), source.size, new_key, described, conditions
+                        )
                 except StoreError as error:
                     if is_guarded and error.code in ("PreconditionFailed", "NoSuchKey"):
                         raise Replaced from None
                     raise
-        response_headers = {
-            **select_headers(extract_object_headers(response), (VERSION_HEADER,)),
-            **build_encryption_headers(state.data_keys[0].key_arn),
-        }
-        if VERSION_HEADER in source_object.response.headers:
-            response_headers["x-amz-copy-source-version-id"] = source_object.response.headers[VERSION_HEADER]
-        return _build_copy_response(response.headers.get("ETag", ""), response.headers["Date"], response_headers)
+        headers |= select_headers(extract_object_headers(response), (VERSION_HEADER,))
+        return _build_copy_response(response.headers.get("ETag", ""), response.headers["Date"], headers)
 
-    async def _build_copy_metadata(self, request: AuthorizedRequest, source_object: StoredObject) -> Amendment:
-        """Return the data key, tags and metadata that the copy will have."""
-        headers = request.parsed.headers
-        keeps_tags = headers.get(f"{TAGGING_HEADER}-directive", "COPY").upper() != "REPLACE"
-        keeps_metadata = headers.get(METADATA_DIRECTIVE_HEADER, "COPY").upper() != "REPLACE"
-        new_description = {
-            name: value.encode("latin-1").decode(errors="replace")
-            for name, value in select_persistent_headers(parse_object_metadata_headers(headers)).items()
-        }
-        if keeps_metadata:
-            new_description = merge_copied_object_headers(source_object.description, new_description)
-        tags = source_object.state.tags if keeps_tags else parse_tagging_header(headers.get(TAGGING_HEADER, ""))
-        data_key = await self._key_provider.reencrypt_data_key(
-            request,
-            source_object.data_keys,
-            copies_tags=keeps_tags and bool(source_object.state.tags),
-            needs_plaintext=bool(source_object.envelope.seal) and not keeps_metadata,
-        )
-        sealed = source_object.envelope.seal if source_object.state.description is None else source_object.state.seal
-        with data_key.secret as key:
-            if source_object.envelope.seal and not keeps_metadata:
-                sealed = streams.authenticate_metadata_headers(new_description, key.view, self._randomness)
-        return replace(
-            source_object.state.with_data_key(data_key.stored), tags=tags, description=new_description, seal=sealed
-        )
+    async def _obtain_keys(self, request: AuthorizedRequest, source: StoredObject) -> tuple[Secret, DataKey]:
+        copies_tags = bool(source.state.tags) and not _is_replacing(request.parsed, _TAGGING_DIRECTIVE_HEADER)
+        return await self._key_provider.obtain_copy_keys(request, source.data_keys, copies_tags=copies_tags)
 
 
-def _build_put_headers(state: Amendment) -> dict[str, str]:
+def _describe_copy(
+    request: ObjectRequest, source: StoredObject, source_key: Secret
+) -> tuple[Mapping[str, str], Mapping[str, str]]:
+    """Return the metadata and the tags that the copy will have."""
+    description = {
+        name: value.encode("latin-1").decode(errors="replace")
+        for name, value in select_persistent_headers(parse_object_metadata_headers(request.headers)).items()
+    }
+    if not _is_replacing(request, _METADATA_DIRECTIVE_HEADER):
+        # Without this check, the copy would authenticate whatever the object store has changed.
+        verified = source.verify_metadata_headers(source_key)
+        description = merge_copied_object_headers(verified, description)
+    if _is_replacing(request, _TAGGING_DIRECTIVE_HEADER):
+        return description, parse_tagging_header(request.headers.get(TAGGING_HEADER, ""))
+    return description, source.state.tags
+
+
+def _is_replacing(request: ObjectRequest, directive_header: str) -> bool:
+    return request.headers.get(directive_header, "").upper() == "REPLACE"
+
+
+def _build_put_headers(described: Mapping[str, str], tags: Mapping[str, str]) -> dict[str, str]:
     """Return the PutObject headers for a copy, given its tags and metadata.
 
     Raises ServiceError for a header that the object store may drop, because the copy would then fail authentication.
     """
-    described = state.description or {}
     for name in described:
         if not is_persistent_header(name):
             raise ServiceError(
@@ -177,15 +191,7 @@ def _build_put_headers(state: Amendment) -> dict[str, str]:
                 f"The header {name} of the source object cannot be copied. Use the metadata directive REPLACE.",
             )
     headers = {name: value.encode().decode("latin-1") for name, value in described.items()}
-    return headers | ({TAGGING_HEADER: format_tagging_header(state.tags)} if state.tags else {})
-
-
-async def _stream_body(source: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-    try:
-        async for chunk in source.content.iter_any():
-            yield chunk
-    except (aiohttp.ClientError, TimeoutError, OSError):
-        raise build_store_unavailable_error() from None
+    return headers | ({TAGGING_HEADER: format_tagging_header(tags)} if tags else {})
 
 
 def _is_null_version(response: aiohttp.ClientResponse) -> bool:
@@ -206,11 +212,8 @@ def _is_unchanged_self_copy(request: ObjectRequest) -> bool:
     headers = request.headers
     return (
         request.source == request.target
-        and "REPLACE"
-        not in (
-            headers.get(METADATA_DIRECTIVE_HEADER, "").upper(),
-            headers.get(f"{TAGGING_HEADER}-directive", "").upper(),
-        )
+        and not _is_replacing(request, _METADATA_DIRECTIVE_HEADER)
+        and not _is_replacing(request, _TAGGING_DIRECTIVE_HEADER)
         and not {ENCRYPTION_HEADER, KMS_KEY_HEADER, STORAGE_CLASS_HEADER, *_select_lock_headers(headers)}
         & headers.keys()
     )

@@ -1,7 +1,7 @@
 """Serves PutObject, GetObject, HeadObject, GetObjectAttributes and DeleteObject."""
 
 import re
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
 from http import HTTPStatus
@@ -17,7 +17,6 @@ from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage.bodies import RequestBody
-from keystead.services.storage.encryption import streams
 from keystead.services.storage.handlers.deletions import Deletion, delete_object
 from keystead.services.storage.handlers.object_handler import ObjectHandlerBase
 from keystead.services.storage.requests import AuthorizedRequest
@@ -32,7 +31,7 @@ from keystead.services.storage.store.object_store import StoreError
 from keystead.services.storage.store.stored_objects import StoredObject, retry_on_conflict
 from keystead.services.storage.store.transfers import TransferProgress
 from keystead.services.storage.store.versions import translate_not_found_error
-from keystead.services.storage.store.writes import CONDITIONAL_WRITE_HEADERS, write_object
+from keystead.services.storage.store.writes import CONDITIONAL_WRITE_HEADERS
 
 T = TypeVar("T")
 MAX_UPLOAD_BYTES: Final = 5 * 1024**3
@@ -55,17 +54,11 @@ class ObjectHandler(ObjectHandlerBase):
             raise ServiceError("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
         described = parse_object_metadata_headers(request.parsed.headers)
         data_key = await self._key_provider.generate_data_key(request, has_parts=False)
-        size = layout.compute_object_size(body.size)
-        with data_key.secret as key, self._transfers.track_transfer(http) as transfer:
-            self._store.require_capacity(size)
-            seal = await self._envelopes.seal_headers(described, key)
-            envelope, headers = await self._envelopes.build(data_key.stored, seal, described)
-            headers |= select_headers(request.parsed.headers, CONDITIONAL_WRITE_HEADERS)
-            headers["content-length"] = str(size)
-            stream = streams.encrypt_stream(
-                transfer.track_stream(body), layout.Part(0, body.size), envelope.label, key.view, self._randomness
+        conditions = select_headers(request.parsed.headers, CONDITIONAL_WRITE_HEADERS)
+        with data_key.secret, self._transfers.track_transfer(http) as transfer:
+            response = await self._encrypt_and_write(
+                request.parsed.target, transfer.track_stream(body), body.size, data_key, described, conditions
             )
-            response = await write_object(self._store, request.parsed.target, headers, _pad_stream(stream, size))
         return Response(
             headers={**extract_object_headers(response), **build_encryption_headers(data_key.stored.key_arn)}
         )
@@ -212,17 +205,6 @@ class ObjectHandler(ObjectHandlerBase):
         )
         await self._changes.delete_orphans(target)
         return Response(status=HTTPStatus.NO_CONTENT, headers=headers)
-
-
-async def _pad_stream(stream: AsyncIterable[bytes], size: int) -> AsyncIterator[bytes]:
-    """Yield a stream, followed by zeros up to ``size`` bytes."""
-    async for piece in stream:
-        size -= len(piece)
-        yield piece
-    while size:
-        piece = bytes(min(size, layout.SEGMENT_BYTES))
-        size -= len(piece)
-        yield piece
 
 
 def select_headers(headers: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:

@@ -30,6 +30,7 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.secret import Secret
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.checksums import PartChecksums, extract_checksums
+from keystead.services.storage.connections import get_connection
 from keystead.services.storage.encryption import streams
 from keystead.services.storage.encryption.data_key_provider import DataKeyProvider
 from keystead.services.storage.encryption.envelopes import EnvelopeBuilder
@@ -49,6 +50,7 @@ from keystead.services.storage.responses import (
     extract_object_headers,
     to_xml_timestamp,
 )
+from keystead.services.storage.slow_responses import keep_client_waiting
 from keystead.services.storage.store.object_store import ObjectStore, quote_name, require_success
 from keystead.services.storage.store.stored_objects import ObjectReader, build_object_path, retry_on_conflict
 from keystead.services.storage.store.transfers import TransferLimiter
@@ -126,31 +128,36 @@ class MultipartUploadHandler:
         with key, self._transfers.track_transfer(http) as transfer:
             part = layout.Part(number, body.size)
             etag, _ = await self._store_part(
-                request, envelope, part, key, transfer.track_stream(body), body.get_checksums
+                request, http, envelope, part, key, transfer.track_stream(body), body.get_checksums
             )
         return Response(headers={"ETag": etag, **build_encryption_headers(envelope.data_key.key_arn)})
 
-    async def copy_part(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
+    async def copy_part(self, request: AuthorizedRequest, http: BaseRequest) -> Response:
         """Store a part from another object, decrypting it and encrypting it under the upload's data key."""
-        return await retry_on_conflict(lambda: self._copy_part(request))
+        return await retry_on_conflict(lambda: self._copy_part(request, http))
 
-    async def _copy_part(self, request: AuthorizedRequest) -> Response:
+    async def _copy_part(self, request: AuthorizedRequest, http: BaseRequest) -> Response:
         number = _require_part_number(request)
         envelope = await self._read_envelope(request.parsed.target, _require_upload_id(request))
         found = await self._reader.find_copy_source(request)
         requested_range = request.parsed.headers.get("x-amz-copy-source-range")
         start, end = (0, found.size) if requested_range is None else parse_copy_range(requested_range, found.size)
+        part = layout.Part(number, end - start)
+        if part.size < layout.MIN_PART_BYTES:  # held in memory, in pieces and joined
+            get_connection(http).reserve_memory(2 * part.size)
+        headers = {**request.response_headers, **build_encryption_headers(envelope.data_key.key_arn)}
         source_key, key = await self._key_provider.decrypt_data_keys(request, found.data_keys, (envelope.data_key,))
-        with source_key, key:
-            content = self._reader.read_plaintext(found, source_key, start, end)
-            part = layout.Part(number, end - start)
-            etag, http_date = await self._store_part(request, envelope, part, key, content)
+        with source_key, key, self._transfers.track_transfer(http) as transfer:
+            content = transfer.track_stream(self._reader.read_plaintext(found, source_key, start, end))
+            with keep_client_waiting(http, headers, is_head_known=True):
+                etag, http_date = await self._store_part(request, http, envelope, part, key, content)
         result = encode_document("CopyPartResult", {"ETag": etag, "LastModified": to_xml_timestamp(http_date)})
-        return build_xml_response(result, build_encryption_headers(envelope.data_key.key_arn))
+        return build_xml_response(result, headers)
 
     async def _store_part(
         self,
         request: AuthorizedRequest,
+        http: BaseRequest,
         envelope: EnvelopeMetadata,
         part: layout.Part,
         key: Secret,
@@ -169,7 +176,7 @@ class MultipartUploadHandler:
         )
         body: AsyncIterator[bytes] | bytes = stream
         if part.size < layout.MIN_PART_BYTES:
-            body = b"".join([piece async for piece in stream])
+            body = await get_connection(http).receive_document(_join_stream(stream))
         headers = {"content-length": str(layout.compute_encrypted_stream_size(part.size))}
         query = f"partNumber={part.number}&uploadId={quote_name(upload)}"
         response, response_body = await self._store.read("PUT", build_object_path(target), query, headers, body)
@@ -184,6 +191,10 @@ class MultipartUploadHandler:
 
     async def complete(self, request: AuthorizedRequest, http: BaseRequest) -> Response:
         """Assemble the parts that the client lists into an object, with a manifest of those parts."""
+        with keep_client_waiting(http, request.response_headers, is_head_known=False):
+            return await self._complete(request, http)
+
+    async def _complete(self, request: AuthorizedRequest, http: BaseRequest) -> Response:
         upload, target = _require_upload_id(request), request.parsed.target
         body = request.document
         listed, checksums = parse_listed_parts(body), _parse_listed_checksums(body)
@@ -278,6 +289,9 @@ class MultipartUploadHandler:
     async def list_parts(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
         """List the parts of an upload, with the sizes of their plaintext."""
         target, parameters = request.parsed.target, request.parsed.parameters
+        envelope = await self._read_envelope(target, _require_upload_id(request))
+        for key in await self._key_provider.decrypt_data_keys(request, (envelope.data_key,)):
+            key.wipe()  # only the permission is needed, as in Amazon S3
         query = "&".join(f"{name}={quote_name(value)}" for name, value in sorted(parameters.items()) if name != "x-id")
         response_body = await self._send_list_parts(target, query)
         result = [
@@ -341,6 +355,10 @@ class MultipartUploadHandler:
         """Delete the service's records of an upload."""
         self._envelope_cache.discard(build_upload_record_path(target, upload))
         await delete_upload_records(self._store, hash_upload_path_and_id(build_object_path(target), upload))
+
+
+async def _join_stream(stream: AsyncIterable[bytes]) -> bytes:
+    return b"".join([piece async for piece in stream])
 
 
 def _build_completion_record_path(target: ObjectName, upload: str) -> str:

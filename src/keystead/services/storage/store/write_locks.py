@@ -54,7 +54,10 @@ class _Claim:
         self.locks = {_compute_lock_number(bucket): LockMode.EXCLUSIVE if is_whole_bucket else LockMode.SHARED}
         self.locks |= {_compute_lock_number(f"{bucket}/{key}"): LockMode.EXCLUSIVE for key in keys}
         self.max_wait_seconds = MAX_BUCKET_WAIT_SECONDS if is_whole_bucket else MAX_OBJECT_WAIT_SECONDS
-        self.needs_all_hosts = is_whole_bucket or is_conditional or operation in _OBJECT_LOCK_OPERATIONS
+        # A copy that rewrites its own source would undo what another host changes meanwhile.
+        source = request.parsed.source
+        is_self_copy = source is not None and source.bucket == bucket and source.key in keys
+        self.needs_all_hosts = is_whole_bucket or is_conditional or is_self_copy or operation in _OBJECT_LOCK_OPERATIONS
         """Whether the request is refused while other hosts cannot be excluded."""
         self.is_whole_bucket = is_whole_bucket
         self.has_waited = False

@@ -263,6 +263,7 @@ def test_without_a_primary_only_requests_that_depend_on_the_lock_are_refused():
             VERSIONING,
             ("DELETE", "/bucket"),
             ("PUT", "/bucket/new", {"if-none-match": "*"}),
+            ("PUT", "/bucket/old", {"x-amz-copy-source": "bucket/old", "x-amz-server-side-encryption": "aws:kms"}),
             ("PUT", "/bucket/old?legal-hold", {}, encode_document("LegalHold", {"Status": "ON"})),
             ("POST", "/bucket?delete", {}, encode_document("Delete", {"Object": {"Key": "old", "ETag": "a"}})),
         ):
