@@ -326,15 +326,13 @@ def send_raw_request(
     SigV4Auth(credentials, "kms", environment["AWS_DEFAULT_REGION"]).add_auth(request)
     sent = urllib.request.Request(str(request.url), request.data, dict(request.headers))  # noqa: S310 - this host
     with urllib.request.urlopen(sent) as answer:  # noqa: S310 - this host
-        body: dict[str, Any] = json.loads(answer.read())
+        body: dict[str, Any] = json.loads(answer.read() or b"{}")
     return body
 
 
-def run_keystead_command(*arguments: str) -> subprocess.CompletedProcess[str]:
+def run_keystead_command(*arguments: str, cwd: Path = REPOSITORY) -> subprocess.CompletedProcess[str]:
     """Run a command to its end."""
-    return subprocess.run(
-        [*get_keystead_command(), *arguments], capture_output=True, text=True, check=False, cwd=REPOSITORY
-    )
+    return subprocess.run([*get_keystead_command(), *arguments], capture_output=True, text=True, check=False, cwd=cwd)
 
 
 def make_management_only_policy(arn: str) -> str:

@@ -21,6 +21,7 @@ from tests.acceptance.domain_operator import DomainOperator, remove_delay_before
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import modify_repository, run_keystead_command, running_keystead
 from tests.acceptance.shifted_clock import shift_clock
+from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180), pytest.mark.xdist_group("erasure")]
 
@@ -66,13 +67,13 @@ class Host:
 
 
 @contextmanager
-def running_host(folder):
+def running_host(folder, *options):
     """Yield a host without waiting periods, with the shredded key ``tenant`` and the live key ``kept``."""
     data = folder / "keystead-data"
-    with running_keystead(data) as service:
+    with running_keystead(data, *options) as service:
         service.stop()
     remove_delay_before_retirement(data)
-    with running_keystead(data) as service:
+    with running_keystead(data, *options) as service:
         host = Host(service)
         host.operator.set_min_retirement_time(0)
         host.kept = json.loads(host.run("key create kept --json"))["id"]
@@ -95,6 +96,24 @@ def ready(tmp_path_factory):
         host.set_up_backups()
         host.require_no_drop("", ExitStatus.REFUSED, "did not confirm")
         yield host
+
+
+def test_an_inactive_slot_blocks_the_drop_with_its_cure_but_a_wal_archiver_does_not(tmp_path, tmp_path_factory):
+    with (
+        running_server() as server,
+        server.run_wal_archiver(tmp_path_factory.mktemp("wal")),
+        running_host(tmp_path, "--database", server.format_url(server.create_database())) as host,
+    ):
+        host.set_up_backups()
+        host.require_no_drop("", ExitStatus.REFUSED, "did not confirm")
+        host.wait_for_sessions()
+        server.query("SELECT pg_create_physical_replication_slot('forgotten')")
+        host.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "forgotten is a replication slot")
+        failures = json.loads(host.run("status --check --json", ExitStatus.FAILED))["failed_checks"]
+        (failure,) = [failure for failure in failures if "replicas" in failure]
+        server.query(failure.partition("run in PostgreSQL: ")[2])
+        (receipt,) = json.loads(host.run("shred finish --yes --json"))["receipts"]
+        host.run(f"shred verify {receipt['file']}")
 
 
 def test_one_command_leads_to_receipts_and_to_a_backup_of_the_other_keys(host):

@@ -268,17 +268,18 @@ def test_a_new_host_takes_released_settings_and_finishes_their_certificate_renew
 @parametrize_archives(CLOCK_ARCHIVE)
 def test_released_audit_archives_and_receipts_keep_their_verdicts(released, monkeypatch):
     monkeypatch.chdir(released.folder)
+    run = partial(run_keystead_command, cwd=released.folder)
     for archive in ("pruned", "mixed"):
         shutil.copytree(archive, f"{archive}-start", ignore=shutil.ignore_patterns("*-2"))  # up to the break
     for entry in released.then["verifications"]:
-        ended = run_keystead_command(*entry["arguments"], "--json")
+        ended = run(*entry["arguments"], "--json")
         assert ended.returncode == entry["status"], ended.stderr
         assert list(find_differences(entry["told"], json.loads(ended.stdout))) == []
     for entry in released.then["archived_events"]:
-        lines = run_successfully("audit", "show", "--json", *entry["arguments"]).splitlines()
+        lines = run("audit", "show", "--json", *entry["arguments"]).stdout.splitlines()
         shown = {event["eventID"]: event for event in map(json.loads, lines)}
         assert list(find_differences(entry["events"], shown)) == []
-    assert run_keystead_command("shred", "verify", "forged.receipt", "--data", "data").returncode != ExitStatus.DONE
+    assert run("shred", "verify", "forged.receipt", "--data", "data").returncode == ExitStatus.REFUSED
 
 
 @parametrize_archives(CLOCK_ARCHIVE)
