@@ -53,11 +53,14 @@ def main() -> None:
         help="keys for memory, rotation, database, scale, console, kmip, tenants, production and workloads "
         "(default: 100000)",
     )
+    parser.add_argument("--against", metavar="COMMIT", help="what release compares with (default: the last release)")
     parser.add_argument("--json", action="store_true", help="print JSON")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - set(BENCHMARK_NAMES):
         parser.error(f"unknown benchmark: {', '.join(sorted(unknown))}")
-    options = Options(seconds=arguments.seconds, rounds=arguments.rounds, keys=arguments.keys)
+    options = Options(
+        seconds=arguments.seconds, rounds=arguments.rounds, keys=arguments.keys, against=arguments.against
+    )
     # A background job ignores Ctrl-C, and so would the services, which are stopped with it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     sections: dict[str, list[Figure]] = {}

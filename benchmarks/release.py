@@ -1,5 +1,7 @@
 """Compares this version with the last release on each database engine: CreateKey, Encrypt and a rotation."""
 
+import io
+import subprocess
 import tarfile
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -18,7 +20,7 @@ from tests.postgresql import running_server
 def measure(options: Options) -> list[Figure]:
     """Return the rates of this version, each with its ratio to the release."""
     with TemporaryDirectory(prefix="keystead-") as folder, running_server("fsync=on") as server:
-        with tarfile.open(max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz"))) as packed:
+        with tarfile.open(fileobj=io.BytesIO(_read_program(options.against))) as packed:
             packed.extraction_filter = lambda member, _: member  # the archive is our own
             packed.extractall(Path(folder))  # noqa: S202 - likewise
         engines: Mapping[str, Callable[[], tuple[str, ...]]] = {
@@ -33,6 +35,13 @@ def measure(options: Options) -> list[Figure]:
             ):
                 figures += _compare(engine, current, release, options)
         return figures
+
+
+def _read_program(commit: str | None) -> bytes:
+    """Return a tar archive of the program at a commit, or of the last release."""
+    if commit is None:
+        return max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz")).read_bytes()
+    return subprocess.check_output(["git", "archive", f"{commit}:src", "keystead"], cwd=REPOSITORY)
 
 
 def _compare(engine: str, current: Service, release: Service, options: Options) -> list[Figure]:

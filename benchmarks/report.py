@@ -16,6 +16,8 @@ class Options:
     """How often a load is repeated; the median counts."""
     keys: int
     """The number of keys to store before measuring."""
+    against: str | None = None
+    """The commit with which ``release`` compares; None for the last release."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

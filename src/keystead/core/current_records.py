@@ -3,7 +3,9 @@
 A key has several current records, because a use or a rewrap replaces the record without changing the key's state.
 """
 
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
+
+import msgspec
 
 from keystead.core import journal
 from keystead.core.recorded_uses import replaces_only_metadata
@@ -20,7 +22,7 @@ NO_RECORD: Final[Fingerprint] = bytes(FINGERPRINT_BYTES)
 """Stands for a key that is not in the database."""
 
 
-class Replacement(NamedTuple):
+class Replacement(msgspec.Struct, frozen=True, gc=False):
     """One record of a key takes the place of another."""
 
     key_id: KeyId

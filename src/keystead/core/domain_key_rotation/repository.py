@@ -69,6 +69,10 @@ class KeysToRewrapReader(Protocol):
     async def list_keys_left_behind(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         """Return a page of the keys that ``list_keys_under_domain_key`` omits as marked for shredding."""
 
+    async def has_keys_under_domain_key(self, domain_key: DomainKeyId) -> bool:
+        """Return whether any key under a domain key needs rewrapping."""
+        return bool(await self.list_keys_under_domain_key(domain_key, KeyId(""), 1))
+
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> RemainingKeyCounts:
         """Count the keys that depend on a domain key. Takes time proportional to the result."""
 

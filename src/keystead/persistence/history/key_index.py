@@ -3,9 +3,11 @@
 import asyncio
 import json
 import sqlite3
+import struct
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -14,8 +16,9 @@ from keystead.core.current_records import FINGERPRINT_BYTES, Fingerprint
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import RepositoryUnavailable
 from keystead.identifiers import KeyId
-from keystead.persistence.database import Transaction
+from keystead.persistence.database import Queries, Transaction, Value
 from keystead.persistence.engines import sqlite
+from keystead.persistence.value_lists import build_placeholders
 
 INDEX_SUFFIX: Final = ".index"
 _CREATE_TABLES_SQL: Final = """
@@ -28,12 +31,16 @@ _SELECT_PROGRESS: Final = "SELECT epoch, position, hash FROM progress"
 _SAVE_PROGRESS: Final = "REPLACE INTO progress VALUES (1, ?, ?, ?)"
 _SELECT_FINGERPRINTS: Final = "SELECT fingerprints FROM records WHERE key_id = ?"
 _SELECT_RANGE: Final = "SELECT * FROM records WHERE key_id BETWEEN ? AND ? ORDER BY key_id LIMIT ?"
-_SELECT_KEYS: Final = "SELECT * FROM records WHERE key_id IN (SELECT value FROM json_each(?))"
+_SELECT_KEYS: Final = """
+SELECT json_group_object(key_id, hex(fingerprints)) FROM records WHERE key_id IN (SELECT value FROM json_each(?))
+"""
+"""Returns one row, because each row releases the GIL, which then has to be won back from another thread."""
 _ADD_KEY: Final = "INSERT INTO records (key_id, fingerprints) VALUES (?, ?) ON CONFLICT DO NOTHING"
-_SAVE_KEY: Final = """
-INSERT INTO records (key_id, fingerprints) VALUES (?, ?)
+_SAVE_KEYS: Final = """
+INSERT INTO records (key_id, fingerprints) VALUES {rows}
 ON CONFLICT DO UPDATE SET fingerprints = excluded.fingerprints
 """
+_KEYS_PER_STATEMENT: Final = 128
 _SET_REPORTED: Final = "UPDATE records SET is_reported = ? WHERE key_id = ?"
 
 
@@ -59,15 +66,12 @@ class KeyIndex:
 
     async def read_range(self, first: str, last: str, limit: int) -> dict[KeyId, IndexedKey]:
         """Return the first ``limit`` keys with IDs in a range, in order."""
-        return await self._read(_SELECT_RANGE, first, last, limit)
-
-    async def read_keys(self, key_ids: Sequence[KeyId]) -> dict[KeyId, IndexedKey]:
-        """Return those of these keys that the index has."""
-        return await self._read(_SELECT_KEYS, json.dumps(key_ids))
-
-    async def _read(self, query: str, *parameters: str | int) -> dict[KeyId, IndexedKey]:
-        rows = await (await self._open()).fetch(query, parameters)
+        rows = await (await self._open()).fetch(_SELECT_RANGE, (first, last, limit))
         return {key_id: IndexedKey(_split(joined), bool(is_reported)) for key_id, joined, is_reported in rows}
+
+    async def read_keys(self, key_ids: Sequence[KeyId]) -> dict[KeyId, tuple[Fingerprint, ...]]:
+        """Return the current records of those of these keys that the index has."""
+        return await _read_keys(key_ids, await self._open())
 
     async def add_entries(self, entries: Sequence[JournalEntry]) -> None:
         """Follow durable journal entries. Adding an entry again changes nothing, and a new epoch empties the index."""
@@ -136,16 +140,30 @@ async def _add_entries(entries: Sequence[JournalEntry], transaction: Transaction
             await _clear(transaction)
             epoch = entry.epoch
         if entry.epoch == epoch:
-            for content in entry.changes:
-                await _add_change(content, transaction)
+            replacements = list(chain.from_iterable(map(current_records.list_replacements, entry.changes)))
+            for start in range(0, len(replacements), _KEYS_PER_STATEMENT):
+                await _add_replacements(replacements[start : start + _KEYS_PER_STATEMENT], transaction)
     await transaction.execute(_SAVE_PROGRESS, (epoch, entries[-1].position, entries[-1].hash))
 
 
-async def _add_change(content: bytes, transaction: Transaction) -> None:
-    for replacement in current_records.list_replacements(content):
-        rows = await transaction.fetch(_SELECT_FINGERPRINTS, (replacement.key_id,))
-        current = current_records.apply_replacement(_split(rows[0][0]) if rows else (), replacement)
-        await transaction.execute(_SAVE_KEY, (replacement.key_id, b"".join(current)))
+async def _add_replacements(replacements: Sequence[current_records.Replacement], transaction: Transaction) -> None:
+    records = await _read_keys([replacement.key_id for replacement in replacements], transaction)
+    for replacement in replacements:
+        before = records.get(replacement.key_id, ())
+        records[replacement.key_id] = current_records.apply_replacement(before, replacement)
+    values: list[Value] = []
+    for key_id, current in records.items():
+        values += (key_id, b"".join(current))
+    await transaction.execute(_SAVE_KEYS.format(rows=build_placeholders(len(records), "TEXT", "BLOB")), values)
+
+
+async def _read_keys(key_ids: Sequence[KeyId], queries: Queries | Transaction) -> dict[KeyId, tuple[Fingerprint, ...]]:
+    records: dict[KeyId, tuple[Fingerprint, ...]] = {}
+    # A key can have 16 KiB of hexadecimal fingerprints, and SQLite limits the size of a value.
+    for start in range(0, len(key_ids), _KEYS_PER_STATEMENT):
+        ((found,),) = await queries.fetch(_SELECT_KEYS, (json.dumps(key_ids[start : start + _KEYS_PER_STATEMENT]),))
+        records |= {key_id: _split(bytes.fromhex(joined)) for key_id, joined in json.loads(found).items()}
+    return records
 
 
 async def _clear(transaction: Transaction) -> None:
@@ -154,4 +172,4 @@ async def _clear(transaction: Transaction) -> None:
 
 
 def _split(joined: bytes) -> tuple[Fingerprint, ...]:
-    return tuple(joined[start : start + FINGERPRINT_BYTES] for start in range(0, len(joined), FINGERPRINT_BYTES))
+    return struct.unpack_from(f"{FINGERPRINT_BYTES}s" * (len(joined) // FINGERPRINT_BYTES), joined)

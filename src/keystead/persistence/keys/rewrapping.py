@@ -137,6 +137,12 @@ class SqlKeysToRewrapReader(repository.KeysToRewrapReader):
         rows = await self._database.scan(_SELECT_SKIPPED_KEYS_PAGE, (domain_key, after, limit))
         return [_build_key_to_rewrap(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
 
+    async def has_keys_under_domain_key(self, domain_key: DomainKeyId) -> bool:
+        """Return whether any key under a domain key needs rewrapping."""
+        if await self._database.scan(SELECT_KEYS_WHOSE_METADATA_NEEDS_REWRAP, (domain_key, "", 1)):
+            return True  # the usual answer during a rotation, and much cheaper than a page
+        return bool(await self._database.scan(SELECT_KEYS_PAGE, _build_key_page_parameters(domain_key, KeyId(""), 1)))
+
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> repository.RemainingKeyCounts:
         """Count the keys under a domain key. Other processes may change keys during the count."""
         live = await self._count_in_batches(

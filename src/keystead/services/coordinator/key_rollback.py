@@ -118,12 +118,12 @@ class KeyRollbackMonitor:
                 pass
             is_index_current = await self._follow_journal()
             indexed = await self._index.read_keys(list(head_hashes))
-        outdated = _find_outdated({key_id: to_fingerprint(head_hashes[key_id]) for key_id in indexed}, indexed)
+        outdated = {key_id for key_id in indexed if to_fingerprint(head_hashes[key_id]) not in indexed[key_id]}
         if outdated and not is_index_current:
             raise RepositoryUnavailable(f"keys cannot be compared with the change journal: {LOST_CHANGES_ADVICE}")
         blocked = head_hashes.keys() & await rolled_back_keys.list_keys(self._database)
-        self._is_sweep_due |= bool(outdated.keys() - blocked)
-        return outdated.keys() | blocked
+        self._is_sweep_due |= bool(outdated - blocked)
+        return outdated | blocked
 
     async def _check_page(self, first: str, last: str) -> str:
         """Check the first keys with IDs in a range, and return the ID up to which the range is done."""

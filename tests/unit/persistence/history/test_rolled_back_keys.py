@@ -7,12 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core import journal
+from keystead.core.current_records import MAX_CURRENT_RECORDS, to_fingerprint
 from keystead.core.domain.change_request import DropDomainKey
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.tokens.envelope import SealedContentType, encode_header
 from keystead.errors import InstallationDenied, KeyRolledBack
 from keystead.persistence.history import lost_changes, rolled_back_keys
 from keystead.persistence.history.key_index import KeyIndex
+from keystead.primitives.digest import sha256
 from keystead.services.coordinator import key_rollback
 from tests.unit.persistence.history.journal_cluster import open_cluster
 from tests.unit.persistence.keys.key_changes import KEY, OLD, OTHER, make_metadata_change, make_new_key_change
@@ -107,6 +109,24 @@ def test_only_a_key_that_lacks_more_than_a_use_is_not_sealed_anew(run):
                 await key_rollback.RollbackCheckingWriter(cluster.database, monitor).apply(KeyTransaction((resealed,)))
 
     run(script)
+
+
+def test_the_index_follows_and_returns_many_keys_with_the_most_records(tmp_path):
+    key_ids = [f"key-{number}" for number in range(300)]
+    old = to_fingerprint(sha256(HEADER))
+    rewraps = [replace(make_metadata_change(b"new", HEADER), key_id=key_id) for key_id in key_ids]
+    entry = journal.build_entry(None, list(journal.encode_rewrapped_key_changes(rewraps)), 0)
+
+    async def read_after_rewrap():
+        index = KeyIndex(tmp_path / "index")
+        await index.add_unknown_keys(dict.fromkeys(key_ids, old * MAX_CURRENT_RECORDS))
+        await index.add_entries([entry])
+        records = await index.read_keys([*key_ids, "unknown"])
+        await index.close()
+        return records
+
+    expected = (*[old] * (MAX_CURRENT_RECORDS - 1), to_fingerprint(sha256(b"new")))
+    assert asyncio.run(read_after_rewrap()) == dict.fromkeys(key_ids, expected)
 
 
 def test_deleted_rows_block_the_drop_of_a_domain_key(run):

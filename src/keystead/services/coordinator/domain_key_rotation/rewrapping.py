@@ -34,6 +34,9 @@ MIN_KEY_ID: Final = KeyId("")
 """Sorts before every key."""
 _MAX_QUEUED_PAGES: Final = 16
 """Maximum number of pages that wait to be stored. Limits memory use and the size of transactions."""
+_MIN_KEYS_PER_TRANSACTION: Final = 512
+"""Each transaction has a fixed cost, so pages are gathered up to this size, for ``_MAX_GATHERING_SECONDS``."""
+_MAX_GATHERING_SECONDS: Final = 0.1
 _WORKERS_PER_MODULE: Final = 3
 """Three workers keep a module busy: one waits for it, one has the next request ready, one decodes a response."""
 _IDLE_TO_WORK_RATIO_UNDER_LOAD: Final = 4
@@ -97,19 +100,30 @@ def choose_batch_size(idle_seconds: float) -> int:
 
 
 class KeyPaginator:
-    """Lists the keys to rewrap on demand, page by page. Used on the event loop."""
+    """Lists the keys to rewrap, page by page. Used on the event loop.
+
+    It stays one listing ahead, because the modules would otherwise be idle during each listing's rollback check.
+    """
 
     def __init__(
-        self, reader: repository.KeysToRewrapReader, domain_key: DomainKeyId, may_continue: Callable[[], bool]
+        self,
+        reader: repository.KeysToRewrapReader,
+        domain_key: DomainKeyId,
+        may_continue: Callable[[], bool],
+        tasks: asyncio.TaskGroup,
     ) -> None:
-        """``may_continue`` returns whether the pass may continue."""
+        """``may_continue`` returns whether the pass may continue. The listings run in ``tasks``."""
         self._reader = reader
         self._may_continue = may_continue
         self._domain_key = domain_key
-        self._after = MIN_KEY_ID
+        self._tasks = tasks
         self._lock = asyncio.Lock()
         self._buffered_keys: list[repository.KeyToRewrap] = []
-        self._ended = False
+        self._next_listing: asyncio.Task[list[repository.KeyToRewrap]] | None = self._start_listing(MIN_KEY_ID)
+
+    def _start_listing(self, after: KeyId) -> asyncio.Task[list[repository.KeyToRewrap]]:
+        listing = self._reader.list_keys_under_domain_key(self._domain_key, after, KEYS_PER_LISTING)
+        return self._tasks.create_task(listing)
 
     async def next_page(self, limit: int) -> list[repository.KeyToRewrap]:
         """Return up to ``limit`` more keys to rewrap.
@@ -119,13 +133,10 @@ class KeyPaginator:
         async with self._lock:
             if not self._may_continue():
                 return []
-            if not self._buffered_keys and not self._ended:
-                self._buffered_keys = await self._reader.list_keys_under_domain_key(
-                    self._domain_key, self._after, KEYS_PER_LISTING
-                )
-                self._ended = len(self._buffered_keys) < KEYS_PER_LISTING
-                if self._buffered_keys:
-                    self._after = self._buffered_keys[-1].key_id
+            if not self._buffered_keys and self._next_listing is not None:
+                self._buffered_keys = await self._next_listing
+                is_last = len(self._buffered_keys) < KEYS_PER_LISTING
+                self._next_listing = None if is_last else self._start_listing(self._buffered_keys[-1].key_id)
             page, self._buffered_keys = self._buffered_keys[:limit], self._buffered_keys[limit:]
             return page
 
@@ -169,17 +180,21 @@ class RewrappedRecordWriter:
                 await asyncio.sleep(self._clock.monotonic() - begun)
 
     async def _next_batch(self) -> tuple[list[repository.RewrapOutcome], bool]:
-        """Wait until rewrapped key records are queued.
+        """Wait until rewrapped key records are queued, and briefly for more.
 
         Return all of them, with a flag that is true if more may follow.
         """
         batch: list[repository.RewrapOutcome] = []
         page = await self._queue.get()
-        while page is not None:
-            batch += page
-            if self._queue.empty():
-                return batch, True
-            page = self._queue.get_nowait()
+        try:
+            async with asyncio.timeout(_MAX_GATHERING_SECONDS):
+                while page is not None:
+                    batch += page
+                    if self._queue.empty() and len(batch) >= _MIN_KEYS_PER_TRANSACTION:
+                        return batch, True
+                    page = await self._queue.get()
+        except TimeoutError:
+            return batch, True
         return batch, False
 
     async def _write(self, rewrapped: Sequence[repository.RewrapOutcome]) -> repository.RewrapResult:
@@ -222,7 +237,7 @@ class Rewrapper:
         self._outdated: list[tuple[KeyId, bytes]] = []
         """The first outdated records of the current pass."""
         self._previously_outdated: list[tuple[KeyId, bytes]] = []
-        self._pass_started_at = -inf
+        self._responses_in_pass = 0
         self._last_busy_at = -inf
         """When a module last reported customers' requests."""
 
@@ -234,7 +249,7 @@ class Rewrapper:
     async def is_complete(self, old: Sequence[DomainKeyId]) -> bool:
         """Whether no record under these domain keys needs rewrapping."""
         for domain_key in old:
-            if await self._reader.list_keys_under_domain_key(domain_key, MIN_KEY_ID, 1):
+            if await self._reader.has_keys_under_domain_key(domain_key):
                 return False
         return True
 
@@ -273,32 +288,33 @@ class Rewrapper:
     async def _run_pass(self, rotation: int, old: Sequence[DomainKeyId], may_continue: Callable[[], bool]) -> None:
         self.rejected_count, self.rejected_keys = 0, ()
         self._previously_outdated, self._outdated = self._outdated, []
-        self._pass_started_at = self._clock.monotonic()
+        self._responses_in_pass = 0
         for domain_key in old:
             storage = RewrappedRecordWriter(self._writer, self._clock, self.pace, rotation)
             try:
                 async with asyncio.TaskGroup() as tasks:
                     tasks.create_task(storage.run())
-                    await self._rewrap_all(KeyPaginator(self._reader, domain_key, may_continue), storage)
+                    await self._rewrap_all(domain_key, may_continue, storage)
                     await storage.signal_end_of_input()
             except BaseExceptionGroup as group:
                 raise _find_first_error(group) from None  # the others were cancelled, or failed for the same reason
             finally:
                 self.rejected_count += storage.skipped_count
 
-    async def _rewrap_all(self, pages: KeyPaginator, storage: RewrappedRecordWriter) -> None:
+    async def _rewrap_all(
+        self, domain_key: DomainKeyId, may_continue: Callable[[], bool], storage: RewrappedRecordWriter
+    ) -> None:
         modules = len(self._frame_client.modules)
         module_slots = asyncio.Semaphore(modules)
         async with asyncio.TaskGroup() as tasks:
+            pages = KeyPaginator(self._reader, domain_key, may_continue, tasks)
             for _ in range(_WORKERS_PER_MODULE * modules):
                 tasks.create_task(self._run_worker(pages, module_slots, storage))
 
     async def _run_worker(
         self, pages: KeyPaginator, module_slots: asyncio.Semaphore, storage: RewrappedRecordWriter
     ) -> None:
-        while page := await pages.next_page(
-            choose_batch_size(self._seconds_since(since=max(self._pass_started_at, self._last_busy_at)))
-        ):
+        while page := await pages.next_page(choose_batch_size(self._measure_idle_seconds())):
             await self.pace.acquire(len(page))
             outcomes = await self._rewrap(page, module_slots)
             rewrapped = []
@@ -312,6 +328,11 @@ class Rewrapper:
                 else:
                     rewrapped.append(_build_rewrap_outcome(record, outcome))
             await storage.put(rewrapped)
+
+    def _measure_idle_seconds(self) -> float:
+        """Return the time since the last customer's request; 0 until the modules have reported their load."""
+        is_load_known = self._responses_in_pass >= len(self._frame_client.modules)
+        return self._seconds_since(since=self._last_busy_at) if is_load_known else 0
 
     def _seconds_since(self, since: float) -> float:
         return self._clock.monotonic() - since
@@ -330,6 +351,7 @@ class Rewrapper:
             begun = self._clock.monotonic()
             response = decode_rewrap_response(await self._frame_client.send_to_any_module(content))
             now = self._clock.monotonic()
+            self._responses_in_pass += 1
             if response.customer_request_count:
                 self._last_busy_at = now
             if self._seconds_since(since=self._last_busy_at) < _THROTTLE_DURATION_SECONDS:

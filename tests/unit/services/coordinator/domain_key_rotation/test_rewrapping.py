@@ -48,6 +48,10 @@ class FakeRepository:
         self.pages.append(len(found))
         return [KeyToRewrap(key, WrappedKeyRecord(self.waiting[key], {1: b"token"})) for key in found]
 
+    async def has_keys_under_domain_key(self, domain_key: DomainKeyId) -> bool:
+        """Return whether any key under a domain key needs rewrapping."""
+        return bool(await self.list_keys_under_domain_key(domain_key, KeyId(""), 1))
+
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> RemainingKeyCounts:
         """Return the number of remaining keys."""
         assert domain_key == OLD
@@ -113,6 +117,25 @@ def test_a_pass_rewraps_every_key(keys: int) -> None:
     assert max(repository.pages, default=0) <= KEYS_PER_LISTING
     assert rewrapping.rejected_count == 0
     assert asyncio.run(rewrapping.is_complete((OLD,)))
+
+
+def test_the_listings_stay_one_ahead_of_the_modules() -> None:
+    repository = FakeRepository(3 * KEYS_PER_LISTING)
+    listings = []
+
+    def respond(records):
+        listings.append(len(repository.pages))
+        return respond_honestly(records)
+
+    run_one_pass(repository, respond)
+    assert listings[0] == 2
+
+
+def test_pages_share_a_transaction(monkeypatch) -> None:
+    monkeypatch.setattr(f"{Rewrapper.__module__}._MAX_GATHERING_SECONDS", 3600)
+    repository = FakeRepository(15 * PAGE)
+    run_one_pass(repository)
+    assert repository.written == [15 * PAGE]
 
 
 def test_refused_records_are_counted_and_skipped() -> None:
@@ -232,9 +255,10 @@ class AlternatelyBusyModules(TimedModules):
     ],
 )
 def test_rewrapping_backs_off_while_modules_serve_customers(
-    timed: type[TimedModules], modules: int, meanwhile: int, seconds: float
+    timed: type[TimedModules], modules: int, meanwhile: int, seconds: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each processes one frame at a time. If any has customers, all rest four times as long as a frame takes."""
+    monkeypatch.setattr(f"{Rewrapper.__module__}.KEYS_PER_BATCH_WHILE_IDLE", PAGE)
 
     async def scenario() -> TimedModules:
         loop = asyncio.get_running_loop()
@@ -255,7 +279,7 @@ def test_rewrapping_backs_off_while_modules_serve_customers(
 
 
 def test_frames_grow_while_modules_are_idle() -> None:
-    """They are large after a second without customers, and small again after the next request."""
+    """They are large once the modules have reported no customers, and small for a second after a request."""
 
     class Noting(TimedModules):
         async def send_to_any_module(self, content: bytes) -> bytes:
@@ -275,9 +299,11 @@ def test_frames_grow_while_modules_are_idle() -> None:
 
     sizes: list[tuple[float, int]] = []
     begun: list[float] = []
-    comes = 110
+    comes = 10
     simulate(scenario, 1)
     under_way = 3  # pages that were made before it was known
-    assert max(size for when, size in sizes if when < SECONDS_UNTIL_MODULES_COUNT_AS_IDLE) == PAGE
+    assert max(size for _, size in sizes[:under_way]) == PAGE
     assert max(size for _, size in sizes[comes - 5 : comes]) == KEYS_PER_BATCH_WHILE_IDLE
-    assert max(size for _, size in sizes[comes + under_way :]) == PAGE
+    idle_again = sizes[comes - 1][0] + SECONDS_UNTIL_MODULES_COUNT_AS_IDLE
+    assert max(size for when, size in sizes[comes + under_way :] if when < idle_again) == PAGE
+    assert max(size for when, size in sizes if when > idle_again) == KEYS_PER_BATCH_WHILE_IDLE

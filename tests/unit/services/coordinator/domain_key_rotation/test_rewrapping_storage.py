@@ -12,7 +12,7 @@ from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapp
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.simulated_host import SimClock
 
-PAGE: list[Any] = [None] * 5
+PAGE: list[Any] = [None] * 32
 
 
 class SlowRepository:
