@@ -377,6 +377,7 @@ class _LeaderComponents:
             log.warning,
         )
         self.sweeper = key_maintenance.KeySweeper(reader, writer, clients, log.info)
+        self.sweeper.get_newest_level = self._levels.get_newest_format_readable_by_module
         self._forwarded_changes = forwarded_changes.ForwardedChangeWriter(
             writer,
             clients,

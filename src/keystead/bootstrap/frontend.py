@@ -208,7 +208,7 @@ class _FrontEnd:
         """Assemble the request pipeline, with tracing if it is enabled, and the HTTP server around it."""
         executions = {
             region.region: region.build_request_executor(
-                admission, self._randomness, self._replicator.queue_changed_keys_and_wait
+                admission, self._randomness, self._log, self._replicator.queue_changed_keys_and_wait
             )
             for region in self._regions
         }
@@ -253,6 +253,7 @@ class _FrontEnd:
         ]
         for region in self._regions:
             samples += [*region.pool.collect_samples(region.region), *region.database.collect_samples()]
+            samples.append(region.unstored_uses.collect_sample(region.region))
         if self._certificate is not None:
             samples.append(metrics.CERTIFICATE_EXPIRY_METRIC.sample(self._certificate.read_expiry_time()))
         return MonitoringReport(health.problem, tuple(samples))

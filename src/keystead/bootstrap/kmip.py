@@ -57,7 +57,7 @@ def serve(config: Path) -> int:
         network, addresses[0], identity.operator, identity.key, addresses[1:], KmipRequestBatch
     )
     rates = request_quotas.compute_rates(configuration.request_quotas, 1)
-    executor = region.build_request_executor(AdmissionController(clock, rates, service="kmip"), randomness)
+    executor = region.build_request_executor(AdmissionController(clock, rates, service="kmip"), randomness, log)
     limit = ObjectLimit(
         configuration.max_objects_per_client or max(1, configuration.most_keys // 2),
         lambda client: kmip_index.count_objects(region.request_queries, client),
@@ -95,6 +95,7 @@ def serve(config: Path) -> int:
             *application.collect_samples(),
             *server.collect_samples(),
             *authentication.collect_samples(),
+            region.unstored_uses.collect_sample(region.region),
             metrics.CERTIFICATE_EXPIRY_METRIC.sample(certificate.read_expiry_time()),
         )
         return MonitoringReport(problem, samples)

@@ -113,7 +113,7 @@ def serve(config: Path) -> int:
     application = StorageApplication(
         store,
         authentication,
-        _create_key_service(configuration, regions, clock, randomness),
+        _create_key_service(configuration, regions, clock, randomness, log),
         write_locks,
         clock,
         randomness,
@@ -191,11 +191,14 @@ def _create_key_service(
     regions: Sequence[ServedRegion],
     clock: Clock,
     randomness: SystemRandomness,
+    log: ServiceLog,
 ) -> SecurityModuleKmsClient:
     rates = request_quotas.compute_rates(configuration.request_quotas, 1)
     admission = AdmissionController(clock, rates, service="storage")
     executions = {
-        served.region: served.build_request_executor(admission, randomness, writer=KeyCreationWaiter(served.reader))
+        served.region: served.build_request_executor(
+            admission, randomness, log, writer=KeyCreationWaiter(served.reader)
+        )
         for served in regions
     }
     for executor in executions.values():
@@ -269,6 +272,7 @@ async def _build_monitoring_report(
             for labels, count in application.request_counts.items()
         ),
         lifecycle.collect_sample(),
+        *(served.unstored_uses.collect_sample(served.region) for served in regions),
         *authentication.collect_samples(),
     ]
     return MonitoringReport(problem, tuple(samples))

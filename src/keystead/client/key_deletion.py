@@ -69,7 +69,7 @@ def undelete_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
 
 def _suggest_quorum(key: str) -> str:
     advice = (
-        f"after a jump of the clock, it may only be held: on the host, {format_command('status')} lists held keys; "
+        f"after disuse or a clock jump, it may only be held: on the host, {format_command('status')} lists held keys; "
         "if it was deleted in the last 30 days and not shredded, a quorum of operators can undo that on the host"
     )
     if ALIAS_PREFIX not in expand_key_name(key):

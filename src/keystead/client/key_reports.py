@@ -8,7 +8,7 @@ import msgspec
 from keystead.client.connection import connect
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.core.keys.metadata import DAY_MS, LAST_USED_RESOLUTION_MS
-from keystead.errors import ServiceError
+from keystead.errors import NotFoundError, ServiceError
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
@@ -65,6 +65,8 @@ class KeyDetails(KeyReport, frozen=True):
     """The period of automatic rotation; 0 if that is off."""
     next_rotation: str | None
     """Empty if automatic rotation is off."""
+    shredding_due: str | None
+    """From when a key with a shredding rule is refused, if nothing changes; empty without a rule."""
 
 
 def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) -> int:
@@ -160,6 +162,7 @@ def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
             "state": [details.state],
             "suspension": [details.suspension] if details.suspension not in {None, "NONE"} else [],
             "deletion": [details.deletion],
+            "shredding due": ["(unknown)" if details.shredding_due is None else details.shredding_due],
             "spec": [details.spec],
             "usage": [details.usage],
             "origin": [details.origin],
@@ -206,7 +209,15 @@ def _build_listed_key(found: Mapping[str, Any]) -> ListedKey:
 
 
 def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
-    metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
+    try:
+        metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
+    except ServiceError as error:
+        if error.code == "NotFoundException" and (due := _fetch_shredding_date(client, key)):
+            raise NotFoundError(
+                f"{key} has a shredding rule and has been refused since {due}, but is not destroyed yet",
+                "a quorum of operators can revive a held key: see docs/how-to/undelete-a-key.md",
+            ) from None
+        raise
     arn = metadata["Arn"]
     aliases = _list_items_unless_access_denied(client, "ListAliases", "Aliases", arn)
     tags = _list_items_unless_access_denied(client, "ListResourceTags", "Tags", arn)
@@ -229,7 +240,16 @@ def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
         deletion=format_timestamp(metadata["DeletionDate"]) if "DeletionDate" in metadata else "",
         rotation_days=rotation_days,
         next_rotation=next_rotation,
+        shredding_due=_fetch_shredding_date(client, arn),
     )
+
+
+def _fetch_shredding_date(client: "KmsClient", key: str) -> str | None:
+    try:
+        shredding = client.request("Keystead.DescribeShredding", KeyId=key)
+    except ServiceError:  # unlike DescribeKey, it takes no alias, other account or damaged key
+        return None
+    return format_timestamp(shredding["DueDate"]) if {"Rule", "DueDate"} <= shredding.keys() else ""
 
 
 def _fetch_rotation_schedule(client: "KmsClient", arn: str) -> tuple[int | None, str | None]:

@@ -1,7 +1,7 @@
 """Tells the time that a service has seen pass from the time that its clock has skipped (``spec/clock-gaps.md``)."""
 
 from collections.abc import Callable
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, ClassVar, Final, Self, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -10,9 +10,11 @@ MAX_CLOCK_STEP_MS: Final = 86_400_000
 """A longer time between two readings of the clock is a gap."""
 OBSERVATION_INTERVAL_SECONDS: Final = 1.0
 MAX_GAPS: Final = 32
+MAX_UPTIME_GAPS: Final = 512
+"""Enough for a host that is off on every weekend of ten years."""
 _SAVE_INTERVAL_MS: Final = 600_000
 
-_Time: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**47)]
+Time: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**47)]
 AgeMeter: TypeAlias = Callable[[int, int], int]
 """Takes a stored time and the current time, and returns the age that counts for retention. All are milliseconds."""
 
@@ -30,8 +32,8 @@ def is_far_ahead(time: int, now: int) -> bool:
 class Gap(msgspec.Struct, frozen=True):
     """A period that the clock has skipped."""
 
-    start: _Time
-    end: _Time
+    start: Time
+    end: Time
     is_restore: bool = False
 
     @property
@@ -43,21 +45,22 @@ class Gap(msgspec.Struct, frozen=True):
 class ClockHistory(msgspec.Struct, frozen=True):
     """The last reading of a clock, and the gaps before it that no operator has confirmed, oldest first."""
 
-    seen: _Time
+    max_gaps: ClassVar[int] = MAX_GAPS
+    seen: Time
     gaps: Annotated[tuple[Gap, ...], msgspec.Meta(max_length=MAX_GAPS)] = ()
     set_back: Gap | None = None
     """The last long step backwards, which led from its ``end`` to its ``start``."""
 
-    def observe(self, now: int, *, is_restore: bool = False) -> "ClockHistory":
+    def observe(self, now: int, *, is_restore: bool = False) -> Self:
         """Return the history after another reading. Setting the clock back takes back the gaps that it crosses."""
         gaps = [*self.gaps, Gap(self.seen, now, is_restore)]
         gaps = [replace(gap, start=min(gap.start, now), end=min(gap.end, now)) for gap in gaps]
         gaps = [gap for gap in gaps if gap.is_long or gap.is_restore]
-        if len(gaps) > MAX_GAPS:
+        if len(gaps) > self.max_gaps:
             first, second = gaps[:2]
             gaps[:2] = [Gap(first.start, second.end, first.is_restore or second.is_restore)]
         set_back = Gap(now, self.seen) if is_far_ahead(self.seen, now) else self.set_back
-        return ClockHistory(now, tuple(gaps), set_back)
+        return type(self)(now, tuple(gaps), set_back)
 
     def confirm(self, now: int) -> "ClockHistory":
         """Return the history after an operator has confirmed that ``now`` is right."""
@@ -76,5 +79,15 @@ class ClockHistory(msgspec.Struct, frozen=True):
         # A file from a clock that was a year ahead would otherwise block the removal of all later ones for a year.
         if self.set_back and is_far_ahead(since, self.seen) and not is_far_ahead(since, self.set_back.end):
             since = self.set_back.start
-        skipped = sum(max(0, gap.end - max(gap.start, since)) for gap in self.gaps)
-        return self.seen - since - skipped
+        return self.seen - since - self.measure_skipped_time(since)
+
+    def measure_skipped_time(self, since: int) -> int:
+        """Return how much of the time after ``since`` lies in gaps."""
+        return sum(max(0, gap.end - max(gap.start, since)) for gap in self.gaps)
+
+
+class Uptime(ClockHistory, frozen=True):
+    """A history that is never confirmed, so that no operator can turn a gap into running time."""
+
+    max_gaps: ClassVar[int] = MAX_UPTIME_GAPS
+    gaps: Annotated[tuple[Gap, ...], msgspec.Meta(max_length=MAX_UPTIME_GAPS)] = ()

@@ -98,6 +98,9 @@ DATABASE_CALL_DURATION_METRIC: Final = _define_database_metric(
 DATABASE_FAILURES_METRIC: Final = _define_database_metric(
     "counter", "keystead_database_failures_total", "Database calls that failed or timed out", "region", "call"
 )
+UNSTORED_USES_METRIC: Final = _define_front_end_metric(
+    "counter", "keystead_unstored_uses_total", "Successful requests whose use of a key could not be stored", "region"
+)
 CONNECTED_MODULES_METRIC: Final = define_metric(
     "front end, authentication service",
     "gauge",

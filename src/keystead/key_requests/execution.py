@@ -33,7 +33,7 @@ from keystead.identifiers import AccountId
 from keystead.key_requests.admission import AdmissionController, AdmittedRequest
 from keystead.key_requests.change_results import ChangeResultReporter
 from keystead.key_requests.forwarded_uses import ForwardedUseWatcher
-from keystead.key_requests.last_uses import LastUseWriter
+from keystead.key_requests.last_uses import LastUseWriter, UnstoredUses
 from keystead.key_requests.location import KeyRecordLoader, RequestWithKeyRecords
 from keystead.key_requests.ports import KeyStoreService, SecurityModules
 from keystead.key_requests.records_cache import RecordsCache
@@ -126,6 +126,7 @@ class RequestExecutor:
         admission: AdmissionController,
         randomness: Randomness,
         on_written: Callable[[KeyTransaction], Awaitable[None]] | None = None,
+        unstored_uses: UnstoredUses | None = None,
     ) -> None:
         """``on_written``, if given, is awaited after each change and before the client gets its response."""
         self._records = records
@@ -137,12 +138,13 @@ class RequestExecutor:
         self._on_written = on_written
         self._waiting: Counter[AccountId] = Counter()
         """The number of each account's requests that wait for a module."""
-        self._last_uses = LastUseWriter(writer, cache, modules.broadcast_committed_metadata)
+        self._unstored_uses = unstored_uses or UnstoredUses()
+        self._last_uses = LastUseWriter(writer, cache, modules.broadcast_committed_metadata, self._unstored_uses)
         self._forwarded_uses: ForwardedUseWatcher | None = None
 
     def watch_forwarded_uses(self) -> None:
         """Check in the background that uses are stored, in a service that leaves the writing to the coordinator."""
-        self._forwarded_uses = ForwardedUseWatcher(self._records, self.execute)
+        self._forwarded_uses = ForwardedUseWatcher(self._records, self.execute, self._unstored_uses)
 
     @property
     def change_results(self) -> ChangeResultReporter:
@@ -203,7 +205,7 @@ class RequestExecutor:
             elif not admitted.operation.mutates:
                 # If a write fails twice for the same records, the cause is a write fence, which may last.
                 is_last_try = item == unrecorded_item or attempt == MAX_WRITE_ATTEMPTS - 1
-                is_done = await self._record_uses(admitted, outcome.change, item) or is_last_try
+                is_done = await self._record_uses(admitted, outcome.change, item, is_last_try=is_last_try)
                 unrecorded_item = item
             else:
                 outcome = await self._give_up_taken_names(admitted, item, outcome, outcome.change)
@@ -326,11 +328,18 @@ class RequestExecutor:
             await self.change_results.confirm(outcome)
         return is_stored
 
-    async def _record_uses(self, admitted: AdmittedRequest, change: KeyTransaction, item: WorkItem) -> bool:
+    async def _record_uses(
+        self, admitted: AdmittedRequest, change: KeyTransaction, item: WorkItem, *, is_last_try: bool
+    ) -> bool:
         """Write last-use times, and return False if only a retry can record them."""
         if self._forwarded_uses is not None:
             self._forwarded_uses.watch(admitted, change, item)
-        return await self._last_uses.apply(change, item)
+            self._cache.invalidate(change)
+            return True
+        is_done = await self._last_uses.apply(change, item)
+        if is_last_try and not is_done:
+            self._unstored_uses.add("the key keeps changing, or its domain key is closed for writes")
+        return is_done or is_last_try
 
     async def _write_change(self, change: KeyTransaction, operation: Operation) -> bool:
         """Write a requested change; return False if it conflicts with a concurrent change."""

@@ -6,14 +6,13 @@ request makes a module record the use again.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Final
 
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.protocols.module_session.work import WorkItem
 from keystead.errors import KeysteadError
 from keystead.key_requests.admission import AdmittedRequest
-from keystead.key_requests.last_uses import UseIdentity, list_key_versions
+from keystead.key_requests.last_uses import UnstoredUses, UseIdentity, list_key_versions
 from keystead.key_requests.location import KeyRecordLoader
 from keystead.primitives.digest import sha256
 
@@ -27,10 +26,13 @@ _MAX_HEADS_PER_USE: Final = 256
 class ForwardedUseWatcher:
     """Repeats a request in the background if its use was not stored. Owned by one event loop."""
 
-    def __init__(self, records: KeyRecordLoader, repeat: Callable[[AdmittedRequest], Awaitable[object]]) -> None:
+    def __init__(
+        self, records: KeyRecordLoader, repeat: Callable[[AdmittedRequest], Awaitable[object]], unstored: UnstoredUses
+    ) -> None:
         """``repeat`` executes a request again, which also passes its new uses to ``watch``."""
         self._records = records
         self._repeat = repeat
+        self._unstored = unstored
         self._expected: dict[UseIdentity, set[bytes]] = {}
         """For each watched use, the hashes of the metadata that would record it."""
         self._tasks: set[asyncio.Task[None]] = set()
@@ -49,9 +51,10 @@ class ForwardedUseWatcher:
 
     async def _repeat_if_lost(self, admitted: AdmittedRequest, use: UseIdentity) -> None:
         try:
-            with suppress(KeysteadError):  # the client already has its response
-                if await self._is_lost(admitted, use):
-                    await self._repeat(admitted)
+            if await self._is_lost(admitted, use):
+                await self._repeat(admitted)
+        except KeysteadError as error:  # the client already has its response
+            self._unstored.add(type(error).__name__)
         finally:
             del self._expected[use]
 
@@ -63,4 +66,5 @@ class ForwardedUseWatcher:
             stored = {sha256(key.head) for key in located.item.keys}
             if replaced not in stored:
                 return stored.isdisjoint(self._expected[use])
+        self._unstored.add("the coordinator has not stored the use in time")
         return False  # no coordinator runs, and the use stays in the module's queue

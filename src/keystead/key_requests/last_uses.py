@@ -8,6 +8,8 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
+from keystead.core import metrics
+from keystead.core.common_metrics import Sample
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import KeyWriter
 from keystead.core.protocols.module_session.work import WorkItem
@@ -36,14 +38,39 @@ def list_key_versions(item: WorkItem) -> tuple[int, ...]:
     return tuple([version for key in item.keys for version in key.tokens])
 
 
+class UnstoredUses:
+    """Counts and logs the requests that were answered although their use of a key was not stored."""
+
+    def __init__(self) -> None:
+        """Start at zero, without a log."""
+        self.log: Callable[[str], None] = lambda _: None
+        self._count = 0
+
+    def add(self, reason: str, count: int = 1) -> None:
+        """Record such requests."""
+        self._count += count
+        self.log(reason)
+
+    def collect_sample(self, region: str) -> Sample:
+        """Return their number."""
+        return metrics.UNSTORED_USES_METRIC.sample(self._count, region)
+
+
 class LastUseWriter:
     """Writes last-use times. Owned by one event loop."""
 
-    def __init__(self, writer: KeyWriter, cache: RecordsCache, announce: Callable[[Sequence[bytes]], None]) -> None:
+    def __init__(
+        self,
+        writer: KeyWriter,
+        cache: RecordsCache,
+        announce: Callable[[Sequence[bytes]], None],
+        unstored: UnstoredUses,
+    ) -> None:
         """``announce`` receives the sealed metadata that has been committed."""
         self._writer = writer
         self._cache = cache
         self._announce = announce
+        self._unstored = unstored
         self._batcher: Batcher[_Use, bool] = Batcher(self._write_batch, max_running_batches=1)
         self._recorded: OrderedDict[UseIdentity, None] = OrderedDict()
         """The latest uses that this process has written, oldest first."""
@@ -54,13 +81,14 @@ class LastUseWriter:
     async def apply(self, change: KeyTransaction, item: WorkItem) -> bool:
         """Write the uses of a request; return False if they must be recorded again, because a key has changed.
 
-        Other failures are ignored, so that keys stay usable while the database accepts no writes.
+        Other failures are only counted, so that keys stay usable while the database accepts no writes.
         """
         use = _Use(change, list_key_versions(item))
         standbys = self._cache.standbys
         if standbys is None:
             return await self._batcher.submit(use)
         if standbys.are_in_use() or self._is_overdue:
+            self._unstored.add("the primary database does not respond")
             return True
         return await self._batcher.submit(use, LAST_USE_WRITE_TIMEOUT_SECONDS, self._stop_waiting)
 
@@ -73,7 +101,8 @@ class LastUseWriter:
         changes = KeyTransaction(tuple([key for use in uses for key in use.change.keys]))
         try:
             heads = [key.head for key in await self._writer.record_uses(changes.keys)]
-        except RepositoryError:
+        except RepositoryError as error:
+            self._unstored.add(str(error), len(uses))
             return [True] * len(uses)
         finally:
             self._is_overdue = False

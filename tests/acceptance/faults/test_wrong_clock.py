@@ -39,10 +39,10 @@ def running_ahead(data, days, *options):
             yield service
 
 
-def create_key_with_rule(service):
+def create_key_with_rule(service, condition):
     client = service.create_client()
     key = client.create_key(Policy=make_shreddable_policy("000000000000"))["KeyMetadata"]["KeyId"]
-    rule = {"KeyId": key, "UnusedInDays": 90}
+    rule = {"KeyId": key, condition: 90}
     call_extension_operation(service.endpoint, service.environment, "PutShreddingRule", rule)
     return key, client.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
 
@@ -53,8 +53,8 @@ def test_nothing_is_destroyed_until_the_operator_confirms_the_clock(tmp_path):
     archive.mkdir()
     options = ("--audit-archive", str(archive))
     with running_keystead(data, *options) as service:
-        needed, blob = create_key_with_rule(service)
-        unneeded, _ = create_key_with_rule(service)
+        needed, blob = create_key_with_rule(service, "UnusedInDays")
+        unneeded, _ = create_key_with_rule(service, "AgeInDays")
         run(data, "backup", "setup", "--to", target, "--recovery-key", tmp_path / "recovery.key", "--keep", 1)
     backups = list(target.glob("*/*.age"))
 

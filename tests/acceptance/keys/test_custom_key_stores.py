@@ -15,6 +15,9 @@ from botocore.exceptions import ClientError
 from pkcs11 import Attribute, ObjectClass
 from pkcs11.exceptions import ObjectHandleInvalid
 
+from keystead.core.keys.metadata import DAY_MS
+from tests.acceptance.moving_clock import use_moving_clock
+from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import (
     SHREDDABLE_POLICY,
@@ -131,7 +134,12 @@ class KeyStores:
 @pytest.fixture(scope="module")
 def key_stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KeyStores]:
     """A service with both types of key stores."""
-    folder = tmp_path_factory.mktemp("key-stores")
+    with running_key_stores(tmp_path_factory.mktemp("key-stores")) as running:
+        yield running
+
+
+@contextmanager
+def running_key_stores(folder: Path) -> Iterator[KeyStores]:
     environment = make_tokens(folder, "payments", "copy")
     (folder / "anchor.pem").write_text(ANCHOR)
     (folder / "other.pem").write_text("another")
@@ -532,3 +540,22 @@ def test_the_key_that_encrypts_key_stores_is_replaced(key_stores: KeyStores) -> 
     key_stores.service.find_process("keystores").kill()
     patient = key_stores.service.create_client(retries={"mode": "standard", "total_max_attempts": 10})
     assert patient.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)["KeyId"] == key["Arn"]
+
+
+@pytest.mark.real_processes
+def test_a_quorum_revives_a_held_key_in_an_hsm(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with use_moving_clock(tmp_path / "clock") as clock, running_key_stores(tmp_path) as stores:
+        kms, service = stores.kms, stores.service
+        key = stores.create_key("HSMs")["KeyId"]
+        blob = kms.encrypt(KeyId=key, Plaintext=MESSAGE)["CiphertextBlob"]
+        kms.put_key_policy(KeyId=key, Policy=SHREDDABLE_POLICY)
+        rule = {"KeyId": key, "UnusedInDays": 7}
+        call_extension_operation(service.endpoint, service.environment, "PutShreddingRule", rule)
+        clock.advance(8 * DAY_MS)
+        wait_until(lambda: get_outcome(kms.describe_key, KeyId=key) == "NotFoundException")
+        options = ("--data", str(data), "--sign-with", str(data / "operator/operator_key"))
+        result = run_keystead_command("domain", "request", *options, "undelete-keys", key)
+        assert result.returncode == 0, result.stderr
+        kms.enable_key(KeyId=key)
+        assert retry_until_success(lambda: kms.decrypt(CiphertextBlob=blob))["Plaintext"] == MESSAGE

@@ -35,6 +35,7 @@ NEED_NO_SIGNATURE = {
     messages.FindDamage,
     messages.FindDestruction,
     messages.FindPendingReplication,
+    messages.ReadSchedules,
     messages.FindWaitingPeriod,
     messages.InspectDeletion,
     messages.ReportBoundKeys,

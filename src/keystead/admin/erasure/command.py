@@ -15,6 +15,7 @@ from keystead.admin.domain.approval import Approval
 from keystead.admin.erasure import copies, drop
 from keystead.admin.erasure.receipt_stores import ReceiptBatch, ReceiptDirectory, ReceiptStore
 from keystead.admin.erasure.survey import Erasure, find_erasures
+from keystead.admin.repository import endings
 from keystead.backup.full.create import require_installation
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_module_name
@@ -22,6 +23,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.keys import receipt as receipts
 from keystead.host.advice import complete_commands, format_command, select_region
 from keystead.host.data_directory import read_region_installations
+from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
@@ -141,6 +143,7 @@ def print_outcome(total: FinishReport, place: str, output: Path, *, as_json: boo
 def _finish_region(options: drop.Options, store: ReceiptStore, *, as_json: bool) -> FinishReport:
     with chdir(options.data), redirect_stdout(sys.stderr):  # noqa: TID251 - the results of the backup and the drop are progress here
         report = _advance_erasures(options, store)
+        report.waiting_for += _describe_held_keys()
     if not as_json:
         print_receipts(report)
     if report.receipts:
@@ -148,6 +151,16 @@ def _finish_region(options: drop.Options, store: ReceiptStore, *, as_json: bool)
         report.backups = copies.read_retained_backups(options.data, last_drop)
         print_message(*copies.describe_backups(report.backups))
     return report
+
+
+def _describe_held_keys() -> list[str]:
+    """Return a step for each key that is due, but that no drop destroys because it is not marked."""
+    found = drop.query_database(partial(endings.query_endings, wait_for_first_sweep=True))
+    if not found.checked:
+        return ["wait until the coordinator has examined all keys, because some may be held"]
+    now = HostClock().now()
+    advice = f"have its owner shred it, or see what it waits for: {format_command('status')}"
+    return [f"{held}; {advice}" for held in endings.describe_endings(endings.select_overdue(found, now), now)]
 
 
 def _advance_erasures(options: drop.Options, store: ReceiptStore) -> FinishReport:

@@ -9,7 +9,9 @@ from keystead.backup.state import continuous_files
 from keystead.core.backup.catalog import DAY_MS
 from keystead.core.domain.backup_secrets import list_modules
 from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
-from keystead.host.service_names import ROOT_SECRET_FILE_PATTERN
+from keystead.host.retention_clock import RetentionClock
+from keystead.host.service_names import COORDINATOR_SERVICE, ROOT_SECRET_FILE_PATTERN
+from keystead.host.system import HostClock, HostDisk
 from keystead.output.formatting import format_time
 
 
@@ -29,13 +31,16 @@ def read_retained_backups(data: Path, drop_version: int) -> list[RetainedBackup]
     catalog, policy = continuous_files.read_catalog(data), continuous_files.read_policy(data)
     if catalog is None or policy is None:
         return []
+    retention = RetentionClock(HostDisk(data / COORDINATOR_SERVICE), HostClock(), last_ran=0)
     retained = []
     for number, entry in enumerate(catalog.entries, 1):
         if entry.domain_version < drop_version:
             newer = sum(later.is_usable for later in catalog.entries[number:])
             backup = RetainedBackup(
                 file=f"{entry.stream_id}/{entry.name}",
-                until=format_time(entry.taken + policy.keep_days * DAY_MS),
+                until=format_time(
+                    entry.taken + policy.keep_days * DAY_MS + retention.measure_skipped_time(entry.taken)
+                ),
                 newer_backups_needed=max(0, policy.keep - newer),
                 needs_drill=not set(entry.recipients) <= set(policy.recipients),
             )

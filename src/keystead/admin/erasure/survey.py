@@ -18,7 +18,7 @@ from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.output.formatting import format_time
 from keystead.persistence.database import Database
-from keystead.persistence.keys import ended_keys, held_keys
+from keystead.persistence.keys import ended_keys
 from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
@@ -70,8 +70,6 @@ async def find_erasures(database: Database, skipped: Collection[KeyId] = (), lim
     count = await ended_keys.count_ended_keys(database) - len(skipped)
     if count <= 0:
         return Survey()
-    if record := await held_keys.read_clock_record(database):  # a held key looks deleted, but has no tombstone
-        skipped = {*skipped, *record.held.named}
     for address in LocalServicesClient(Path()).list_module_addresses():
         if parse_socket_path(address).exists():  # a call would wait for the socket of a stopped module
             with suppress(*_MODULE_FAILURES):
@@ -118,4 +116,7 @@ async def _inspect_key(module: ModuleClient, key_id: KeyId, record: KeyRecord, n
         if not deletion.is_deleted:
             return None
         until = format_time(deletion.date + UNDELETION_WINDOW_DAYS * DAY_MS)
+    response = await module.send_admin_request(messages.ReadSchedules((record.head,)))
+    if any(messages.expect_response(messages.SchedulesResponse, response).schedules):
+        return None  # a held key looks deleted, but has no tombstone
     return Erasure(key_id, names, frozenset(map(read_domain_key_id, record.tokens.values())), until)

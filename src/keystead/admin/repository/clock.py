@@ -2,10 +2,10 @@
 
 import asyncio
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
+from keystead.admin.repository import endings
 from keystead.backup.full.create import require_installation
 from keystead.core.clock_gaps import Gap
 from keystead.errors import ForbiddenError, OperatorError, RepositoryError, UnreachableError
@@ -20,9 +20,6 @@ from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import held_keys
-
-_SWEEP_POLL_SECONDS: Final = 0.25
-_MAX_SWEEP_POLLS: Final = 20
 
 
 class ClockReport(msgspec.Struct, frozen=True):
@@ -53,10 +50,9 @@ def suggest_next_step(report: ClockReport, data: Path) -> str:
     confirmation = format_command("repository", "confirm-clock", data=data)
     if not report.held_count:
         return f"if the clock is wrong, correct it. Otherwise let that time count for retention: {confirmation}"
-    undeletion = format_command("domain", "request", "undelete-keys", "KEY", data=data)
     return (
         "if the clock is wrong, correct it (docs/how-to/wrong-clock.md). "
-        f"Otherwise revive the keys that you still need: {undeletion}; then destroy the rest: {confirmation}"
+        f"Otherwise {endings.suggest_revival(data)}; then destroy the rest: {confirmation}"
     )
 
 
@@ -67,7 +63,7 @@ async def read_clock_report(repository: str, region: str) -> ClockReport | None:
     """
     report = None
     async with open_database_context(repository) as database:
-        for _ in range(_MAX_SWEEP_POLLS):
+        for _ in range(endings.MAX_SWEEP_POLLS):
             record = await held_keys.read_clock_record(database)
             if record is None or not (gaps := record.history.observe(HostClock().now()).gaps):
                 return None
@@ -75,7 +71,7 @@ async def read_clock_report(repository: str, region: str) -> ClockReport | None:
             report = ClockReport(region, gaps, list(record.held.named), record.held.count, is_complete)
             if is_complete:
                 break
-            await asyncio.sleep(_SWEEP_POLL_SECONDS)
+            await asyncio.sleep(endings.SWEEP_POLL_SECONDS)
     return report
 
 
@@ -100,16 +96,36 @@ def require_confirmed_clock(data: Path) -> None:
             raise ForbiddenError(f"{danger}: {report.describe()}", suggest_next_step(report, directory))
 
 
+def require_no_unused_key_held(data: Path) -> None:
+    """Raise ForbiddenError if going back to a version before 0.8 would shred a held key in any region."""
+    for directory in read_region_installations(data):
+        try:
+            found = asyncio.run(endings.read_endings(locate_repository(directory)))
+        except RepositoryError as error:  # going back may be what repairs the database
+            print_message(f"warning: versions before 0.8 shred held keys, and these cannot be listed: {error}")
+            continue
+        overdue = endings.select_overdue(found, HostClock().now())
+        if any(ending.held_until for ending in overdue.named):
+            keys = "; ".join(endings.describe_endings(overdue, HostClock().now()))
+            raise ForbiddenError(
+                f"versions before 0.8 would shred the keys that are held as unused: {keys}",
+                f"have their owners shred them, or {endings.suggest_revival(directory)}",
+            )
+
+
 def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
     """Let the skipped time count in all regions of a data directory; raises OperatorError."""
     require_installation(data)
     regions = read_region_installations(data)
     reports = []
+    lines = []
     try:
         for directory, installation in regions.items():
             if report := asyncio.run(read_clock_report(locate_repository(directory), installation.region)):
                 reports.append(report)
-        print_message(f"this host's clock says {format_time(HostClock().now())}", *map(ClockReport.describe, reports))
+                found = asyncio.run(endings.read_endings(locate_repository(directory)))
+                lines += [report.describe(), *endings.describe_endings(found, HostClock().now())]
+        print_message(f"this host's clock says {format_time(HostClock().now())}", *lines)
         if not (
             yes or confirm("Is the clock right, and may all keys, material and backups that are due be destroyed?")
         ):
@@ -123,7 +139,7 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
     if as_json:
         print_json({"confirmed": reports})
     else:
-        print_lines("the clock is confirmed: whatever is due will be destroyed")
+        print_lines("the clock is confirmed: whatever is due will be destroyed, but unused keys only after their hold")
     return ExitStatus.DONE
 
 

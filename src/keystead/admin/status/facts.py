@@ -20,6 +20,7 @@ from keystead.admin.domain.host_removal import read_host_history
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.provision.existing_host import is_in_containers
 from keystead.admin.repository.clock import ClockReport, read_clock_report
+from keystead.admin.repository.endings import read_endings
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import journal_reach, next_steps, readiness, service_checks
 from keystead.admin.status.erasures import ErasuresReport, check_erasures
@@ -31,6 +32,7 @@ from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC, Sample
 from keystead.core.domain.hosts import group_services_by_host
 from keystead.core.domain.state import DomainState
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
+from keystead.core.keys.endings import Endings
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
@@ -176,6 +178,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     declared_disk_encryption: str = ""
     erasures: ErasuresReport | None = None
     clock: ClockReport | None = None
+    ending_keys: dict[str, Endings] = {}
 
 
 async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: ServiceFacts | None = None) -> HostFacts:
@@ -239,8 +242,17 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             missing=readiness.list_missing_items(directory, endpoint, has_proved_backup=has_proved_backup),
             declared_disk_encryption=read_setup_record(directory).disk_encryption,
             clock=clock,
+            ending_keys=await _read_ending_keys() if services.domain is not None and database.error is None else {},
             erasures=await check_erasures(repository) if services.is_serving and database.error is None else None,
         )
+
+
+async def _read_ending_keys() -> dict[str, Endings]:
+    found = {}
+    for directory, installation in data_directory.read_region_installations(Path.cwd()).items():
+        with suppress(RepositoryError):  # the check of that region reports it
+            found[installation.region] = await read_endings(data_directory.locate_repository(directory))
+    return found
 
 
 async def _add_coordinator(services: ServiceFacts) -> ServiceFacts:

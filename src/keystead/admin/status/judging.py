@@ -56,6 +56,7 @@ def build_report(facts: HostFacts) -> StatusReport:
         not_backed_up=facts.backups.uncovered,
         lacks_own_backups=_lacks_own_backups(facts),
         erasures=facts.erasures,
+        ending_keys=facts.ending_keys,
         events_since=find_start_of_events(services.list_reports(service_names.EVENT_READER_SERVICE)),
         volumes=services.volumes,
     )

@@ -7,6 +7,7 @@ import msgspec
 
 from keystead.admin.backup.status import automatic_status, continuous_status, full_status
 from keystead.admin.provision.database import database_servers
+from keystead.admin.repository.endings import describe_endings, select_overdue, suggest_revival
 from keystead.admin.status import journal_reach, volumes
 from keystead.admin.status.erasures import describe_erasures
 from keystead.admin.status.event_reach import describe_event_reach
@@ -14,9 +15,10 @@ from keystead.admin.status.report import StatusReport
 from keystead.host import data_directory, manual, terminal
 from keystead.host.endpoint import SHARED_USER_ISOLATION
 from keystead.host.system import HostClock
-from keystead.output.formatting import create_console, create_table, format_command
+from keystead.output.formatting import create_console, create_table, format_command, format_time
 
 _UNKNOWN_VALUE_TEXT: Final = "unknown"
+_MAX_PRINTED_KEYS_PER_KIND: Final = 10
 
 
 def print_status(report: StatusReport, data: Path) -> None:
@@ -42,6 +44,7 @@ def print_status(report: StatusReport, data: Path) -> None:
     if report.database:
         console.print(f"database   {database_servers.format_summary(report.database_servers) or report.database}")
     _print_keys_and_backups(report)
+    _print_ending_keys(report, data)
     _print_volumes(report)
     if report.domain is None:
         console.print("domain     unknown: the coordinator does not respond")
@@ -115,6 +118,18 @@ def _print_keys_and_backups(report: StatusReport) -> None:
         console.print(f"           {automatic_status.describe_recipients(report.automatic_backup)}")
     if report.backup is not None or report.automatic_backup is not None:
         console.print(f"           not in these backups: {', '.join(report.not_backed_up)}")
+
+
+def _print_ending_keys(report: StatusReport, data: Path) -> None:
+    now = HostClock().now()
+    for region, endings in report.ending_keys.items():
+        lines = describe_endings(endings, now, _MAX_PRINTED_KEYS_PER_KIND)
+        if select_overdue(endings, now).named:
+            directory = data if region == report.region else data / data_directory.REGIONS_DIRECTORY / region
+            lines.append(suggest_revival(directory))
+        if lines:
+            heading = f"ending     keys in {region}, as of {format_time(endings.checked)}:"
+            terminal.print_lines(heading, *(f"           {line}" for line in lines))
 
 
 def _print_volumes(report: StatusReport) -> None:

@@ -9,6 +9,7 @@ from keystead.admin.provision.database.database_servers import ServerReport
 from keystead.admin.status import journal_reach, readiness
 from keystead.admin.status.erasures import ErasuresReport
 from keystead.admin.status.volumes import VolumeReport
+from keystead.core.keys.endings import Endings
 
 
 class DomainReport(msgspec.Struct, frozen=True):
@@ -85,6 +86,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """Whether ``backup`` is that of another host, and this one takes none."""
     erasures: ErasuresReport | None = None
     """None while keys cannot be used."""
+    ending_keys: dict[str, Endings] = {}
+    """By region: keys that are held, due soon by a rule, or pending deletion while skipped time is unconfirmed."""
     volumes: list[VolumeReport] = []
     events_since: int | None = None
     """Unix milliseconds from which lookups find all events; 0 if they find the first; None without an event reader."""

@@ -18,6 +18,7 @@ from keystead.host.system import HostClock
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
+from keystead.key_requests.last_uses import UnstoredUses
 from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import CACHE_TTL_SECONDS, RecordsCache
 from keystead.persistence.database import Queries
@@ -74,6 +75,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
     """None if there is no key store service."""
     standbys: "PostgresqlStandbys | None"
     """None if the database has no standby servers that may be read."""
+    unstored_uses: UnstoredUses = msgspec.field(default_factory=UnstoredUses)
 
     async def watch_standbys(self, log: ServiceLog) -> None:
         """Monitor the database's standby servers, if it has any, until cancelled."""
@@ -90,6 +92,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
         self,
         admission: AdmissionController,
         randomness: Randomness,
+        log: ServiceLog,
         replicate: Callable[[KeyTransaction], Awaitable[None]] | None = None,
         writer: KeyWriter | None = None,
     ) -> RequestExecutor:
@@ -98,6 +101,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
         ``replicate`` sends changes of multi-Region keys to other regions. ``writer`` replaces this process's own
         database writer.
         """
+        self.unstored_uses.log = log.create_throttled_logger("key_use_not_stored", "warning")
         records = KeyRecordLoader(key_reader.SqlKeyReader(self.request_queries), self.cache)
         return RequestExecutor(
             records,
@@ -107,6 +111,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
             admission,
             randomness,
             replicate,
+            self.unstored_uses,
         )
 
 

@@ -522,23 +522,26 @@ def _has_valid_versions(metadata: KeyMetadata) -> bool:
 
 
 def get_destruction_date(metadata: KeyMetadata) -> int:
-    """Return when the key will be deleted or shredded, in milliseconds since the epoch; 0 for never.
-
-    For a rule that destroys unused keys, idle time counts from the last recorded use, or from when the rule took
-    effect. ``LAST_USED_RESOLUTION_MS`` is added, because a use within that interval after the last recorded one is not
-    recorded.
-    """
+    """Return from when the key counts as deleted or shredded, in milliseconds since the epoch; 0 for never."""
     if metadata.replicas:  # a primary key outlives its replicas
         return 0
-    rule = metadata.rule
-    if rule is None:
+    if metadata.rule is None:
         return metadata.deletion
-    dates = [metadata.deletion] if metadata.deletion else []
-    if rule.age:
-        dates.append(max(metadata.created + rule.age * DAY_MS, rule.since + MIN_SHREDDING_NOTICE_MS))
-    if rule.unused:
-        dates.append(max(metadata.used, rule.since) + rule.unused * DAY_MS + LAST_USED_RESOLUTION_MS)
-    return min(dates)
+    return min(filter(None, (metadata.deletion, *get_rule_dates(metadata))))
+
+
+def get_rule_dates(metadata: KeyMetadata) -> tuple[int, int]:
+    """Return when the key's rule makes it due by age, and when by disuse; 0 for never.
+
+    Idle time counts from the last recorded use, or from when the rule took effect. ``LAST_USED_RESOLUTION_MS`` is
+    added, because a use within that interval after the last recorded one is not recorded.
+    """
+    rule = metadata.rule
+    if rule is None or metadata.replicas:
+        return 0, 0
+    by_age = max(metadata.created + rule.age * DAY_MS, rule.since + MIN_SHREDDING_NOTICE_MS)
+    by_disuse = max(metadata.used, rule.since) + rule.unused * DAY_MS + LAST_USED_RESOLUTION_MS
+    return by_age if rule.age else 0, by_disuse if rule.unused else 0
 
 
 def adjust_shredding_rule(metadata: KeyMetadata, related: MultiRegionState, now: int) -> ShreddingRule | None:

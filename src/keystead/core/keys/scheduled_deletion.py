@@ -25,6 +25,7 @@ from keystead.core.keys.record import (
     KeyTransaction,
     VerifiedKeyRecord,
 )
+from keystead.core.keys.schedule import build_schedule
 from keystead.core.keys.vault import Vault
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import EndNotDue, NeedsHigherLevel, NotAgreed, NotReady
@@ -59,7 +60,7 @@ def get_most_recent_past_due_date(metadata: KeyMetadata, now: int) -> int:
     end_dates = (
         ()
         if metadata.shredded
-        else (get_destruction_date(metadata), *(version.expires for version in metadata.all_versions))
+        else (build_schedule(metadata).compute_marking_date(), *(version.expires for version in metadata.all_versions))
     )
     past_dates = [due_date for due_date in end_dates if 0 < due_date <= now]
     if not past_dates:
@@ -138,7 +139,7 @@ def build_deletion_or_expiry_change(vault: Vault, key: VerifiedKeyRecord, due_da
 
     Two security modules must have confirmed that ``due_date`` has passed, so that one wrong clock cannot destroy a key.
     """
-    if 0 < get_destruction_date(key.metadata) <= due_date:
+    if 0 < build_schedule(key.metadata).compute_marking_date() <= due_date:
         return _build_deletion_change(vault, key, now)
     removed = find_expired_versions(key.metadata, due_date)
     return KeyTransaction(
@@ -161,8 +162,9 @@ def _build_deletion_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> Ke
 
 
 def build_tombstone(metadata: KeyMetadata) -> Tombstone:
-    """Return the tombstone for a key that has reached its end date. The earlier of rule and deletion is the cause."""
-    if get_destruction_date(replace(metadata, deletion=0)) == get_destruction_date(metadata):
+    """Return the tombstone for a key that may be marked. The earlier of rule and deletion is the cause."""
+    schedule = build_schedule(metadata)
+    if replace(schedule, deletion=0).compute_marking_date() == schedule.compute_marking_date():
         return Tombstone("rule")
     return Tombstone("deletion", metadata.deletion, metadata.rule)
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import kmip, scheduled_deletion
-from keystead.core.keys.metadata import DAY_MS, KeyMetadata, Tombstone, get_destruction_date
+from keystead.core.keys.metadata import DAY_MS, KeyMetadata, Tombstone, get_destruction_date, get_rule_dates
 from keystead.core.keys.next_state import build_material_digest_fields, write_metadata
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.vault import Vault
@@ -32,8 +32,9 @@ def require_reversible_deletion(key: VerifiedKeyRecord, state: DomainState, now:
         raise DeletionIsFinal(f"{refusal}: it was shredded")
     if deleted and now >= deleted + UNDELETION_WINDOW_DAYS * DAY_MS:
         raise DeletionIsFinal(f"{refusal}: it was deleted more than {UNDELETION_WINDOW_DAYS} days ago")
-    # Stops an early deletion from being used to keep a key beyond the date of its shredding rule.
-    if metadata.shredded and 0 < get_destruction_date(replace(metadata, deletion=0, rule=tombstone.rule)) <= now:
+    age_limit, _ = get_rule_dates(replace(metadata, rule=tombstone.rule))
+    # Stops an early deletion from being used to keep a key beyond its age limit.
+    if metadata.shredded and 0 < age_limit <= now:
         raise DeletionIsFinal(f"{refusal}: its shredding rule has become due")
     _require_no_other_party(metadata, refusal)
     if _is_material_destroyed(key, state):
@@ -42,12 +43,12 @@ def require_reversible_deletion(key: VerifiedKeyRecord, state: DomainState, now:
 
 
 def _require_no_other_party(metadata: KeyMetadata, refusal: str) -> None:
-    """Refuse a key on which another region, a signer or a key store has a say."""
-    if metadata.multi_region is not None:
+    """Refuse a key with signers, or one whose marking another region or a key store may have acted on."""
+    if metadata.shredded and metadata.multi_region is not None:
         raise DeletionIsFinal(f"{refusal}: it is a multi-Region key")
     if metadata.signers:
         raise DeletionIsFinal(f"{refusal}: it has required signers")
-    if metadata.external_backing_key is not None:
+    if metadata.shredded and metadata.external_backing_key is not None:
         raise DeletionIsFinal(f"{refusal}: it was in a custom key store")
 
 
@@ -55,7 +56,8 @@ def _is_material_destroyed(key: VerifiedKeyRecord, state: DomainState) -> bool:
     domain_keys = key.get_domain_keys_by_version()
     remaining = {version for version, domain_key in domain_keys.items() if state.find_domain_key(domain_key)}
     # A key whose imported material was removed has no key token that could fail to open, but may have a receipt.
-    return not remaining or not remaining.issuperset(key.tokens)
+    may_have_receipt = key.metadata.shredded > 0 and not remaining
+    return may_have_receipt or not domain_keys or not remaining.issuperset(key.tokens)
 
 
 def build_undeleted_metadata(

@@ -3,17 +3,21 @@
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Final
 
 from msgspec.structs import replace
 
 from keystead.core import metrics
-from keystead.core.clock_gaps import OBSERVATION_INTERVAL_SECONDS, ClockHistory
+from keystead.core.clock_gaps import OBSERVATION_INTERVAL_SECONDS
 from keystead.core.common_metrics import Sample
 from keystead.core.ports import Clock
 from keystead.errors import RepositoryError
 from keystead.persistence.database import Database
 from keystead.persistence.keys import held_keys
 from keystead.persistence.keys.held_keys import ClockRecord, HeldKeys
+
+_MAX_STEADY_STEP_MS: Final = 60_000
+_SETTLING_SECONDS: Final = 2.0
 
 
 class KeyHolds:
@@ -27,7 +31,7 @@ class KeyHolds:
         self._held_count = 0
 
     def collect_samples(self) -> Iterator[Sample]:
-        """Yield the number of held keys."""
+        """Yield the number of keys that gaps hold."""
         yield metrics.HELD_KEYS_METRIC.sample(self._held_count)
 
     async def run(self) -> None:
@@ -37,28 +41,35 @@ class KeyHolds:
                 await self.observe_clock()
             await asyncio.sleep(OBSERVATION_INTERVAL_SECONDS)
 
-    async def observe_clock(self) -> ClockHistory:
-        """Return the clock's history up to this moment, with any new gap stored; raises RepositoryError."""
+    async def observe_clock(self) -> ClockRecord:
+        """Return the clock's histories up to this moment, with any new gap stored; raises RepositoryError."""
         stored = await held_keys.read_clock_record(self._database)
         if stored is not None:
             self._held_count = stored.held.count
-            history = stored.history.observe(self._clock.now())
-            if not history.is_worth_saving(stored.history):
-                return history
-        return (await held_keys.update_clock_record(self._database, self._last_ran, self._add_reading)).history
+            record = self._add_reading(stored)
+            if not (record.history.is_worth_saving(stored.history) or record.uptime.is_worth_saving(stored.uptime)):
+                return record
+        return await held_keys.update_clock_record(self._database, self._last_ran, self._add_reading)
 
     def _add_reading(self, record: ClockRecord) -> ClockRecord:
-        return replace(record, history=record.history.observe(self._clock.now()))
+        return record.observe(self._clock.now())
 
     async def publish(self, held: HeldKeys) -> None:
         """Store the result of a sweep for the commands of all hosts; raises RepositoryError."""
         await held_keys.update_clock_record(self._database, self._last_ran, lambda record: replace(record, held=held))
 
-    async def wait_until_sweep_is_needed(self) -> None:
-        """Return once the published result is outdated."""
+    async def wait_until_sweep_is_needed(self, rest_seconds: float) -> None:
+        """Return once the published result is outdated. Ending keys count only after ``rest_seconds``."""
         while True:
+            before = self._clock.now()
             await asyncio.sleep(OBSERVATION_INTERVAL_SECONDS)
+            now = self._clock.now()
+            rest_seconds -= OBSERVATION_INTERVAL_SECONDS
+            if abs(now - before) > _MAX_STEADY_STEP_MS:  # let the clock settle, and the services renew their sessions
+                rest_seconds = max(rest_seconds, _SETTLING_SECONDS)
             with suppress(RepositoryError):
                 record = await held_keys.read_clock_record(self._database)
-                if record is not None and await held_keys.is_sweep_needed(self._database, record):
+                if record is None or await held_keys.is_sweep_needed(self._database, record):
+                    return
+                if rest_seconds <= 0 and await held_keys.are_endings_outdated(self._database, record.held, now):
                     return

@@ -1,6 +1,6 @@
 """Maintains customers' keys: periodic deletion and rotation of keys that are due, and removal of damaged records.
 
-Modules make the decisions, but the coordinator holds keys after clock gaps. For a deletion, one module confirms that
+Modules make the decisions, but the coordinator holds keys for skipped time. For a deletion, one module confirms that
 the key is due and another makes the change; for a rotation, one does both. The repository accepts a change only if
 the key has not changed in the meantime. The next sweep picks up interrupted work. Sweeps need not be punctual: modules
 reject a key as soon as it is due for deletion, and a key that is due for rotation keeps working.
@@ -9,13 +9,16 @@ reject a key as soon as it is due for deletion, and a key that is due for rotati
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
+from keystead.core.clock_gaps import ClockHistory
 from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.domain.change_request import DamagedKey, DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
+from keystead.core.keys.endings import Endings, find_endings
 from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
+from keystead.core.keys.schedule import KeySchedule
 from keystead.core.keys.scheduled_deletion import DELETION_CONFIRMATION_CODEC
 from keystead.core.ports import Clock
 from keystead.core.protocols.module_session import messages
@@ -29,7 +32,7 @@ from keystead.errors import (
     RepositoryError,
 )
 from keystead.identifiers import KeyId
-from keystead.persistence.keys.held_keys import HeldKeys
+from keystead.persistence.keys.held_keys import ClockRecord, HeldKeys
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
@@ -39,7 +42,12 @@ SWEEP_INTERVAL_SECONDS: Final = 3600.0
 """Time between the starts of two sweeps, unless a sweep takes longer."""
 KEYS_PER_PAGE: Final = 64
 PAUSE_AS_MULTIPLE_OF_WORK_TIME: Final = 2.0
-"""Delay after each page, as a multiple of the time that the page took. Ten million keys take about an hour."""
+"""Delay after each page, as a multiple of the time that the page took."""
+_REST_AS_MULTIPLE_OF_SWEEP_TIME: Final = 5.0
+"""Keeps the uses of keys that are due soon from causing one sweep after another."""
+SCHEDULES_FORMAT_LEVEL: Final = 8
+"""A module that cannot read this level closes the connection at ReadSchedules."""
+_MODULE_POLL_SECONDS: Final = 0.1
 _NOT_READY_RETRY_SECONDS: Final = 2.0
 """Long enough for a module that has just started to learn the format level, which is sent every second."""
 _MIN_DELAY_AFTER_FAILURE_SECONDS: Final = 10.0
@@ -78,6 +86,15 @@ async def _call_when_ready(module: ModuleControlConnection, request: messages.Re
         return await module.send_admin_request(request)
 
 
+class _ExaminedKey(NamedTuple):
+    """What the module ``witness`` has said about a key. ``statement`` is empty if nothing may be destroyed yet."""
+
+    witness: ModuleControlConnection
+    key_id: KeyId
+    head: bytes
+    statement: bytes
+
+
 class KeySweeper:
     """Finds keys that are due for deletion or rotation. Used on the event loop."""
 
@@ -96,26 +113,35 @@ class KeySweeper:
         self.check_key: Callable[[KeyId], Awaitable[None]] | None = None
         """Blocks a key if it was rolled back."""
         self.holds: KeyHolds | None = None
+        self.get_newest_level: Callable[[Any], int] = lambda _: SCHEDULES_FORMAT_LEVEL
+        """Returns the newest format level that a module reads."""
 
     async def run(self) -> None:
         """Sweep periodically until cancelled. A failed sweep is reported."""
         now = asyncio.get_running_loop().time
         while True:
+            while not self._list_modules_with_schedules():  # noqa: ASYNC110 - no event announces a module's level
+                await asyncio.sleep(_MODULE_POLL_SECONDS)
             began = now()
             try:
                 await self.sweep()
+                rest_seconds = _REST_AS_MULTIPLE_OF_SWEEP_TIME * (now() - began)
             except KeysteadError as error:
                 self._report("sweep_failed", reason=str(error))
                 await asyncio.sleep(_MIN_DELAY_AFTER_FAILURE_SECONDS)
-            await self._wait_for_next_sweep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0))
+                rest_seconds = 0.0
+            await self._wait_for_next_sweep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0), rest_seconds)
 
-    async def _wait_for_next_sweep(self, seconds: float) -> None:
+    def _list_modules_with_schedules(self) -> list[ModuleControlConnection]:
+        return [module for module in self._modules if self.get_newest_level(module) >= SCHEDULES_FORMAT_LEVEL]
+
+    async def _wait_for_next_sweep(self, seconds: float, rest_seconds: float) -> None:
         if self.holds is None:
             await asyncio.sleep(seconds)
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                await self.holds.wait_until_sweep_is_needed()
+                await self.holds.wait_until_sweep_is_needed(rest_seconds)
 
     async def sweep(self) -> int:
         """Delete or rotate every key whose scheduled date has passed, and return for how many that succeeded.
@@ -124,7 +150,10 @@ class KeySweeper:
         """
         now = asyncio.get_running_loop().time
         after, deleted, rotated, began = _MIN_KEY_ID, 0, 0, now()
-        held = HeldKeys(() if self.holds is None else (await self.holds.observe_clock()).gaps)
+        held = HeldKeys()
+        if self.holds is not None:
+            history = (await self.holds.observe_clock()).history
+            held = HeldKeys(history.gaps, endings=Endings(history.seen))
         while page := await self._reader.list_sealed_metadata(after, KEYS_PER_PAGE):
             after = page[-1][0]
             deleted += await self._delete_due_keys_in_page(page, held)
@@ -147,36 +176,62 @@ class KeySweeper:
     async def _delete_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]], held: HeldKeys) -> int:
         """Delete the keys in this page that are due, or add them to ``held``. Return how many were deleted."""
         heads = tuple(head for _, head in page)
-        witness, response = await call_first_available_module(self._modules, messages.AttestDue(heads))
-        if not isinstance(response, messages.KeysDueForDeletionResponse) or len(response.statements) != len(heads):
+        modules = self._list_modules_with_schedules()
+        if not modules:
+            raise PeerUnavailable("no security module of version 0.8 or later responds")
+        witness, response = await call_first_available_module(modules, messages.AttestDue(heads))
+        statements = messages.expect_response(messages.KeysDueForDeletionResponse, response).statements
+        response = await witness.send_admin_request(messages.ReadSchedules(heads))
+        schedules = messages.expect_response(messages.SchedulesResponse, response).schedules
+        if not len(heads) == len(statements) == len(schedules):
             raise FormatError(_UNEXPECTED_RESPONSE_MESSAGE)
-        due = [
-            (key_id, head, statement)
-            for (key_id, head), statement in zip(page, response.statements, strict=True)
-            if statement
-        ]
+        # Read the clock after the module has, so that a jump in the middle of a sweep is noticed.
+        clock = None if self.holds is None else await self.holds.observe_clock()
         deleted = 0
-        for key_id, head, statement in due:
-            if await self._must_hold(witness, head, DELETION_CONFIRMATION_CODEC.decode(statement).due):
-                held.add(key_id, head)
-                self._report("key_held", key=key_id)
-            else:
-                deleted += await self._delete_due_key(witness, key_id, head, statement)
+        for (key_id, head), statement, schedule in zip(page, statements, schedules, strict=True):
+            key = _ExaminedKey(witness, key_id, head, statement)
+            if clock is not None and schedule is not None:
+                deleted += await self._end_or_hold_key(key, schedule, clock, held)
+            elif clock is None and statement:
+                deleted += await self._delete_due_key(key, may_mark=True)
         return deleted
 
-    async def _must_hold(self, witness: ModuleControlConnection, head: bytes, due: int) -> bool:
+    async def _end_or_hold_key(
+        self, key: _ExaminedKey, schedule: KeySchedule, clock: ClockRecord, held: HeldKeys
+    ) -> bool:
+        """Return whether the key was marked or lost its expired material. What remains is recorded in ``held``."""
+        _, key_id, head, statement = key
+        due = DELETION_CONFIRMATION_CODEC.decode(statement).due if statement else schedule.disuse
+        skipped_ms = clock.uptime.measure_skipped_time(schedule.disuse) if schedule.disuse else 0
+        marking_date = schedule.compute_marking_date(skipped_ms)
+        # The module goes by its clock alone, so its statement may come before the end of the hold.
+        is_key_attested = bool(statement) and 0 < schedule.compute_marking_date() <= due
+        may_mark = is_key_attested and marking_date <= clock.history.seen + MAX_HOST_SKEW_MS
+        is_due = bool(statement) or 0 < due <= clock.history.seen
+        is_changed = False
+        if is_due and await self._needs_confirmation(key, due, clock.history):
+            held.add(key_id, head)
+            self._report("key_held", key=key_id)
+        elif may_mark or (statement and not is_key_attested):
+            is_changed = await self._delete_due_key(key, may_mark=may_mark)
+        if is_changed and may_mark:
+            return True
+        for ending in find_endings(key_id, schedule, marking_date, clock.history):
+            if held.endings.add(ending):
+                held.ending_heads[key_id] = sha256(head)
+            else:
+                self._report("key_ending", key=key_id, kind=ending.kind, due=ending.due)
+        return is_changed
+
+    async def _needs_confirmation(self, key: _ExaminedKey, due: int, history: ClockHistory) -> bool:
         """Return whether skipped time may be the reason why a key has reached the date ``due``."""
-        if self.holds is None:
-            return False
-        # Read the clock after the module has, so that a jump in the middle of a sweep is noticed.
-        history = await self.holds.observe_clock()
         if due > history.seen + MAX_HOST_SKEW_MS:  # the modules' clocks are ahead of this host's
             return True
         if not history.has_gap_between(0, due):
             return False
         try:
-            response = await witness.send_admin_request(messages.FindWaitingPeriod(head, due))
-        except (PeerUnavailable, Refusal):  # version 0.6 does not know the message
+            response = await key.witness.send_admin_request(messages.FindWaitingPeriod(key.head, due))
+        except (PeerUnavailable, Refusal):
             return True
         return history.has_gap_between(messages.expect_response(messages.WaitingPeriodResponse, response).start, due)
 
@@ -205,10 +260,9 @@ class KeySweeper:
             await self.check_key(key_id)
         return await self._reader.get_record(key_id)
 
-    async def _delete_due_key(
-        self, witness: ModuleControlConnection, key_id: KeyId, head: bytes, statement: bytes
-    ) -> bool:
+    async def _delete_due_key(self, key: _ExaminedKey, *, may_mark: bool) -> bool:
         """Delete a key that is due; return whether that succeeded. After a failure, the next sweep retries it."""
+        witness, key_id, head, statement = key
         try:
             record = await self._read_current_record(key_id)
         except KeyRolledBack as error:
@@ -224,7 +278,10 @@ class KeySweeper:
         for module in [module for module in self._modules if module is not witness] or [witness]:
             try:
                 response = await _call_when_ready(module, messages.EndDue(head, attachments, statement))
-                if isinstance(response, messages.ScheduledDeletionResponse):
+                # Asked to remove the expired material of a held key, a module of version 0.7 marks the key.
+                if isinstance(response, messages.ScheduledDeletionResponse) and (
+                    may_mark or not any(change.ends for change in response.change.keys)
+                ):
                     await self._writer.apply(response.change)
                     return True
             except (PeerUnavailable, Refusal, RepositoryError) as error:

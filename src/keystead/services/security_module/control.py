@@ -141,6 +141,10 @@ def _find_waiting_period(module: SecurityModule, request: messages.FindWaitingPe
     return messages.WaitingPeriodResponse(find_start_of_waiting_period(key.metadata, request.due))
 
 
+def _read_schedules(module: SecurityModule, request: messages.ReadSchedules, _now: int) -> Response:
+    return messages.SchedulesResponse(tuple(key_maintenance.read_schedule(module, head) for head in request.heads))
+
+
 def _rotate_due_keys(module: SecurityModule, request: messages.RotateDue, now: int) -> Response:
     return messages.ScheduledRotationResponse(key_maintenance.rotate_due_keys(module, request.heads, now))
 
@@ -249,6 +253,7 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.AttestDue: _attest_that_keys_may_be_destroyed,
     messages.EndDue: _delete_key_or_expired_material,
     messages.FindWaitingPeriod: _find_waiting_period,
+    messages.ReadSchedules: _read_schedules,
     messages.RotateDue: _rotate_due_keys,
     messages.ReadAlarm: _read_tamper_alarm,
     messages.ReadForwardedChanges: _read_queued_key_changes,

@@ -16,6 +16,7 @@ from keystead.core.keys import scheduled_deletion
 from keystead.core.keys.destruction import Destruction, find_destruction
 from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE, build_unsigned_shredding_receipt, sign_receipt_body
 from keystead.core.keys.record import KeyRecord, KeyTransaction, apply_key_change
+from keystead.core.keys.schedule import KeySchedule, build_schedule
 from keystead.core.keys.versions import rotate_due_key as next_version
 from keystead.core.protocols import key_store_requests
 from keystead.core.protocols.module_session import messages
@@ -189,6 +190,15 @@ def _rotate_if_due(module: SecurityModule, head: bytes, now: int) -> KeyTransact
         "key rotated", key=key.metadata.key_id, account=key.metadata.account, due=key.metadata.rotation_due
     )
     return change
+
+
+def read_schedule(module: SecurityModule, head: bytes) -> KeySchedule | None:
+    """Return when a key falls due; None if it is marked, or if its record does not decrypt."""
+    try:
+        metadata = module.vault.open_record(KeyRecord(head, {}, {})).metadata
+    except RecordError:
+        return None
+    return None if metadata.shredded else build_schedule(metadata)
 
 
 def attest_that_key_may_be_destroyed(module: SecurityModule, head: bytes, now: int) -> bytes:

@@ -1,4 +1,4 @@
-"""The sweep holds keys that are due because of skipped time. The modules and the database of the gaps are real."""
+"""The sweep holds keys that are due because of skipped time or disuse. The modules and the database are real."""
 
 import asyncio
 from base64 import b64decode, b64encode
@@ -8,7 +8,9 @@ import pytest
 
 from keystead import errors
 from keystead.core.domain.change_request import DeletedKey
-from keystead.core.keys.metadata import get_destruction_date
+from keystead.core.keys import endings, scheduled_deletion
+from keystead.core.keys.metadata import DAY_MS, get_destruction_date
+from keystead.core.keys.schedule import KeySchedule
 from keystead.core.protocols.module_session.messages import AttestDue, FindWaitingPeriod
 from keystead.persistence.engines import engine
 from keystead.persistence.keys import held_keys
@@ -42,9 +44,16 @@ class WatchedKey(OwnedKey):
         return self.lead(lambda _: self.sweeper.sweep())
 
     def run_for_days(self, days):
-        for _ in range(days):
-            self.pass_days(1)
-            self.lead(lambda _: self.sweeper.holds.observe_clock())
+        async def run(_):
+            for _ in range(days):
+                self.pass_days(1)
+                await self.sweeper.holds.observe_clock()
+
+        self.lead(run)
+
+    def list_endings(self):
+        assert self.sweep() == 0
+        return self.lead(held_keys.read_clock_record).held.endings.named
 
     def is_held(self):
         before = self.record
@@ -61,20 +70,20 @@ class WatchedKey(OwnedKey):
     def is_usable(self):
         return "CiphertextBlob" in self.call("Encrypt", Plaintext=PLAINTEXT)
 
-    def import_material_for_a_week(self):
+    def import_material_for_days(self, days):
         algorithm = "RSAES_OAEP_SHA_256"
         given = self.call("GetParametersForImport", WrappingAlgorithm=algorithm, WrappingKeySpec="RSA_2048")
         wrapped = b64encode(wrap_key_material(b64decode(given["PublicKey"]), algorithm, bytes(32))).decode()
-        expires = self.domain.clock.now() // 1000 + 7 * 86_400
+        expires = self.domain.clock.now() // 1000 + days * 86_400
         self.call("ImportKeyMaterial", ImportToken=given["ImportToken"], EncryptedKeyMaterial=wrapped, ValidTo=expires)
 
 
-@pytest.fixture(params=["UnusedInDays", "AgeInDays", "deletion", "material"])
+@pytest.fixture(params=["AgeInDays", "deletion", "material"])
 def ending(request, tmp_path):
     """A key of which something ends in a week."""
     key = WatchedKey(tmp_path, Origin="EXTERNAL" if request.param == "material" else "AWS_KMS")
     if request.param == "material":
-        key.import_material_for_a_week()
+        key.import_material_for_days(7)
     elif request.param == "deletion":
         key.schedule_deletion()
     else:
@@ -132,17 +141,17 @@ def test_a_waiting_period_that_begins_after_the_gap_ends_on_time(key, is_deleted
     assert key.is_usable()
     if is_deleted:
         key.schedule_deletion()
-    key.run_for_days(8)
+    key.run_for_days(8 if is_deleted else 38)
     assert key.sweep() == 1
 
 
 def test_a_key_that_was_due_before_the_gap_is_not_held(key):
-    key.run_for_days(8)
+    key.run_for_days(38)
     key.pass_days(365)
     assert key.sweep() == 1
 
 
-def test_a_jump_during_the_sweep_is_noticed_even_with_modules_of_the_previous_version(key, monkeypatch):
+def test_a_jump_during_the_sweep_is_noticed_even_if_the_module_then_fails(key, monkeypatch):
     send = DirectConnection.send_admin_request
 
     async def jump_and_send(connection, request):
@@ -176,12 +185,12 @@ def test_a_quorum_revives_a_held_key_and_its_rule_starts_again(key):
     assert key.sweep() == 0
     key.call("EnableKey")
     assert key.call("Decrypt", CiphertextBlob=blob)["Plaintext"] == PLAINTEXT
-    key.run_for_days(8)
+    key.run_for_days(38)
     assert key.sweep() == 1
 
 
 def test_a_key_that_is_due_by_its_rule_but_not_held_stays_final(key):
-    key.run_for_days(8)
+    key.run_for_days(38)
     with pytest.raises(errors.DeletionIsFinal, match="it was shredded"):
         key.revive()
 
@@ -202,13 +211,104 @@ def test_holding_does_not_extend_the_30_days_of_a_deletion(key):
     key.revive()
 
 
-def test_a_held_multi_region_key_cannot_be_revived(tmp_path):
-    key = WatchedKey(tmp_path, MultiRegion=True)
+@pytest.mark.parametrize(("rule_days", "hold_days"), [(7, 30), (45, 45)])
+def test_an_unused_key_is_announced_then_refused_and_held_then_shredded(key, rule_days, hold_days):
+    key.call("Keystead.PutShreddingRule", UnusedInDays=rule_days)
+    due = get_destruction_date(key.opened.metadata)
+    key.run_for_days(rule_days - 7)
+    assert key.list_endings() == []
+    key.run_for_days(1)
+    assert key.list_endings() == [endings.Ending(key.id, "due soon", due, due + hold_days * DAY_MS)]
+    key.run_for_days(7)
+    assert not key.is_usable()
+    key.run_for_days(hold_days - 1)
+    assert key.list_endings() == [endings.Ending(key.id, "held", due, due + hold_days * DAY_MS)]
+    assert key.lead(held_keys.read_clock_record).held.count == 0, "the alert and the check use this number"
+    key.run_for_days(1)
+    assert key.sweep() == 1
+    assert key.opened.metadata.tombstone.cause == "rule"
+    assert key.list_endings() == []
+
+
+@pytest.mark.parametrize(("gap_count", "gap_days"), [(1, 365), (40, 2)])
+def test_confirmed_time_does_not_count_for_the_hold_of_an_unused_key(key, gap_count, gap_days):
+    key.call("Keystead.PutShreddingRule", UnusedInDays=45)
+    key.run_for_days(46)
+    for _ in range(gap_count):
+        key.pass_days(gap_days)
+        key.confirm()
+        key.sweep()
+        key.run_for_days(1)
+    key.run_for_days(44 - gap_count)
+    assert key.sweep() == 0
+    key.run_for_days(1)
+    assert key.sweep() == 1
+
+
+def test_a_restore_starts_the_hold_again_because_it_may_lack_a_revival(key):
+    key.run_for_days(37)
+    key.lead(lambda database: held_keys.record_restore(database, key.domain.clock.now()))
+    key.confirm()
+    key.run_for_days(29)
+    assert key.sweep() == 0
+
+
+def test_the_age_limit_ends_the_hold(key):
+    key.call("Keystead.PutShreddingRule", UnusedInDays=7, AgeInDays=10)
+    key.run_for_days(9)
+    assert key.sweep() == 0
+    key.run_for_days(1)
+    assert key.sweep() == 1
+
+
+def test_a_deletion_ends_the_hold_on_its_announced_date_and_can_be_undone(key):
+    key.call("ScheduleKeyDeletion", PendingWindowInDays=30)
+    key.run_for_days(29)
+    assert key.sweep() == 0
+    key.run_for_days(1)
+    assert key.sweep() == 1
+    deletion = DeletedKey(key.arn, key.domain.clock.now())
+    key.run_for_days(29)
+    key.lead(lambda _: key.undeleter.undelete_keys(key.approve(deletion)))
+    assert not key.opened.metadata.shredded
+
+
+@pytest.mark.parametrize("is_second_module_old", [False, True])
+def test_expired_material_does_not_take_a_held_key_with_it(tmp_path, monkeypatch, is_second_module_old):
+    key = WatchedKey(tmp_path, Origin="EXTERNAL")
+    key.import_material_for_days(9)
     key.call("Keystead.PutShreddingRule", UnusedInDays=7)
-    key.pass_days(365)
-    with pytest.raises(errors.DeletionIsFinal, match="multi-Region"):
-        key.revive()
-    assert key.is_held()
+    key.run_for_days(10)
+    if is_second_module_old:
+        without_hold = KeySchedule(0, get_destruction_date(key.opened.metadata), 0, 0, is_pending_deletion=False)
+        monkeypatch.setattr(scheduled_deletion, "build_schedule", lambda _: without_hold)
+    key.sweep()
+    assert not key.opened.metadata.shredded
+    assert bool(key.record.tokens) == is_second_module_old
+    key.drop_domain_key(key.retire_domain_key())
+    key.revive()
+
+
+def test_nothing_ends_while_all_modules_are_too_old_to_tell_why_a_key_is_due(key):
+    key.sweeper.get_newest_level = lambda _: 7
+    with pytest.raises(errors.PeerUnavailable, match="or later"):
+        key.sweep()
+
+
+def test_a_pending_deletion_is_named_from_a_restore_until_its_confirmation(tmp_path):
+    key = WatchedKey(tmp_path)
+    key.schedule_deletion()
+    key.lead(lambda database: held_keys.record_restore(database, key.domain.clock.now()))
+    assert key.list_endings() == [endings.Ending(key.id, "pending deletion", key.deletion.date)]
+    key.confirm()
+    assert key.list_endings() == []
+
+
+def test_a_key_is_held_and_counted_without_room_to_name_it(key, monkeypatch):
+    monkeypatch.setattr(endings, "MAX_NAMED_KEYS", 0)
+    key.run_for_days(8)
+    assert key.list_endings() == []
+    assert key.lead(held_keys.read_clock_record).held.endings.counts == {"held": 1}
 
 
 def test_a_use_by_a_clock_that_is_behind_does_not_make_a_key_due_earlier(key):

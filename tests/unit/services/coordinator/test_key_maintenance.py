@@ -17,10 +17,12 @@ from keystead.core.protocols.module_session.messages import (
     EndDue,
     Ingest,
     KeysDueForDeletionResponse,
+    ReadSchedules,
     Request,
     Response,
     RotateDue,
     ScheduledRotationResponse,
+    SchedulesResponse,
 )
 from keystead.errors import ConflictError, FormatError, PeerUnavailable
 from keystead.identifiers import KeyId
@@ -244,15 +246,19 @@ class FixedResponseConnection:
         return self.answers[type(request)]
 
 
-@pytest.mark.parametrize("asked", [AttestDue, RotateDue])
-@pytest.mark.parametrize("answer", [ScheduledRotationResponse(()), KeysDueForDeletionResponse(())])
+@pytest.mark.parametrize("asked", [AttestDue, ReadSchedules, RotateDue])
+@pytest.mark.parametrize(
+    "answer", [ScheduledRotationResponse(()), KeysDueForDeletionResponse(()), SchedulesResponse(())]
+)
 def test_an_unexpected_response_is_rejected(asked: type[Request], answer: Response) -> None:
     """It has another type, or a wrong number of results."""
 
     async def scenario() -> None:
         world = await World().allow_writes()
         await world.create_key(scheduled=False)
-        module = FixedResponseConnection({AttestDue: KeysDueForDeletionResponse((b"",)), asked: answer})
+        module = FixedResponseConnection(
+            {AttestDue: KeysDueForDeletionResponse((b"",)), ReadSchedules: SchedulesResponse((None,)), asked: answer}
+        )
         with pytest.raises(FormatError, match=r"unexpected response|an answer of the wrong type"):
             await KeySweeper(world.repository, world.repository, [module], world.report).sweep()
 
@@ -278,7 +284,7 @@ def test_a_sweep_begins_every_hour_and_backs_off_on_a_slow_module() -> None:
         sweeper = KeySweeper(world.repository, world.repository, [Slow(world.domain.hosts[0])], world.report)
         with suppress(TimeoutError):
             await asyncio.wait_for(sweeper.run(), SWEEP_INTERVAL_SECONDS + 100)
-        assert [round(one - times[0]) for one in times] == [0, 1, 6, 7, 3600, 3601, 3606, 3607]
+        assert [round(one - times[0]) for one in times] == [0, 1, 2, 9, 10, 11, 3600, 3601, 3602, 3609, 3610, 3611]
 
     simulate(scenario, seed=1, horizon=2 * SWEEP_INTERVAL_SECONDS)
 

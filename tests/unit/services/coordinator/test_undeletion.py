@@ -228,6 +228,14 @@ def test_a_key_that_depends_on_another_party_is_final(key, fields, reason):
         require_reversible_deletion(opened, key.domain.state, key.domain.clock.now())
 
 
+def test_a_key_with_signers_is_final_even_while_it_is_held(key):
+    key.call("Keystead.PutShreddingRule", UnusedInDays=7)
+    key.pass_days(8)
+    opened = replace(key.opened, metadata=replace(key.opened.metadata, signers=(bytes(32),)))
+    with pytest.raises(errors.DeletionIsFinal, match="signers"):
+        require_reversible_deletion(opened, key.domain.state, key.domain.clock.now())
+
+
 def test_a_key_without_material_whose_shredding_is_complete_is_final():
     key = OwnedKey(Origin="EXTERNAL")
     key.delete()

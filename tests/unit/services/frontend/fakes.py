@@ -19,6 +19,7 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, OperatorId, Region, root_arn
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
+from keystead.key_requests.last_uses import UnstoredUses
 from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.ports import StandbyDatabases
 from keystead.key_requests.records_cache import RecordsCache
@@ -205,7 +206,10 @@ class FrontEnd:
         modules = KeyStoreRelay(self.modules, NoKeyStores())
         admission = self.admission = AdmissionController(self.clock, self.rates)
         locator = KeyRecordLoader(self.repository, cache)
-        execution = RequestExecutor(locator, cache, modules, self.repository, admission, randomness)
+        self.unstored_uses = UnstoredUses()
+        execution = self.executor = RequestExecutor(
+            locator, cache, modules, self.repository, admission, randomness, unstored_uses=self.unstored_uses
+        )
         health = HealthCheck(
             [self.is_module_responding], self.authentication.is_available, [self.repository], self.clock
         )

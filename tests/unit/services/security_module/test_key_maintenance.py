@@ -7,8 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.keys.metadata import LAST_USED_RESOLUTION_MS, KeyMetadata, decode_metadata
+from keystead.core.keys.metadata import DAY_MS, LAST_USED_RESOLUTION_MS, KeyMetadata, decode_metadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, KeyRecord, KeyTransaction
+from keystead.core.keys.schedule import MIN_HOLD_DAYS
 from keystead.core.keys.scheduled_deletion import DELETION_CONFIRMATION_CODEC
 from keystead.core.protocols.aws_json.extension import PUT_SHREDDING_RULE_OPERATION
 from keystead.core.protocols.module_session.messages import (
@@ -146,7 +147,7 @@ def test_a_statement_is_valid_for_one_state_of_a_key(due_deletion: ScheduledDele
 
 
 def test_two_members_delete_a_key_by_its_rule() -> None:
-    """At the age that its rule says. A key that was used meanwhile does not count as unused."""
+    """At the end of the hold. A key that was used meanwhile does not count as unused."""
     scheduled = ScheduledDeletion()
     scheduled.execute("CancelKeyDeletion", KeyId=scheduled.key)
     scheduled.execute("PutKeyPolicy", KeyId=scheduled.key, Policy=SHREDDABLE_POLICY)
@@ -156,7 +157,7 @@ def test_two_members_delete_a_key_by_its_rule() -> None:
     scheduled.domain.clock.time += LAST_USED_RESOLUTION_MS
     scheduled.begin_session()
     scheduled.execute("Encrypt", KeyId=scheduled.key, Plaintext="AA==")
-    scheduled.domain.clock.time += WEEK_MS
+    scheduled.domain.clock.time += WEEK_MS + MIN_HOLD_DAYS * DAY_MS
     assert scheduled.request_expiry_statement() == b""
     scheduled.domain.clock.time += LAST_USED_RESOLUTION_MS
     statement = scheduled.request_expiry_statement()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.domain.documents import enter_data_directory
-from keystead.admin.repository.clock import require_confirmed_clock
+from keystead.admin.repository.clock import require_confirmed_clock, require_no_unused_key_held
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
@@ -59,6 +59,7 @@ def show_upgrade(data: Path, *, as_json: bool) -> int:
         return ExitStatus.DONE
     try:
         require_confirmed_clock(Path.cwd())
+        require_no_unused_key_held(Path.cwd())
     except errors.ForbiddenError as error:  # Helm and Compose go back without a command that could refuse
         print_message(f"warning: do not go back yet, because {error.problem}", error.next_step)
     return ExitStatus.WAITING
@@ -118,6 +119,7 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
         )
     if not coordinator_level:  # an older one holds nothing, and its running time would look like a gap
         require_confirmed_clock(Path.cwd())
+        require_no_unused_key_held(Path.cwd())
     try:
         done = asyncio.run(engine.undo_upgrade(locate_repository(Path())))
     except errors.RepositoryUnavailable as error:

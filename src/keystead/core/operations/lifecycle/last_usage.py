@@ -60,15 +60,7 @@ def record_last_use(
         return result  # nearly every request
     # By id, because a request may name one key twice.
     changes = [
-        build_next_state(
-            context.vault,
-            key,
-            used=context.now,
-            used_for=operation,
-            used_by=context.claims.id,
-            rule=_preserve_shredding_date(key.metadata, context.now),
-            **old_uses,
-        )
+        build_next_state(context.vault, key, **build_last_use_fields(operation, context, key.metadata), **old_uses)
         for key in {key.metadata.key_id: key for key in keys}.values()
         if (old_uses := _update_last_use_of_key_versions(operation, context, key.metadata, result))
         or _is_last_used_time_outdated(context, key.metadata.used)
@@ -77,6 +69,12 @@ def record_last_use(
         return result
     before = result.change or KeyTransaction(())
     return structs.replace(result, change=KeyTransaction((*before.keys, *changes), before.aliases))
+
+
+def build_last_use_fields(operation: str, context: OperationContext, metadata: KeyMetadata) -> dict[str, Any]:
+    """Return the metadata changes that make this request the key's last use."""
+    rule = _preserve_shredding_date(metadata, context.now)
+    return {"used": context.now, "used_for": operation, "used_by": context.claims.id, "rule": rule}
 
 
 def _is_last_used_time_outdated(context: OperationContext, used: int) -> bool:

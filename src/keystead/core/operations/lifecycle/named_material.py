@@ -24,7 +24,7 @@ from keystead.core.keys.record import (
 from keystead.core.operations.access.aliases import build_alias, require_not_reserved
 from keystead.core.operations.access.policies import validate_key_policy
 from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
-from keystead.core.operations.lifecycle.last_usage import record_last_use
+from keystead.core.operations.lifecycle.last_usage import build_last_use_fields, record_last_use
 from keystead.core.operations.lifecycle.rotation import build_rotation_change
 from keystead.core.operations.lookup import KeyLookup, LookupOfOptionalKey, LookupOfRequiredKeys
 from keystead.core.operations.operation import Operation, perform_without_usage_tracking
@@ -74,9 +74,11 @@ def encrypt_with_chosen_key_version(
     material = RequestForNewKeyVersion(key_id=kms_request.key_id, key_material_id=request.key_material_id)
     change = _get_transaction_from_result(perform_without_usage_tracking(rotate, context, material, keys))
     renewed = build_record_after_change(context, change, key)
-    return _build_encrypt_result(
-        perform_without_usage_tracking(encrypt, context, kms_request, (renewed,)), renewed.metadata, change
-    )
+    result = perform_without_usage_tracking(encrypt, context, kms_request, (renewed,))
+    # A transaction changes a key only once, so the rotation itself records the use.
+    used = replace(renewed.metadata, **build_last_use_fields(encrypt.name, context, key.metadata))
+    rotation = write_metadata(context.vault, used, replaced=key, tokens=change.keys[0].tokens)
+    return _build_encrypt_result(result, used, KeyTransaction((rotation,)))
 
 
 def create_key_or_add_version(

@@ -16,6 +16,7 @@ from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import RootSlotKind
 from keystead.core.keys.destruction import Destruction
 from keystead.core.keys.record import KeyRecord, KeyTransaction
+from keystead.core.keys.schedule import KeySchedule
 from keystead.core.ports import Buffer
 from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal
@@ -300,6 +301,12 @@ class FindWaitingPeriod(msgspec.Struct, frozen=True, array_like=True, tag=56):
     due: encoding.Milliseconds
 
 
+class ReadSchedules(msgspec.Struct, frozen=True, array_like=True, tag=57):
+    """Queries when keys fall due. Response: SchedulesResponse."""
+
+    heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
+
+
 class FindDestruction(msgspec.Struct, frozen=True, array_like=True, tag=54):
     """Queries how later records of keys endanger their material. Response: DestructionResponse."""
 
@@ -555,6 +562,12 @@ class WaitingPeriodResponse(msgspec.Struct, frozen=True, array_like=True, tag=56
     start: encoding.Milliseconds
 
 
+class SchedulesResponse(msgspec.Struct, frozen=True, array_like=True, tag=57):
+    """Schedules in the order of the keys; None for those that are marked or do not decrypt."""
+
+    schedules: tuple[KeySchedule | None, ...]
+
+
 class DestructionResponse(msgspec.Struct, frozen=True, array_like=True, tag=54):
     """One result for each pair of records."""
 
@@ -598,6 +611,7 @@ Request: TypeAlias = (
     | DiscardDamage
     | InspectDeletion
     | FindWaitingPeriod
+    | ReadSchedules
     | UndeleteKey
     | FindDestruction
     | UseFormatLevel
@@ -631,6 +645,7 @@ Response: TypeAlias = (
     | RepairedKeyRecordResponse
     | DeletionResponse
     | WaitingPeriodResponse
+    | SchedulesResponse
     | UndeletedKeyResponse
     | DestructionResponse
     | SupportedFormatLevelsResponse

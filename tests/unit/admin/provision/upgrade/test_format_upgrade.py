@@ -152,6 +152,15 @@ def test_held_keys_bar_the_way_back_unless_the_older_coordinator_already_runs(da
     assert "but held" in capsys.readouterr().err
 
 
+def test_a_key_that_is_held_as_unused_bars_the_way_back(data, capsys):
+    create_region(data, unused_key="payroll")
+    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
+    assert "do not go back yet, because versions before 0.8" in capsys.readouterr().err
+    (data / "run/coordinator.sock").rename(data / "run/stopped.sock")
+    assert run_upgrade_command(data, "undo") == ExitStatus.REFUSED
+    assert "payroll" in capsys.readouterr().err
+
+
 def test_undo_is_allowed_while_the_previous_versions_coordinator_runs(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

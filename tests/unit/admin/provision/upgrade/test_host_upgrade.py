@@ -176,6 +176,15 @@ def test_without_the_database_the_hosts_own_clock_history_decides_on_a_rollback(
     assert "warning: cannot look for held keys" in capsys.readouterr().err
 
 
+@pytest.mark.usefixtures("commands")
+def test_a_rollback_is_rejected_while_any_region_holds_an_unused_key(tmp_path):
+    host_upgrade.upgrade_host(back=False, as_json=True)
+    create_region(tmp_path / "data")
+    create_region(tmp_path / "data/regions/eu-west-1", unused_key="payroll")
+    with pytest.raises(ForbiddenError, match="held as unused: payroll"):
+        host_upgrade.upgrade_host(back=True, as_json=True)
+
+
 def test_a_rollback_is_rejected_if_saving_the_old_units_was_interrupted(
     commands: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -52,6 +52,12 @@ def test_a_new_name_creates_material_that_is_used_for_all_later_encryption(
     assert opened[0].key_material_id == first.key_material_id != opened[1].key_material_id
 
 
+def test_encrypting_with_new_material_counts_as_a_use(service: SimulatedService) -> None:
+    key = service.call(CREATE_KEY_OPERATION, key_id="payments", key_material_id="monday").key_id
+    encrypt(service, key, key_material_id="tuesday", current_key_material_id="monday")
+    assert service.call("GetKeyLastUsage", key_id=key).key_last_usage.operation == "Encrypt"
+
+
 def test_keystead_operations_accept_the_name_that_a_key_was_created_with(service: SimulatedService) -> None:
     """Without ``alias/``. An id stays one, and operations of AWS KMS take no such name."""
     made = service.call(CREATE_KEY_OPERATION, key_id="payments").key_id

@@ -11,6 +11,7 @@ from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import RootSlotKind
 from keystead.core.keys.destruction import Destruction
 from keystead.core.keys.record import AliasChange, KeyChange, KeyRecord, KeyTokenChange, KeyTransaction
+from keystead.core.keys.schedule import KeySchedule
 from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.core.protocols.module_session import messages, work
 from keystead.core.protocols.module_session.messages import (
@@ -84,6 +85,7 @@ from keystead.identifiers import AccountId, AliasName, DomainId, DomainKeyId, Ke
 
 REQUESTS: list[Request] = [
     messages.FindDestruction(((b"before", b"after"),)),
+    messages.ReadSchedules((b"head",)),
     messages.FindWaitingPeriod(b"head", 1),
     messages.InspectDeletion(KeyRecord(b"head", {1: b"token"}, {})),
     messages.UndeleteKey(b"approved", KeyRecord(b"head", {1: b"token"}, {}), (AliasName("kmip/nas/id/1"),)),
@@ -122,6 +124,7 @@ REQUESTS: list[Request] = [
     Attach(OperatorId(bytes(16)), b"token", bytes(16)),
 ]
 RESPONSES: list[Response] = [
+    messages.SchedulesResponse((None, KeySchedule(1, 2, 3, 4, is_pending_deletion=True))),
     messages.WaitingPeriodResponse(1),
     messages.DestructionResponse((Destruction.ENDED,)),
     messages.DeletionResponse("arn", 1, is_deleted=True),

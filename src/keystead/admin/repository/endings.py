@@ -1,0 +1,71 @@
+"""What commands say about keys that are held, due soon by a rule, or pending deletion after a restore."""
+
+import asyncio
+from pathlib import Path
+from typing import Final, get_args
+
+from keystead.core.keys.endings import MAX_NAMED_KEYS, Ending, EndingKind, Endings
+from keystead.host.advice import format_command, format_remote_command
+from keystead.host.system import HostClock
+from keystead.output.formatting import format_time
+from keystead.persistence.database import Database
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.keys import held_keys
+
+SWEEP_POLL_SECONDS: Final = 0.25
+MAX_SWEEP_POLLS: Final = 20
+
+
+async def read_endings(repository: str) -> Endings:
+    """Open a database for ``query_endings``."""
+    async with open_database_context(repository) as database:
+        return await query_endings(database)
+
+
+async def query_endings(database: Database, *, wait_for_first_sweep: bool = False) -> Endings:
+    """Return the last sweep's result, after waiting briefly if it is outdated; raises RepositoryError."""
+    held = held_keys.HeldKeys()
+    for _ in range(MAX_SWEEP_POLLS):
+        if record := await held_keys.read_clock_record(database):
+            held = record.held
+        may_wait = held.endings.checked or wait_for_first_sweep
+        if not may_wait or not await held_keys.are_endings_outdated(database, held, HostClock().now()):
+            break
+        await asyncio.sleep(SWEEP_POLL_SECONDS)
+    return held.endings
+
+
+def select_overdue(endings: Endings, now: int) -> Endings:
+    """Return the keys that are refused but not marked, including those that have fallen due since the sweep."""
+    named = [ending for ending in endings.named if 0 < ending.due <= now]
+    return Endings(endings.checked, {"held": endings.counts.get("held", 0)}, named)
+
+
+def describe_endings(endings: Endings, now: int, max_per_kind: int = MAX_NAMED_KEYS) -> list[str]:
+    """Return a line for each of the earliest keys of each kind, and say where to find the others."""
+    lines = []
+    for kind in get_args(EndingKind):
+        named = sorted((ending for ending in endings.named if ending.kind == kind), key=lambda ending: ending.due)
+        lines += [_describe_ending(ending, now) for ending in named[:max_per_kind]]
+        if (more := endings.counts.get(kind, 0) - max_per_kind) > 0:
+            lines.append(f"{more} more keys are {kind}: see status --json, and key_ending in the coordinator's log")
+    return lines
+
+
+def _describe_ending(ending: Ending, now: int) -> str:
+    date = format_time(ending.due) if ending.due else "its replicas are gone"
+    if 0 < ending.due <= now:
+        hold = f"held as unused until {format_time(ending.held_until)}" if ending.held_until else "not destroyed yet"
+        return f"{ending.key} has been refused since {date}, and is {hold}"
+    if ending.kind == "pending deletion":
+        cancellation = format_remote_command("key", "undelete", ending.key)
+        return f"{ending.key} is pending deletion until {date}; to keep it, its owner runs: {cancellation}"
+    if ending.held_until:
+        return f"{ending.key} will be refused from {date}, unless it is used or its shredding rule is deleted"
+    return f"{ending.key} will be shredded at {date}, unless its shredding rule is deleted"
+
+
+def suggest_revival(data: Path) -> str:
+    """Return how to keep a held key of the region with this directory."""
+    undeletion = format_command("domain", "request", "undelete-keys", "KEY", data=data)
+    return f"revive the keys that you still need: {undeletion}"

@@ -1,0 +1,21 @@
+"""The date until which a backup holds an erased key."""
+
+from types import SimpleNamespace
+
+from keystead.admin.erasure import copies
+from keystead.core.backup.catalog import DAY_MS
+from keystead.host.retention_clock import RetentionClock
+from keystead.host.system import HostClock, HostDisk
+from keystead.output.formatting import format_time
+
+
+def test_skipped_time_postpones_the_date(tmp_path, monkeypatch):
+    now = HostClock().now()
+    taken = now - 3 * DAY_MS
+    entry = SimpleNamespace(domain_version=1, stream_id="a", name="b", taken=taken, recipients=())
+    policy = SimpleNamespace(keep=0, keep_days=7, recipients=())
+    monkeypatch.setattr(copies.continuous_files, "read_catalog", lambda _: SimpleNamespace(entries=[entry]))
+    monkeypatch.setattr(copies.continuous_files, "read_policy", lambda _: policy)
+    RetentionClock(HostDisk(tmp_path / "coordinator"), SimpleNamespace(now=lambda: now), taken).observe()
+    (backup,) = copies.read_retained_backups(tmp_path, 2)
+    assert backup.until == format_time(now + 7 * DAY_MS)
