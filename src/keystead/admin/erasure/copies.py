@@ -60,7 +60,7 @@ def describe_backups(backups: Sequence[RetainedBackup]) -> list[str]:
         lines.append(line)
     return [
         *lines,
-        "any earlier backup files, disk snapshots, and backups of other hosts or targets, until they are deleted",
+        "any backup files, disk snapshots, and backups of other hosts or targets from before the drop, until deleted",
     ]
 
 
