@@ -179,6 +179,14 @@ def test_every_pod_mounts_the_chosen_number_of_domain_config_maps() -> None:
         assert names == ["keystead-domain", *(f"keystead-domain-{number}" for number in range(2, 13))]
 
 
+def test_a_pod_mounts_the_chosen_number_of_secrets_with_first_files() -> None:
+    pod = render_chart("firstFilesSecrets=3")["StatefulSet", "keystead-authentication"]["spec"]["template"]["spec"]
+    (volume,) = [volume for volume in pod["volumes"] if volume["name"] == "seed-state"]
+    assert [source["secret"]["name"] for source in volume["projected"]["sources"]] == [
+        f"keystead-authentication{host}-first-files{number}" for host in ("", "-1") for number in ("", "-2", "-3")
+    ]
+
+
 def read_last_egress_rule(policy: str, *values: str) -> dict[str, Any]:
     return render_chart(*values)["NetworkPolicy", f"keystead-{policy}"]["spec"]["egress"][-1]
 

@@ -14,6 +14,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from keystead.admin.backup.pods.channel import _MAX_MESSAGE_BYTES as MAX_HISTORY_BYTES
 from keystead.admin.common.kubernetes import build_objects, issue_https_certificates
 from keystead.errors import NotFoundError
 from keystead.host.config.module_schema import ModuleConfiguration
@@ -40,6 +41,7 @@ from keystead.host.config.schema import (
 from keystead.host.config.toml_io import dump, load
 from keystead.host.service_names import locate_key_of_other_host
 from keystead.primitives.server_certificates import KeyPair, create_server_certificate, find_anchor
+from keystead.transport.unix import MAX_MESSAGE_BYTES
 from tests.unit.example_pods import INSTALLATION, MODULES, POD_SERVICES, SETTINGS
 
 ROOT = Path(__file__).parents[2]
@@ -294,3 +296,10 @@ def test_the_chart_has_current_copies_instead_of_symbolic_links() -> None:
     assert (CHART / "files/defaults.yaml").read_text() == (CHART / "values.yaml").read_text()
     rules = "keystead.rules.yml"
     assert (CHART / "files" / rules).read_text() == (ROOT / "deploy/prometheus" / rules).read_text()
+
+
+def test_the_writers_memory_volume_holds_two_copies_of_the_largest_backup() -> None:
+    """Both authentication pods send their identity store twice, and a store can be as large as a message."""
+    template = Path(__file__).parents[2] / "deploy/helm/keystead/templates/_backup.tpl"
+    (mebibytes,) = re.findall(r"sizeLimit: (\d+)Mi", template.read_text())
+    assert int(mebibytes) << 20 > 2 * (4 * MAX_MESSAGE_BYTES + MAX_HISTORY_BYTES)

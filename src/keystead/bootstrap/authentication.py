@@ -327,6 +327,7 @@ class _AuthenticationProcess:
             common_metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(trail_usage.free),
             *self._volume.collect_samples(),
             metrics.IDENTITY_TRAIL_FAILING_METRIC.sample(self._trail.has_inspection_failed),
+            metrics.IDENTITY_STORE_BYTES_METRIC.sample(len(self._credentials.file.ciphertext or b"")),
             metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(self._credentials.has_rotatable_keys),
             metrics.IDENTITY_STORE_ROLLBACKS_METRIC.sample(self._sharing.rollback_count),
             metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(self._sharing.lacks_key),

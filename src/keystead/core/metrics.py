@@ -216,6 +216,9 @@ AUTHENTICATION_RESULTS_METRIC: Final = define_metric(
     "verdict",
 )
 
+IDENTITY_STORE_BYTES_METRIC: Final = define_metric(
+    "authentication service", "gauge", "keystead_identity_store_bytes", "Size of the encrypted identity store"
+)
 IDENTITY_STORE_UPGRADED_METRIC: Final = define_metric(
     "authentication service",
     "gauge",

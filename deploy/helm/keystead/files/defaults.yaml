@@ -9,6 +9,8 @@ firstUserId: 0
 
 # How many ConfigMaps with the domain's initial documents the pods mount. Only a restored, long-lived domain has more.
 domainConfigMaps: 10
+# How many Secrets with first files each pod mounts. Only a restore with a large identity store has more.
+firstFilesSecrets: 1
 
 database:
   # Replaces the --database of keystead init, if the same data has moved to another address. Without a password.

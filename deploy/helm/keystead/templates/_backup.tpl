@@ -16,6 +16,8 @@ See src/keystead/admin/backup/pods.
     {{- range concat (.env | default list) (include "keystead.database.env" .root | fromYamlArray) }}
     - {{ toJson . }}
     {{- end }}
+  {{- end }}
+  {{- if ne .component "module" }}{{/* the part of a full identity store needs more memory than a link has */}}
   resources: {{- toYaml .root.Values.backup.resources | nindent 4 }}
   {{- else }}
   resources: {{- toYaml .root.Values.link.resources | nindent 4 }}
@@ -64,8 +66,9 @@ See src/keystead/admin/backup/pods.
 
 {{- define "keystead.backups.volumes" -}}
 {{- if and .root.Values.backup.target .claim }}
+# For a backup and its tested copy. Each has the identity store four times, and the domain's history.
 - name: backup-memory
-  emptyDir: {medium: Memory, sizeLimit: 128Mi}
+  emptyDir: {medium: Memory, sizeLimit: 320Mi}
 {{- if eq .component "coordinator" }}
 - name: backup-scratch
   emptyDir: {}

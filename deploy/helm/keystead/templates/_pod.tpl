@@ -221,6 +221,10 @@ spec:
           {{- range .hosts }}
           {{- if eq $.claim "state" }}
           - secret: {name: {{ . }}-first-files, optional: true}
+          {{- $host := . }}
+          {{- range untilStep 2 (int (add1 ($.root.Values.firstFilesSecrets | default 1))) 1 }}
+          - secret: {name: {{ $host }}-first-files-{{ . }}, optional: true}
+          {{- end }}
           {{- else }}
           - secret: {name: {{ . }}}
           {{- end }}

@@ -16,6 +16,11 @@
 {{- if gt $configMaps (int ($.Values.domainConfigMaps | default 10)) }}
 {{- fail (printf "the domain's documents fill %d ConfigMaps: add --set domainConfigMaps=%d" $configMaps $configMaps) }}
 {{- end }}
+{{- $firstFiles := (lookup "v1" "Secret" $.Release.Namespace "keystead-authentication-first-files").data | default dict }}
+{{- $secrets := get $firstFiles "keystead-authentication.pieces.json" | b64dec | default "[]" | fromJsonArray | len | add1 }}
+{{- if and $.Release.IsInstall (gt (int $secrets) (int ($.Values.firstFilesSecrets | default 1))) }}
+{{- fail (printf "the identity store fills %d Secrets: add --set firstFilesSecrets=%d" $secrets $secrets) }}
+{{- end }}
 {{- if and $.Values.archiver.enabled (not (or $.Values.archiver.destinations (hasKey . "audit.toml"))) }}
 {{- fail "the archiver has no destination: set archiver.destinations" }}
 {{- end }}

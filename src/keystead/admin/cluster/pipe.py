@@ -51,7 +51,10 @@ class Pipe:
         """Wait for a message of one of the types in a union."""
         try:
             length = int.from_bytes(self._source.read(_LENGTH_BYTES))
-            return msgspec.msgpack.decode(self._source.read(min(length, max_bytes)), type=kinds)
+            if length > max_bytes:
+                self.has_failed = True
+                raise PipeClosedError(f"the answer announces {length} bytes, but the limit is {max_bytes}")
+            return msgspec.msgpack.decode(self._source.read(length), type=kinds)
         except (OSError, ValueError, msgspec.DecodeError):
             self.has_failed = True
             raise PipeClosedError("no valid answer arrived") from None

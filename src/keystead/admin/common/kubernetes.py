@@ -22,8 +22,8 @@ IDENTITY_TLS_SECRET_NAME: Final = "keystead-identity-tls"  # noqa: S105 - not a 
 TLS_SERVER_SECRET_NAME: Final = "keystead-{service}-tls"  # noqa: S105 - not a secret
 ARCHIVER_SECRET_NAME: Final = "keystead-archiver"  # noqa: S105 - not a secret
 LINK_SERVICE_SECRET_SUFFIX: Final = "-link"  # noqa: S105 - not a secret
-_MAX_CONFIG_MAP_CHARACTERS: Final = 1_000_000
-"""Kubernetes limits an object to 1 MiB."""
+_MAX_OBJECT_CHARACTERS: Final = 1_000_000
+"""Kubernetes limits an object to 1 MiB. This is a multiple of four, so that Base64 can be split here."""
 _FILE_WITH_COUNT_OF_DOMAIN_DOCUMENTS: Final = "domain-size.json"
 """File with the number of domain documents and ConfigMaps, so that the chart and pods can check for missing ones."""
 _VOLUME_INITIALIZED_MARKER: Final = "filled"
@@ -76,12 +76,6 @@ def build_objects(
     items = [
         *build_config_maps(incoming, texts),
         *(
-            _build_secret_with_initial_files(host, _read_initial_files(incoming, service))
-            if service in {*settings.modules, *pods.AUTHENTICATION_SERVICES}
-            else _build_secret(host, _read_files_as_base64(incoming / service))
-            for service, host in hosts.items()
-        ),
-        *(
             _build_secret(
                 f"{host}{LINK_SERVICE_SECRET_SUFFIX}",
                 _read_files_as_base64((incoming / service_names.locate_key_of_other_host(host)).parent),
@@ -89,6 +83,11 @@ def build_objects(
             for host in hosts.values()
         ),
     ]
+    for service, host in hosts.items():
+        if service in {*settings.modules, *pods.AUTHENTICATION_SERVICES}:
+            items += _build_secrets_with_initial_files(host, _read_initial_files(incoming, service))
+        else:
+            items.append(_build_secret(host, _read_files_as_base64(incoming / service)))
     if settings.audit_archives:
         items.append(_build_secret(ARCHIVER_SECRET_NAME, _read_files_as_base64(archiver)))
     items += [build_tls_secret(name, certificate) for name, certificate in certificates.items()]
@@ -127,10 +126,20 @@ def build_secret_from_files(name: str, files: Mapping[str, bytes]) -> dict[str, 
     return _build_secret(name, {file: _encode_base64(content) for file, content in files.items()}, kind)
 
 
-def build_first_files(service: str, files: Mapping[str, bytes]) -> dict[str, Any]:
-    """Return the Secret that fills the volume of a service."""
+def build_first_files(service: str, files: Mapping[str, bytes]) -> list[dict[str, Any]]:
+    """Return the Secrets that fill the volume of a service."""
     encoded = {file: _encode_base64(content) for file, content in files.items()}
-    return _build_secret_with_initial_files(pods.format_host_name(service), encoded)
+    return _build_secrets_with_initial_files(pods.format_host_name(service), encoded)
+
+
+def list_mount_options(items: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return the options for Helm without which the pods would mount only some of these objects."""
+    names = "\n".join(item["metadata"]["name"] for item in items)
+    options = []
+    for value, stem in {"domainConfigMaps": DOMAIN_CONFIG_MAP_NAME, "firstFilesSecrets": INITIAL_FILES_LABEL}.items():
+        if numbers := re.findall(rf"{stem}-(\d+)", names):
+            options += ["--set", f"{value}={max(map(int, numbers))}"]
+    return options
 
 
 def renumber_modules(data: Path, modules: Sequence[str]) -> tuple[str, ...]:
@@ -183,7 +192,7 @@ def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
     for name, content in files.items():
         entry_size = len(content) + 2 * len(name)  # server-side apply repeats each name in managedFields
         size += entry_size
-        if size > _MAX_CONFIG_MAP_CHARACTERS:
+        if size > _MAX_OBJECT_CHARACTERS:
             parts.append({})
             size = entry_size
         parts[-1][name] = content
@@ -199,15 +208,28 @@ def _read_initial_files(incoming: Path, service: str) -> dict[str, str]:
     return files
 
 
-def _build_secret_with_initial_files(host: str, files: Mapping[str, str]) -> dict[str, Any]:
-    """Return the Secret with the initial files for a pod's volume.
+def _build_secrets_with_initial_files(host: str, files: Mapping[str, str]) -> list[dict[str, Any]]:
+    """Return the Secrets with the initial files for a pod's volume. Files that do not fit into the first are split.
 
-    All pods of a workload mount it, so each file name is prefixed with the name of the host that it is for.
+    All pods of a workload mount them, so each file name contains the name of the host that it is for.
     """
-    named = {f"{host}.{name}": content for name, content in files.items()}
-    secret = _build_secret(f"{host}-{INITIAL_FILES_LABEL}", named)
-    secret["metadata"]["labels"]["app.kubernetes.io/component"] = INITIAL_FILES_LABEL
-    return secret
+    whole = dict(files)
+    pieces: list[tuple[str, str]] = []
+    while sum(map(len, whole.values())) > _MAX_OBJECT_CHARACTERS:
+        largest = max(whole, key=lambda name: len(whole[name]))
+        content = whole.pop(largest)
+        starts = range(0, len(content), _MAX_OBJECT_CHARACTERS)
+        pieces += [(largest, content[start : start + _MAX_OBJECT_CHARACTERS]) for start in starts]
+    if pieces:
+        whole[pods.PIECE_INDEX_FILE] = _encode_base64(json.dumps([name for name, _ in pieces]).encode())
+    first_name = f"{host}-{INITIAL_FILES_LABEL}"
+    secrets = [_build_secret(first_name, {f"{host}.{name}": content for name, content in whole.items()})]
+    for number, (_, piece) in enumerate(pieces, start=2):
+        file = pods.PIECE_FILE.format(number=number, host=host)
+        secrets.append(_build_secret(f"{first_name}-{number}", {file: piece}))
+    for secret in secrets:
+        secret["metadata"]["labels"]["app.kubernetes.io/component"] = INITIAL_FILES_LABEL
+    return secrets
 
 
 def _build_secret(name: str, files: Mapping[str, str], kind: str = "Opaque") -> dict[str, Any]:

@@ -20,7 +20,7 @@ from keystead.core.key_text import (
     parse_openssh_public_key,
 )
 from keystead.core.text import find_lookalike, to_utf8
-from keystead.errors import ForbiddenError, FormatError, NotFoundError
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
 from keystead.host.small_files import read_small_file
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.openssh import OperatorPublicKey
@@ -229,6 +229,9 @@ def build_change_to_discard_damaged_data(
 
     Raises NotFoundError if one of the keys is not damaged.
     """
+    limit = change_request.MAX_KEYS_PER_DISCARD
+    if len(keys) > limit:
+        raise UsageError(f"{len(keys)} keys are too many for one request", f"name at most {limit}")
     damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damage_in_key_record, keys)}
     return change_request.DiscardDamagedKeys(tuple(damage_by_key[key] for key in sorted(damage_by_key)))
 

@@ -11,6 +11,7 @@ from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.fetch_report import list_issuer_key_download_failures
+from keystead.core.identities.size_quotas import MAX_STORE_BYTES_FOR_OPERATORS, STORE_WARNING_BYTES
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import service_names
@@ -148,10 +149,20 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> list[
     failures = list_issuer_key_download_failures(report.samples)
     return [
         *find_identity_key_warnings(report),
+        *_find_identity_size_warnings(report),
         *_find_identity_trail_warnings(report),
         *kmip_status.find_client_warnings(report, now),
         *kmip_status.find_permission_warnings(report),
         *[f"cannot fetch the keys of the issuer {url}: {cause}" for url, cause in failures.items()],
+    ]
+
+
+def _find_identity_size_warnings(report: MonitoringReport) -> list[str]:
+    return [
+        f"the identity store has {sample.value / 2**20:.1f} MiB, and nothing can be added beyond "
+        f"{MAX_STORE_BYTES_FOR_OPERATORS >> 20} MiB: remove users, roles or policies that are no longer needed"
+        for sample in report.samples
+        if sample.metric == metrics.IDENTITY_STORE_BYTES_METRIC.name and sample.value > STORE_WARNING_BYTES
     ]
 
 

@@ -64,7 +64,23 @@ def fill_state_volume(
         print_message(
             f"{host} starts with a new identity, and is ready once a quorum has admitted it", pods.ADMISSION_ADVICE
         )
+    piece_index = json.loads(files.pop(pods.PIECE_INDEX_FILE, b"[]"))
+    files |= _join_pieces(secrets, host, piece_index)
     write_files(volume, {**files, _FILLED_MARKER: b""})
+
+
+def _join_pieces(secrets: Path, host: str, piece_index: list[str]) -> dict[str, bytes]:
+    """Return the first files that are too large for one Secret; raises NotFoundError if a piece is not mounted."""
+    files = dict.fromkeys(piece_index, b"")
+    for number, name in enumerate(piece_index, start=2):
+        piece = secrets / pods.PIECE_FILE.format(number=number, host=host)
+        if not piece.exists():
+            raise NotFoundError(
+                f"the Secret {host}-first-files-{number} is not mounted",
+                f"apply all Secrets, and set firstFilesSecrets to at least {len(piece_index) + 1}",
+            )
+        files[name] += piece.read_bytes()
+    return files
 
 
 def _create_identity_files(volume: Path, service: str, domain: str) -> dict[str, bytes]:

@@ -23,6 +23,7 @@ MAX_OPERATORS_PER_HOST: Final = 8
 """Maximum number of operators in a request that adds a host. Below format level 4, the same maximum applies to a
 request that removes hosts, however many it removes.
 """
+MAX_KEYS_PER_DISCARD: Final = 256
 MAX_KEYS_PER_UNDELETION: Final = 256
 _YEAR_10000_MS: Final = 253_402_300_800_000
 """Later dates could not be shown to the operators who sign."""
@@ -152,7 +153,7 @@ class DamagedKey(msgspec.Struct, frozen=True, array_like=True):
 class DiscardDamagedKeys(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.DISCARD_DAMAGED)):
     """Remove damaged parts of customers' key records. Produces no token."""
 
-    keys: Annotated[tuple[DamagedKey, ...], Meta(min_length=1, max_length=256)]
+    keys: Annotated[tuple[DamagedKey, ...], Meta(min_length=1, max_length=MAX_KEYS_PER_DISCARD)]
     """Sorted by ARN."""
 
     def __post_init__(self) -> None:

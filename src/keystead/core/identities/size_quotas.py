@@ -1,4 +1,4 @@
-"""Size quotas for changes of the identity store through IAM.
+"""Size quotas of the identity store.
 
 Hosts send each other the whole store in one message. If it were too large for that, no later change would reach the
 other hosts, including the revocation of an access key.
@@ -20,6 +20,18 @@ MAX_STORE_BYTES: Final = 12 * 1024 * 1024
 """Limit for the whole store. It is below the maximum message size, which leaves room for changes that operators make
 with ``keystead principal``.
 """
+MAX_STORE_BYTES_FOR_OPERATORS: Final = 15 * 1024 * 1024
+"""The rest of a message is for the last addition, and for revocations."""
+STORE_WARNING_BYTES: Final = 13 * 1024 * 1024
+
+
+def is_addition_to_full_store(stored_bytes: int, before: IdentityStore, after: IdentityStore) -> bool:
+    """Whether a change must be refused, because hosts could soon no longer send each other the store."""
+    return stored_bytes > MAX_STORE_BYTES_FOR_OPERATORS and _measure_entries(after) > _measure_entries(before)
+
+
+def _measure_entries(stored: IdentityStore) -> int:
+    return len(msgspec.msgpack.encode((stored.identities, stored.policies)))
 
 
 def check_size_quota(

@@ -15,7 +15,13 @@ from keystead.core.operations.access.grant_tokens import is_grant_id
 from keystead.core.operations.access.grants import build_grant_entry, require_principal_arn
 from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.operations.lookup import AliasesPage, KeyLookup, KeysPage, LookupOfRequiredKeys, RetirableGrantsPage
-from keystead.core.operations.paging import decode_marker, encode_marker, get_page_size, paginate
+from keystead.core.operations.paging import (
+    count_records_that_fit,
+    decode_marker,
+    encode_marker,
+    get_page_size,
+    paginate,
+)
 from keystead.core.operations.references import parse_key_id_reference, require_alias
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
 from keystead.core.protocols.aws_json import shapes
@@ -61,7 +67,7 @@ def list_keys(
     context: OperationContext, request: shapes.ListKeysRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """List the IDs and ARNs of one page of keys, omitting only keys that were deleted or shredded."""
-    limit = get_page_size("ListKeys", request.limit)
+    limit = min(get_page_size("ListKeys", request.limit), count_records_that_fit(keys))
     listed = [key.metadata for key in keys]
     page_items = [metadata for metadata in listed[:limit] if not is_deleted_or_shredded(metadata, context.now)]
     entries = [shapes.KeyListEntry(key_id=metadata.key_id, key_arn=metadata.arn) for metadata in page_items]
@@ -84,7 +90,7 @@ def list_aliases(
         return OperationResult(
             shapes.ListAliasesResponse(aliases=entries, next_marker=marker, truncated=marker is not None)
         )
-    limit = get_page_size("ListAliases", request.limit)
+    limit = min(get_page_size("ListAliases", request.limit), count_records_that_fit(keys))
     names_and_keys = list(zip(context.names, keys, strict=True))
     entries = [
         _build_alias_entry(key.metadata, require_alias(key, name))
@@ -132,7 +138,8 @@ def list_retirable_grants(
     _require_same_account(context, _get_retiring_principal(request), name)
     name = context.claims.existing_principals.get(name, name)
     limit, after = get_page_size(_LIST_RETIRABLE_GRANTS, request.limit), _parse_key_and_grant_from_marker(request)
-    grants_by_key = _load_grants_until_throttled(context, keys[:MAX_KEYS_TO_SCAN_FOR_GRANTS])
+    key_count = min(MAX_KEYS_TO_SCAN_FOR_GRANTS, count_records_that_fit(keys))
+    grants_by_key = _load_grants_until_throttled(context, keys[:key_count])
     found = [
         (metadata, grant)
         for metadata, grants in grants_by_key

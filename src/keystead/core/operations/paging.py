@@ -7,9 +7,11 @@ an offset, so that pages neither skip nor repeat entries while other entries are
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Iterable, Mapping
+from itertools import accumulate
 from types import MappingProxyType
 from typing import Final, NamedTuple, TypeVar
 
+from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.operations.preconditions import require_in_range
 from keystead.core.protocols.aws_json.extension import LIST_KEY_MATERIALS_OPERATION, SEARCH_KEYS_OPERATION
 from keystead.errors import ServiceError
@@ -22,6 +24,10 @@ _MARKER_FORMAT_WITHOUT_CHECKSUM: Final = "1"
 _MARKER_FORMAT_WITH_CHECKSUM: Final = "2"
 """For markers with a checksum, in lists that belong to one key. Release 0.1.0 used offsets in these lists."""
 _CHECKSUM_BYTES: Final = 6
+MAX_RECORD_BYTES_PER_PAGE: Final = 6 * 1024 * 1024
+"""Such a page and one more record fit into a frame. Front ends and modules must agree on this number."""
+MIN_FORMAT_LEVEL_FOR_SHORT_PAGES: Final = 8
+"""A module of an earlier version would report a shortened page as the last one."""
 
 
 class PageSize(NamedTuple):
@@ -45,6 +51,17 @@ PAGE_SIZES: Final[Mapping[str, PageSize]] = MappingProxyType(
         "ListResourceTags": PageSize(50, 50),
     }
 )
+
+
+def count_records_that_fit(records: Iterable[KeyRecord | VerifiedKeyRecord]) -> int:
+    """Return how many of these records fit on a page. A front end sends one more, to show that a page follows."""
+    totals = accumulate(map(_measure_record, records))
+    return max(1, sum(total <= MAX_RECORD_BYTES_PER_PAGE for total in totals))
+
+
+def _measure_record(record: KeyRecord | VerifiedKeyRecord) -> int:
+    metadata = record.head if isinstance(record, KeyRecord) else record.sealed
+    return len(metadata) + sum(map(len, record.attachments.values()))
 
 
 def get_page_size(operation: str, limit: int | None) -> int:

@@ -36,6 +36,9 @@ COMMAND_DATA_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "data"
 PROBE_PORT: Final = 7602
 CONTACTS_DIRECTORY: Final = production.DOMAIN_DIRECTORY / "contacts"
 """Where the coordinator's link records which pods have run, and so have used their first files."""
+PIECE_INDEX_FILE: Final = "pieces.json"
+"""A first file that names, for each further Secret of its pod, the large file of which that Secret has a piece."""
+PIECE_FILE: Final = "piece-{number}.{host}"
 ARCHIVER_KEY_FILE: Final = Path("/etc/keystead-archiver") / service_names.OPERATOR_KEY_FILE
 ADMISSION_ADVICE: Final = "see docs/how-to/kubernetes-operations.md#admit-pods"
 _CLIENT_FACING_FIELDS: Final = MappingProxyType(

@@ -78,7 +78,6 @@ WRITE_TIMEOUT_SECONDS: Final = 2.0
 """How long a writer waits for the writer of another process."""
 MAX_WRITES_PER_TRANSACTION: Final = 256
 """Writes that share a transaction also share one disk sync."""
-_MAX_VALUE_BYTES: Final = 4 * 1024 * 1024
 MAX_WAL_BYTES: Final = 4 * 1024 * 1024
 """Size in bytes above which the write-ahead log is copied into the database.
 
@@ -451,7 +450,6 @@ def _connect(path: Path, mode: str, timeout: float) -> Connection:
     try:
         # isolation_level=None turns off the implicit transactions of sqlite3; the code sends BEGIN and COMMIT itself.
         connection = sqlite3.connect(uri, uri=True, timeout=timeout, isolation_level=None, check_same_thread=False)
-        connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, _MAX_VALUE_BYTES)
         connection.execute("PRAGMA foreign_keys = ON")
         connection.execute("PRAGMA trusted_schema = OFF")
     except sqlite3.Error as error:

@@ -12,6 +12,7 @@ from keystead.core.identities.kmip_permissions import may_get_objects
 from keystead.core.identities.principals import AccessKey, Identities, Identity, add_access_key, put_identity
 from keystead.core.identities.revocations import add_revocation, revoke_old_sessions_on_reactivation
 from keystead.core.identities.session import StsSession
+from keystead.core.identities.size_quotas import is_addition_to_full_store
 from keystead.core.identities.store import (
     IdentityStore,
     SealingKeyPurpose,
@@ -20,7 +21,7 @@ from keystead.core.identities.store import (
 )
 from keystead.core.identities.store_index import IdentityStoreIndex
 from keystead.core.ports import Disk, Randomness
-from keystead.errors import FormatError, SealError
+from keystead.errors import ForbiddenError, FormatError, SealError
 from keystead.identifiers import AccountId, root_arn
 from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.secret import Secret
@@ -199,6 +200,12 @@ class CredentialStore(CredentialReader):
 
     def save_new_version(self, stored: IdentityStore) -> None:
         """Write a new version of the store durably. The caller must hold the directory's lock."""
+        size = len(self.file.ciphertext or b"")
+        if is_addition_to_full_store(size, self.current, stored):
+            raise ForbiddenError(
+                f"nothing was changed, because the identity store is full with {size} bytes",
+                "remove users, roles or policies that are no longer needed",
+            )
         self._store_file.save_new_version(stored)
         self._load_if_changed()
 

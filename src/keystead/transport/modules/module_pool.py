@@ -656,7 +656,8 @@ def _fail_overdue_items(batch: Sequence[PendingWorkItem], sweeps: int) -> None:
 
 def _make_too_large_error() -> ServiceError:
     return ServiceError(
-        "LimitExceededException", "The keys in this request have too many grants to be processed in one request."
+        "LimitExceededException",
+        "The keys in this request are too large together. Name fewer keys, or lower the Limit.",
     )
 
 

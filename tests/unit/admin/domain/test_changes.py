@@ -23,7 +23,7 @@ from keystead.core.domain.state import (
     RootSlotKind,
     SealingKeyStatus,
 )
-from keystead.errors import ForbiddenError, FormatError
+from keystead.errors import ForbiddenError, FormatError, UsageError
 from tests.simulators.modules import ModuleDomain
 from tests.simulators.parties import make_domain_member
 
@@ -188,3 +188,8 @@ def test_damaged_keys_are_named_once_and_in_order(domain: ModuleDomain) -> None:
     """The order on the command line does not matter."""
     found = build_change_to_discard_damaged_data(DomainPeers(domain), ["2", "1", "2"])
     assert [one.key_id[-1] for one in found.keys] == ["1", "2"]
+
+
+def test_no_discard_request_is_written_that_has_too_many_keys_to_be_read() -> None:
+    with pytest.raises(UsageError, match="at most 256"):
+        build_change_to_discard_damaged_data(LocalServicesClient(Path()), list(map(str, range(257))))

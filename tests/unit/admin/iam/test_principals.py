@@ -8,6 +8,7 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from keystead.core.identities import size_quotas
 from keystead.core.identities.session import format_iso_time
 from keystead.host import endpoint
 from keystead.host.data_directory import DataDirectory, Installation
@@ -272,3 +273,15 @@ def test_a_session_cannot_last_longer_than_its_limit(shell, capsys):
     status = shell.run_for_exit_status("session", f"arn:aws:iam::{ACCOUNT}:root", "--duration", "40000")
     assert status == ExitStatus.USAGE
     assert "out of range" in capsys.readouterr().err
+
+
+def test_a_full_identity_store_refuses_additions_but_no_revocation(shell: Shell, monkeypatch) -> None:
+    shell.run_for_json("put", "user/ada")
+    key = shell.run_for_json("key", "user/ada")["AccessKeyId"]
+    monkeypatch.setattr(size_quotas, "MAX_STORE_BYTES_FOR_OPERATORS", 1)
+    before = shell.run_for_json("list")
+    assert shell.run_for_exit_status("put", "user/ben") == ExitStatus.REFUSED
+    assert shell.run_for_json("list") == before
+    shell.run_for_json("end-sessions", "user/ada")
+    shell.run_for_json("revoke", key)
+    shell.run_for_json("remove", "user/ada")

@@ -68,6 +68,7 @@ DECAYED = {
     "identity service has ended": with_report("identity", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
     "KMIP service has expired": with_report("kmip", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
     "may not notice lost changes": with_report("coordinator", metrics.JOURNAL_COPY_FAILING_METRIC.sample(1)),
+    "identity store has 14.0 MiB": with_report("authentication", metrics.IDENTITY_STORE_BYTES_METRIC.sample(14 << 20)),
     "newest events": with_report("events", metrics.EVENT_INDEX_LAG_METRIC.sample(601)),
     "refused an altered": with_report("coordinator", metrics.TAMPER_ALARM_AGE_METRIC.sample(599, "module-1")),
     "full backups are failing": with_report("coordinator", metrics.FULL_BACKUP_FAILING_METRIC.sample(1)),

@@ -1,9 +1,11 @@
 """The first container of a pod."""
 
+from base64 import b64decode
 from pathlib import Path
 
 import pytest
 
+from keystead.admin.common.kubernetes import build_first_files, list_mount_options
 from keystead.backup.full.create import _list_files
 from keystead.bootstrap.pod.prepare import decode_values, prepare_pod
 from keystead.bootstrap.pod.volumes import read_files
@@ -122,3 +124,15 @@ def test_the_fetcher_gets_the_hosts_authorities_and_tokens_of_the_chart(tmp_path
 def test_values_of_another_version_are_rejected():
     with pytest.raises(UsageError, match="chart and image of one version"):
         decode_values('{"future": 1}')
+
+
+def test_large_first_files_arrive_whole_or_not_at_all(tmp_path):
+    files = {"small": b"s", "medium": b"m" * 600_000, "other": b"o" * 700_000, "large": bytes(range(251)) * 8_000}
+    secrets = build_first_files("module-1", files)
+    assert list_mount_options(secrets) == ["--set", f"firstFilesSecrets={len(secrets)}"]
+    assert max(len(str(secret)) for secret in secrets) < 1024 * 1024
+    mounted = {f"state/{name}": b64decode(text) for secret in secrets for name, text in secret["data"].items()}
+    with pytest.raises(NotFoundError, match=f"firstFilesSecrets to at least {len(secrets)}"):
+        start(tmp_path, "module-1", dict(list(mounted.items())[:-1]))
+    assert not read_files(tmp_path / "volumes/state")
+    assert start(tmp_path, "module-1", mounted) == files | {"filled": b""}

@@ -77,7 +77,7 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
             *_build_secrets(stored, password),
             *_build_first_files(data, modules),
         ]
-        commands = list(_list_next_commands(destination, data, modules))
+        commands = list(_list_next_commands(destination, data, modules, kubernetes.list_mount_options(items)))
         _fill_database(data, destination.database)  # last, because it is the only change
     namespace = destination.cluster.namespace
     for item in items:
@@ -99,7 +99,9 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
     return terminal.ExitStatus.DONE
 
 
-def _list_next_commands(destination: Destination, data: Path, modules: tuple[str, ...]) -> Iterator[str]:
+def _list_next_commands(
+    destination: Destination, data: Path, modules: tuple[str, ...], mount_options: list[str]
+) -> Iterator[str]:
     """Yield the rest of the restore. ``status`` says when the first files can be deleted."""
     cluster, settings = destination.cluster, destination.s3_settings or Path("s3.toml")
     files = ["--from-file", f"s3.toml={settings}"]
@@ -108,7 +110,7 @@ def _list_next_commands(destination: Destination, data: Path, modules: tuple[str
             files += ["--from-file", s3.ca_bundle]
     yield cluster.format_command("create", "secret", "generic", "keystead-bucket", *files)
     options = shlex.join("--kube-context" if word == "--context" else word for word in cluster.options)
-    values = f"--values values.yaml --set modules.count={len(modules)}"
+    values = shlex.join(["--values", "values.yaml", "--set", f"modules.count={len(modules)}", *mount_options])
     install = f"helm install keystead deploy/helm/keystead {options} {values}"
     if all(read_files(data / module) for module in modules):
         yield f"{install} --wait --timeout 10m"
@@ -173,7 +175,7 @@ def _build_first_files(data: Path, modules: tuple[str, ...]) -> Iterator[dict[st
         files = read_files(data / pods.get_canonical_service_name(service))
         files |= {path.name: path.read_bytes() for path in data.glob(f"{service}/{service_names.OPERATOR_KEY_FILE}*")}
         if files:
-            yield kubernetes.build_first_files(service, files)
+            yield from kubernetes.build_first_files(service, files)
         else:
             terminal.print_message(f"the backup lacks {service}, whose pod is ready only after an admission")
 
