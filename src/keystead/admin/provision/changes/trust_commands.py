@@ -98,7 +98,9 @@ def run_step(step: Step, targets: Targets, names: Sequence[str] = (), *, confirm
 
 def add_certificates(root: Path, source: str, *, is_for_kmip: bool, as_json: bool) -> int:
     """Add the certificates of a file to this host's trust files; raises OperatorError."""
-    content = sys.stdin.buffer.read(MAX_FILE_BYTES) if source == "-" else read_file(Path(source))
+    content = sys.stdin.buffer.read(MAX_FILE_BYTES + 1) if source == "-" else read_file(Path(source))
+    if len(content) > MAX_FILE_BYTES:
+        raise ForbiddenError(f"the input is larger than {MAX_FILE_BYTES >> 20} MiB", "add fewer certificates at a time")
     added = merge_certificates(normalize_key(content, "CERTIFICATE"))
     if not added:
         raise ForbiddenError(f"{describe_source(source)} has no certificate", "name a file in PEM or DER format")

@@ -1,5 +1,6 @@
 """Certificates are replaced and inherited without a moment in which clients fail."""
 
+import io
 import re
 import shlex
 
@@ -8,9 +9,12 @@ from cryptography import x509
 
 from keystead.admin.kmip.server import describe_server
 from keystead.admin.provision.changes.host_trust import inherit_certificates
+from keystead.admin.provision.changes.trust_commands import add_certificates
 from keystead.backup.state.continuous_files import BackupPolicy, read_policy, write_policy
 from keystead.cli.app import run_cli
+from keystead.errors import ForbiddenError
 from keystead.host.certificate_store import read_certificates, read_chains, read_trust
+from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.terminal import ExitStatus
 from tests.unit.admin.provision.changes.tls_hosts import ALL, TlsHost
 
@@ -81,3 +85,9 @@ def test_new_certificates_are_backed_up(tmp_path, command):
     (host.state / "coordinator").mkdir(exist_ok=True)
     write_policy(host.state, BackupPolicy("", ()))
     assert read_policy(host.run(f"host {command}").state).order
+
+
+def test_certificates_from_standard_input_are_not_cut_off(tmp_path, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(bytes(MAX_FILE_BYTES + 1))))
+    with pytest.raises(ForbiddenError, match="larger than 4 MiB"):
+        add_certificates(tmp_path, "-", is_for_kmip=False, as_json=False)
