@@ -159,6 +159,8 @@ def test_a_value_that_the_database_rejects_does_not_affect_other_writes(database
         writer = SqlKeyWriter(keys)
         try:
             await SqlWriteFenceForDomainKeys(keys).allow_writes(DOMAIN_KEY, 1)
+            # SQLite's own limit would take a value of a gigabyte.
+            await keys.writer_thread.submit(lambda connection: connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, 2**20))
             results = await asyncio.gather(
                 writer.apply(make_new_key_change(head=bytes(8 * 1024 * 1024))),
                 writer.apply(make_new_key_change()),
