@@ -75,4 +75,5 @@ def _suggest_quorum(key: str) -> str:
     if ALIAS_PREFIX not in expand_key_name(key):
         return f"{advice}: {format_command('domain', 'request', 'undelete-keys', key)}"
     listing = format_command("audit", "show", "--operation", "ScheduleKeyDeletion")
-    return f"{advice}: {format_command('domain', 'request', 'undelete-keys', 'KEY_ID')}; to find the ID: {listing}"
+    request = format_command("domain", "request", "undelete-keys", "KEY_ID")
+    return f"{advice}: {request}; to find the ID of a deleted key: {listing}"

@@ -78,7 +78,10 @@ def install_approved_request(
         elif isinstance(change, change_request.UndeleteKeys):
             asyncio.run(coordinator_client.undelete_keys(network, coordinator, encoded))
             report = {"undeleted": [deleted.key for deleted in change.keys]}
-            line = "the keys are undeleted; their owners must enable them, and create their aliases and grants again"
+            line = (
+                "the keys are undeleted; their owners must enable them by ID, and create their aliases and grants "
+                "again. A shredding rule for unused keys stays in force"
+            )
         elif isinstance(change, change_request.AbandonPendingDomainToken):
             version = asyncio.run(coordinator_client.abandon_pending_domain_token(network, coordinator, encoded))
             report = {"given_up": version}
