@@ -34,7 +34,10 @@ class _FollowingOperator(DomainOperator):
 
 def measure(options: Options) -> list[Figure]:
     """Return the processor time of each command and of the services, and its ratio to a new installation."""
-    with TemporaryDirectory(prefix="keystead-") as name, running_keystead(Path(name, "data")) as service:
+    with (
+        TemporaryDirectory(prefix="keystead-") as name,
+        running_keystead(Path(name, "data"), "--no-bounded-history") as service,
+    ):
         young = measure_costs(service, options.seconds)
         rotate_repeatedly(service, ROTATIONS)
         old = measure_costs(service, options.seconds)

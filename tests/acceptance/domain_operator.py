@@ -94,7 +94,7 @@ class DomainOperator:
 
     def set_min_retirement_time(self, milliseconds: int) -> None:
         """Set how long a domain key must be retired before it can be dropped."""
-        self.change(ReplaceDomainSettings(DomainSettings(milliseconds)))
+        self.change(ReplaceDomainSettings(DomainSettings(milliseconds, self.state.parameters.has_bounded_history)))
 
     def drop(self, domain_key: bytes) -> None:
         """Drop a retired domain key, with an offer of every member."""

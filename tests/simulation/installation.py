@@ -124,6 +124,10 @@ class PoweredDisk:
         with self._kill_on_power_cut():
             self._disk.write(name, content)
 
+    def list_names(self) -> list[str]:
+        """Return the names of all files."""
+        return self._disk.list_names()
+
     def remove(self, name: str) -> None:
         """Remove the file, or die."""
         with self._kill_on_power_cut():

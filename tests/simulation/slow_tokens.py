@@ -70,10 +70,10 @@ class SlowTokenRepository(TokenRepository):
         await self._pause()
         return await self._repository.list_abandoned_domain_tokens()
 
-    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
+    async def list_accepted_domain_tokens(self, after_version: int = 0) -> list[AcceptedDomainToken]:
         """Return the accepted tokens."""
         await self._pause()
-        return await self._repository.list_accepted_domain_tokens()
+        return await self._repository.list_accepted_domain_tokens(after_version)
 
     async def _pause(self) -> None:
         await asyncio.sleep(self._latency())

@@ -96,9 +96,9 @@ class KillableRepositories(TokenRepository, WriteFenceForDomainKeys):
         """Refuse records under a domain key."""
         await self._run_step("fence", lambda: self._world.keys.block_writes(domain_key))
 
-    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
+    async def list_accepted_domain_tokens(self, after_version: int = 0) -> list[AcceptedDomainToken]:
         """Return the accepted tokens."""
-        return await self._tokens.list_accepted_domain_tokens()
+        return await self._tokens.list_accepted_domain_tokens(after_version)
 
     async def _run_step(self, name: str, change: Callable[[], Awaitable[None]]) -> None:
         world = self._world

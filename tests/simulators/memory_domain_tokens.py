@@ -36,6 +36,7 @@ class MemoryTokenRepository(TokenRepository):
                 stage=TokenInstallationStage.ACCEPTED,
                 promises={},
                 installed={},
+                version=submission.position.version,
             )
         self.submissions[token_hash] = submission
 
@@ -75,9 +76,20 @@ class MemoryTokenRepository(TokenRepository):
         """Return the abandoned tokens."""
         return self._sort_by_version(self._abandoned_tokens)
 
-    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
+    async def list_accepted_domain_tokens(self, after_version: int = 0) -> list[AcceptedDomainToken]:
         """Return the accepted tokens by version."""
-        return self._sort_by_version(self._accepted)
+        return [token for token in self._sort_by_version(self._accepted) if token.version > after_version]
+
+    async def list_versions(self) -> list[int]:
+        """Return the versions of all stored tokens."""
+        return sorted({submission.position.version for submission in self.submissions.values()})
+
+    async def delete_version(self, version: int) -> None:
+        """Delete all tokens of a version."""
+        for token_hash, submission in list(self.submissions.items()):
+            if submission.position.version == version:
+                for stored in (self.submissions, self._accepted, self._abandoned_tokens):
+                    stored.pop(token_hash, None)
 
     def _sort_by_version(self, stored: dict[bytes, AcceptedDomainToken]) -> list[AcceptedDomainToken]:
         return [

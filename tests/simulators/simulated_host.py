@@ -106,6 +106,14 @@ class MemoryDisk:
         """Overwrite the file and remove it."""
         self._change(lambda: self._overwrite(name), lambda: self._files.pop(name, None))
 
+    def unlink(self, name: str) -> None:
+        """Remove the file without overwriting it."""
+        self._change(lambda: self._files.pop(name, None))
+
+    def list_names(self) -> list[str]:
+        """Return the names of all files."""
+        return list(self._files)
+
     def lock(self, *, wait: bool = False) -> None:
         """Do nothing: no other process uses this disk."""
 

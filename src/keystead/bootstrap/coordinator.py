@@ -27,6 +27,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, Refusal, RepositoryBusy, RepositoryUnavailable
 from keystead.host.config.other_hosts import load_config_with_peer_addresses
 from keystead.host.config.schema import CoordinatorConfiguration
+from keystead.host.data_directory import PRUNED_TOKENS_DIRECTORY
 from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.volume_monitor import VolumeMonitor
@@ -64,6 +65,7 @@ from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapp
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
 from keystead.services.coordinator.installation import installer, ledger, rebuilding
 from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
+from keystead.services.coordinator.installation.pruning import HistoryPruner
 from keystead.services.coordinator.journal_keeper import JournalManager
 from keystead.services.coordinator.key_holds import KeyHolds
 from keystead.services.coordinator.key_rollback import (
@@ -376,6 +378,13 @@ class _LeaderComponents:
             clock,
             log.warning,
         )
+        archive = HostDisk(Path(configuration.operator_key).parent / PRUNED_TOKENS_DIRECTORY)
+        self._pruner = HistoryPruner(
+            coordinator,
+            domain_tokens.SqlTokenRepository(database),
+            HostDisk(Path(configuration.domain_directory), public=True),
+            domain_directory.DomainTokenFiles(archive),
+        )
         self.sweeper = key_maintenance.KeySweeper(reader, writer, clients, log.info)
         self.sweeper.get_newest_level = self._levels.get_newest_format_readable_by_module
         self._forwarded_changes = forwarded_changes.ForwardedChangeWriter(
@@ -402,6 +411,7 @@ class _LeaderComponents:
                 self.monitoring.run(),
                 self.sweeper.run(),
                 self._levels.run(),
+                self._pruner.run(self._log.warning),
                 reload_modules,
                 self._forwarded_changes.run(),
             ),

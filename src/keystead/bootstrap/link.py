@@ -26,7 +26,7 @@ from keystead.host.config.schema import LinkConfiguration
 from keystead.host.config.toml_io import dump, load
 from keystead.host.listener import bind_listener
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
@@ -64,7 +64,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
     trust = PeerHostAuthenticator(key, domain.state)
     disk = HostDisk(Path(configuration.domain_directory), public=True, writer="link")
     hosts = PeerHostList(config, Path(configuration.domain_directory), disk, trust)
-    documents = DomainVersionSynchronizer(domain, DomainTokenFiles(disk), trust.set_domain_state, log, hosts.known)
+    documents = DomainVersionSynchronizer(domain, disk, trust.set_domain_state, log, hosts.known)
     peers = PeerRegistry(trust, documents, partial(_bind_proxy_socket, configuration), randomness, log)
     listener = bind_listener(configuration.host, configuration.port, "choose another host or port in the configuration")
     readiness = ReadinessTracker(clock)

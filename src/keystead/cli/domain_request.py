@@ -241,17 +241,27 @@ def change_rules(
 
 
 @app.command("change-parameters")
-def set_minimum_retirement_period(
+def change_settings(
     context: typer.Context,
-    retirement: Annotated[str, typer.Option(help="Minimum time between retiring and dropping a domain key.")],
+    *,
+    retirement: Annotated[
+        str | None, typer.Option(help="Minimum time between retiring and dropping a domain key.")
+    ] = None,
+    bounded_history: Annotated[
+        bool, typer.Option("--bounded-history", help="Prune the tokens of future rotations. This cannot be undone.")
+    ] = False,
 ) -> None:
-    """Set the minimum time between retiring a domain key and destroying it."""
-    from keystead.core.domain.change_request import ReplaceDomainSettings
-    from keystead.core.domain.state import DomainSettings
+    """Set how long a domain key is retired before its drop, or bound the domain's history. Other settings stay."""
+    from keystead.admin.domain.changes import build_change_to_replace_settings
+    from keystead.errors import UsageError
     from keystead.output.formatting import parse_duration
 
-    change = ReplaceDomainSettings(DomainSettings(retirement_ms=parse_duration(retirement)))
-    _request_change(context, lambda *_: change)
+    if retirement is None and not bounded_history:
+        raise UsageError("no setting to change was given", "add --retirement or --bounded-history")
+    retirement_ms = None if retirement is None else parse_duration(retirement)
+    _request_change(
+        context, lambda state, _: build_change_to_replace_settings(state, retirement_ms, bounds_history=bounded_history)
+    )
 
 
 @app.command("set-attributes")

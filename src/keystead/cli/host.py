@@ -34,6 +34,14 @@ LayoutOption = Annotated[
 StrictOption = Annotated[
     bool, typer.Option(help="Whether modules refuse to start on a host that cannot protect their memory.")
 ]
+BoundedHistoryOption = Annotated[
+    bool | None,
+    typer.Option(
+        "--bounded-history/--no-bounded-history",
+        help="Whether a new installation prunes the tokens of old rotations. Upgrade partner regions first.",
+        show_default="bounded",
+    ),
+]
 ListenAddressOption = Annotated[
     str, typer.Option("--host", help="The address to listen on. Any address but loopback requires TLS.")
 ]
@@ -330,6 +338,7 @@ def up(  # noqa: PLR0913, options of a command
     port: Annotated[
         int, typer.Option(min=0, max=65535, help="The port to listen on; 0 picks a free port.")
     ] = DEFAULT_PORT,
+    bounded_history: BoundedHistoryOption = None,
     dev: Annotated[
         bool,
         typer.Option(
@@ -468,6 +477,7 @@ def up(  # noqa: PLR0913, options of a command
         derives_identity_port=dev and identity_port is None,
         is_identity_optional=not identity,
         allows_domain_view=dev,
+        has_bounded_history=bounded_history,
         identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=kmip),
@@ -501,6 +511,7 @@ def init(  # noqa: PLR0913, options of a command
             help="After a restore: use the original's backup target, audit archive and object store without asking.",
         ),
     ] = False,
+    bounded_history: BoundedHistoryOption = None,
     quorum: Annotated[
         int | None,
         typer.Option(
@@ -612,6 +623,7 @@ def init(  # noqa: PLR0913, options of a command
         identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=kmip),
+        has_bounded_history=bounded_history is not False,
         quorum=quorum or len(operator_key or ()) // 2 + 1,
         recovery_keys=tuple(file.absolute() for file in recovery_key or ()),
         takes_over=take_over,

@@ -28,6 +28,8 @@ class DurableWriteKind(StrEnum):
     """The coordinator stores a module's statement that it will not install an abandoned token."""
     BURIAL = "burial"
     """The coordinator marks a token as abandoned."""
+    PRUNING = "pruning"
+    """The coordinator deletes a pruned token from the database."""
     STAGE = "stage"
     """The coordinator stores the stage of an installation."""
     ADMISSION = "admission"

@@ -54,6 +54,20 @@ class Disk(Protocol):
         """Overwrite and remove the file durably, if it exists."""
 
 
+class ListableDisk(Disk, Protocol):
+    """Small durable files whose names a reader does not know in advance."""
+
+    def list_names(self) -> list[str]:
+        """Return the names of all files, in any order."""
+
+
+class SharedDisk(ListableDisk, Protocol):
+    """Public files that other processes read at any time."""
+
+    def unlink(self, name: str) -> None:
+        """Remove the file durably if it exists, without overwriting it."""
+
+
 class LogDiskUsage(NamedTuple):
     """The oldest file of an append-only log, and disk space in bytes."""
 

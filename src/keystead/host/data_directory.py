@@ -32,6 +32,8 @@ DEFAULT_REGION: Final = "us-east-1"
 RUN_DIRECTORY: Final = Path("run")
 LOG_DIRECTORY: Final = Path("logs")
 DOMAIN_DIRECTORY: Final = Path("domain")
+PRUNED_TOKENS_DIRECTORY: Final = "pruned-tokens"
+"""In the coordinator's directory. Nothing reads it, and backups leave it out."""
 RECOVERY_COPY_DIRECTORY: Final = Path("before-recovery")
 """Holds the copies of the database that ``keystead repository recover`` saves."""
 GROWTH_DIRECTORY: Final = Path("run/growing")

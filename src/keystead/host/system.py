@@ -130,9 +130,17 @@ class HostDisk:
         with suppress(FileNotFoundError), path.open("r+b", buffering=0) as file:
             file.write(bytes(path.stat().st_size))
             os.fsync(file.fileno())
+        self.unlink(name)
+
+    def unlink(self, name: str) -> None:
+        """Remove a file durably if it exists. A process that has opened it still reads its content."""
         with mark_durable_write(DurableWriteKind.FILE_REMOVAL):
-            path.unlink(missing_ok=True)
+            (self._directory / name).unlink(missing_ok=True)
             fsync_directory(self._directory)
+
+    def list_names(self) -> list[str]:
+        """Return the names of all files, in any order."""
+        return os.listdir(self._directory)  # noqa: PTH208 - services poll, and paths would take ten times as long
 
 
 class HostLog:

@@ -298,3 +298,44 @@ def test_erasures_of_a_second_region_need_no_data_option(tmp_path):
         assert "unrecoverable" not in host.messages
         assert not host.operator.state.dropped
         assert "backups from before the drop" in host.run(f"shred verify receipts/eu-west-1/{replicable}.receipt")
+
+
+def test_a_switched_installation_prunes_its_history_and_keeps_its_receipts(tmp_path):
+    with running_host(tmp_path, "--no-bounded-history") as host:
+        host.set_up_backups()
+        host.run("shred finish --yes")
+        host.run("upgrade finish")
+        host.follow_advice()
+        (request,) = tmp_path.rglob("*-change-parameters.request")
+        assert "first upgrade partner regions" in " ".join(host.run(f"operator show {request}").split())
+        host.change("change-parameters --bounded-history")
+        assert host.operator.state.parameters.retirement_ms == 0
+        for number in range(3):
+            host.wait_for_sessions()
+            host.run(f"key create tenant-{number}")
+            host.shred(f"tenant-{number}")
+            host.run("shred finish --yes")
+        host.change("change-parameters --retirement 1h")
+        assert "the history is bounded" in host.run("domain show")
+
+        wait_until(lambda: "7 to 11" in host.run("domain history"))
+        verdicts = [json.loads(host.run(f"shred verify {file} --json")) for file in tmp_path.glob("receipts/*")]
+        assert [verdict["status"] for verdict in verdicts] == ["SHRED_COMPLETE"] * 4
+        host.run("backup now")
+        host.run("backup drill --recovery-key recovery.key")
+    for source in ("domain", "coordinator/pruned-tokens"):
+        shutil.copytree(host.service.data / source, tmp_path / "complete", dirs_exist_ok=True)
+    history = host.run(f"domain history --json --domain-directory complete --domain {verdicts[0]['domain']}")
+    assert [entry["version"] for entry in json.loads(history)] == list(range(1, 17))
+    host.run("restore --from target --recovery-key recovery.key --data restored")
+    assert not (tmp_path / "restored/coordinator/pruned-tokens").exists()
+
+
+@pytest.mark.parametrize(("options", "is_bounded"), [((), True), (("--no-bounded-history",), False)])
+def test_an_added_region_inherits_the_kind_of_history(tmp_path, options, is_bounded):
+    data = tmp_path / "data"
+    for arguments in (options, ("--region", "us-east-1", "--region", "eu-west-1")):
+        with running_keystead(data, *arguments) as service:
+            service.stop()
+    for region in (data, data / "regions/eu-west-1"):
+        assert read_domain(DomainDocumentLocation(data=region)).state.parameters.has_bounded_history is is_bounded

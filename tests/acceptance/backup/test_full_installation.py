@@ -26,6 +26,8 @@ from tests.forking.programs import get_keystead_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 MODULES, ROTATIONS = (6, 100) if SOAK_MULTIPLIER else (2, 12)
+HISTORY_OPTION = "--no-bounded-history" if SOAK_MULTIPLIER else "--bounded-history"
+"""The soak has the largest history, and the short version one with gaps."""
 MAX_KUBERNETES_OBJECT_BYTES = 1024 * 1024
 
 
@@ -41,7 +43,7 @@ def test_a_full_installation_is_backed_up_drilled_restored_joined_and_rotated(si
     target.mkdir()
     init = ("init", "--operator-key", site.key, "--name", "a", "--database")
     lost = site.create_host("lost")
-    user = lost.provision(*init, create_database(), "--modules", str(MODULES))
+    user = lost.provision(*init, create_database(), "--modules", str(MODULES), HISTORY_OPTION)
     StoppedDomain(lost.state, site.key).rotate(ROTATIONS)
     user |= quotas.fill_identity_store(lost.state)
     start_without_delays(lost)

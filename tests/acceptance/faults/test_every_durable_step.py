@@ -55,7 +55,7 @@ TIMEOUT_SECONDS: Final = 300.0
 COORDINATOR_STEPS: Final = frozenset(
     {
         DurableWriteKind.DECISION, DurableWriteKind.PROMISE, DurableWriteKind.INSTALLATION,
-        DurableWriteKind.ABANDONMENT,
+        DurableWriteKind.ABANDONMENT, DurableWriteKind.PRUNING,
         DurableWriteKind.RELEASE, DurableWriteKind.BURIAL, DurableWriteKind.STAGE,
         DurableWriteKind.ADMISSION, DurableWriteKind.FENCE, DurableWriteKind.ROTATION, DurableWriteKind.ROTATION_CHANGE,
         DurableWriteKind.RESEALING, DurableWriteKind.JOURNAL,

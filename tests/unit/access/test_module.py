@@ -15,6 +15,7 @@ from keystead.identifiers import key_arn
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
 from keystead.services.security_module import server
+from tests.simulators.bounded_domain import BoundedDomain
 from tests.simulators.deleted_keys import make_overdue_key
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain, ModuleHost
 from tests.simulators.regions import FAR, NEAR, Regions
@@ -103,6 +104,20 @@ def prepare_installation(domain):
         (messages.Ingest(token, (own,)), errors.PromiseMissing),
     ]
     return domain.hosts[0], messages.Ingest(token, (own, other)), refused
+
+
+def prepare_skipping(_):
+    domain = BoundedDomain()
+    host = domain.make_host()
+    domain.catch_up(host)
+    base, token = domain.rotate().tokens[-2:]
+    own, other = domain.promised[-1]
+    refused = [
+        (messages.SkipToCheckpoint(corrupt(base), token, (own, other)), errors.WrongPredecessor),
+        (messages.SkipToCheckpoint(base, corrupt(token), (own, other)), errors.SignatureError),
+        (messages.SkipToCheckpoint(base, token, (own,)), errors.PromiseMissing),
+    ]
+    return host, messages.SkipToCheckpoint(base, token, (own, other)), refused
 
 
 def add_member_without_keys(domain):
@@ -198,6 +213,7 @@ CASES = {
     messages.Negotiate: prepare_negotiation,
     messages.PromiseSuccessor: prepare_promise,
     messages.Propose: prepare_proposal,
+    messages.SkipToCheckpoint: prepare_skipping,
     messages.ReleaseSuccessor: prepare_abandonment,
     messages.SignGenesis: lambda _: prepare_genesis(messages.SignGenesis),
     messages.SignReceipt: prepare_receipt,

@@ -25,7 +25,14 @@ from keystead.transport.unix import parse_socket_path
 
 _FileName: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"^[a-z][a-z0-9-]*\Z")]
 """A compromised pod must not name a file outside the mirror."""
-_DOCUMENT_PATTERNS: Final = ("genesis", "installing", "format-level", "token-*[0-9]", "promise-*[0-9a-f]")
+_DOCUMENT_PATTERNS: Final = (
+    "genesis",
+    "installing",
+    "format-level",
+    "token-*[0-9]",
+    "base-*[0-9]",
+    "promise-*[0-9a-f]",
+)
 _CHUNK_BYTES: Final = 65_536
 
 
@@ -136,7 +143,12 @@ def serve_mirror(pipe: Pipe, data: Path) -> None:
 def read_documents(directory: Path) -> dict[str, bytes]:
     """Return the domain's documents, without the other files that a pod keeps on the same volume."""
     paths = [path for pattern in _DOCUMENT_PATTERNS for path in directory.glob(pattern)]
-    return {path.name: _read_without_following(path) for path in paths if not path.suffix}
+    documents = {}
+    for path in paths:
+        with suppress(FileNotFoundError):  # pruned meanwhile
+            if not path.suffix:
+                documents[path.name] = _read_without_following(path)
+    return documents
 
 
 def _read_without_following(path: Path) -> bytes:

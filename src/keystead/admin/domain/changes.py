@@ -15,7 +15,7 @@ from keystead.admin.domain.peers import LocalServicesClient
 from keystead.core.domain import change_preview, change_request, quorum, rule_syntax
 from keystead.core.domain.changes import could_removal_lose_hsm_keys
 from keystead.core.domain.placement import Attributes, ModuleOrOperatorAttributes
-from keystead.core.domain.state import DomainState, MemberRole, Operator, Permission
+from keystead.core.domain.state import DomainSettings, DomainState, MemberRole, Operator, Permission
 from keystead.core.key_text import (
     parse_openssh_public_key,
 )
@@ -98,6 +98,17 @@ def _read_public_key(file: str | Path) -> OperatorPublicKey:
         raise NotFoundError(
             f"invalid public key in {file}{location and ', '}{location}: {error}", _PUBLIC_KEY_ADVICE
         ) from None
+
+
+def build_change_to_replace_settings(
+    state: DomainState, retirement_ms: int | None, *, bounds_history: bool
+) -> change_request.ReplaceDomainSettings:
+    """Return a change of the given settings that keeps the others."""
+    settings = DomainSettings(
+        retirement_ms=state.parameters.retirement_ms if retirement_ms is None else retirement_ms,
+        has_bounded_history=bounds_history or state.parameters.has_bounded_history,
+    )
+    return change_request.ReplaceDomainSettings(settings)
 
 
 def build_change_to_replace_rules(

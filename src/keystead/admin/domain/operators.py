@@ -44,6 +44,9 @@ def sign_request(request: Path, key: Path | None, agent_key: Path | None, output
     """Sign a request with a key file or a key in ssh-agent."""
     encoded, decoded = files.read_request(request)
     print_message(f"signing the request {compute_document_fingerprint(encoded)}")
+    # In a bounded history, the signature also vouches for the state that the request names (L42).
+    review_command = format_command("operator", "show", request)
+    print_message(f"pass the signature on only if you have checked this request against the domain: {review_command}")
     for comparison in list_fingerprints_to_compare(decoded.change):
         print_message(requests.format_fingerprint_instruction(comparison))
     if key is not None and agent_key is None:

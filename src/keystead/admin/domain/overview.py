@@ -14,7 +14,7 @@ from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.errors import PeerUnavailable, UnreachableError
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json
+from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import create_console, create_table, format_elapsed, style_text
 from keystead.transport.clients.coordinator_client import fetch_status
@@ -57,12 +57,17 @@ def show_domain_status(data: Path, *, as_json: bool) -> int:
 
 
 def show_history(source: DomainDocumentLocation, *, as_json: bool) -> int:
-    """Print every version of the domain."""
+    """Print every version of the domain that is not pruned."""
     reports = build_domain_history_entries(read_domain(source).iter_verified_tokens())
     if as_json:
         print_json(reports)
     else:
         print_history(reports)
+    if reports and reports[-1].version > len(reports):
+        print_message(
+            "the pruned versions changed no members, operators, rules or settings; "
+            "to see who approved them, see docs/how-to/bound-the-history.md#see-who-approved-a-pruned-version"
+        )
     return ExitStatus.DONE
 
 
@@ -124,7 +129,11 @@ def build_domain_history_entries(
 def print_history(reports: list[DomainHistoryEntry]) -> None:
     """Print the versions as a table, oldest first."""
     table = create_table("version", "change", "signed by", "token made by", "token")
+    next_version = 1
     for report in reports:
+        if report.version > next_version:
+            table.add_row(f"{next_version} to {report.version - 1}", "pruned", "", "", "")
+        next_version = report.version + 1
         table.add_row(
             str(report.version), report.kind, ", ".join(report.signed_by), report.issuer, report.token_hash[:16]
         )

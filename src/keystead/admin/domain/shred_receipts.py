@@ -33,6 +33,7 @@ OUTSTANDING_KEYS_ADVICE = (
     "only the module itself can confirm that, so the receipt stays pending if its disk is lost or deleted; "
     "see docs/how-to/shred-a-key.md#if-a-receipt-stays-pending"
 )
+_MAX_PRINTED_DOMAIN_KEYS = 10
 _LIMITS = (
     "the receipt does not cover a recovery or recovery member that was approved but never installed",
     "backups from before the drop still hold the key for anyone with the root secrets of their time",
@@ -76,7 +77,7 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
     if as_json:
         print_json({"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)})
     print_message(f"signed by {len(signatures)} members: {target}")
-    report = _build_report(receipts.RECEIPT_BODY_CODEC.decode(body), domain.state)
+    report = _build_report(receipts.decode_receipt_body(body), domain.state)
     if report.outstanding:
         print_message(
             f"warning: the receipt says {report.status}, because these modules may still have the domain keys: "
@@ -106,7 +107,7 @@ def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, a
         encoded = files.read_document(receipt)
         if source.directory is None:
             domain = _find_domain_of_receipt(source.data, encoded) or domain
-        body = receipts.verify_receipt(encoded, index_states_by_hash(domain))
+        body = _verify_against_domain(encoded, domain)
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
             f"{receipt} is not a valid receipt: {refusal}",
@@ -120,9 +121,17 @@ def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, a
     return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
 
 
+def _verify_against_domain(encoded: bytes, domain: DomainDirectory) -> ShreddingReceiptBody:
+    claimed = receipts.decode_receipt_body(receipts.RECEIPT_CODEC.decode(encoded).body)
+    states = {domain.hash: domain.state}
+    if receipts.find_state_of_signers(claimed, states) is None:  # only then is the whole history read again
+        states = index_states_by_hash(domain)
+    return receipts.verify_receipt(encoded, states)
+
+
 def _find_domain_of_receipt(data: Path, encoded: bytes) -> DomainDirectory | None:
     """Return the domain that an unverified receipt names, but only if it is that of one of this host's regions."""
-    claimed = receipts.RECEIPT_BODY_CODEC.decode(receipts.RECEIPT_CODEC.decode(encoded).body).domain
+    claimed = receipts.decode_receipt_body(receipts.RECEIPT_CODEC.decode(encoded).body).domain
     for directory, installation in read_host_installations(data).items():
         if installation.domain == claimed.hex():
             return documents.read_domain(documents.DomainDocumentLocation(data=directory))
@@ -186,9 +195,16 @@ def _combine_responses(
             "the members have different versions of the domain",
             f"wait until {format_command('domain', 'status')} shows no change in progress, then try again",
         )
-    return bodies.pop(), [
-        SignatureOnShreddingReceipt(member, response.signature) for member, response in responses.items()
-    ]
+    body = bodies.pop()
+    try:
+        receipts.decode_receipt_body(body)
+    except errors.FormatError:
+        raise errors.ForbiddenError(
+            f"the receipt was not written, because its {len(body)} bytes list more domain keys than a verifier reads",
+            "a bounded history has short receipts, also for earlier erasures; have a quorum approve: "
+            f"{format_command('domain', 'request', 'change-parameters', '--bounded-history')}",
+        ) from None
+    return body, [SignatureOnShreddingReceipt(member, response.signature) for member, response in responses.items()]
 
 
 def index_states_by_hash(domain: DomainDirectory) -> dict[bytes, DomainState]:
@@ -205,9 +221,7 @@ def _build_report(body: ShreddingReceiptBody, state: DomainState) -> ReceiptRepo
         marked=format_time(body.marked),
         domain_keys=[
             f"{format_short_id(key.id)}, dropped in version {key.dropped_version}"
-            for key in sorted(
-                {key for material in body.materials for key in material.domain_keys}, key=lambda key: key.added_version
-            )
+            for key in receipts.list_destroyed_domain_keys(body, state)
         ],
         holders=[describe_sealing_key_of_module(holder, state) for holder in body.holders],
         outstanding=[format_module_name(holder.module, state) for holder in body.sealing_keys_that_may_still_exist],
@@ -220,7 +234,11 @@ def _print_report(report: ReceiptReport) -> None:
     console.print(f"{report.key}:", style_text(report.status, "bold"))
     console.print(f"marked {report.marked}, signed by every active member at version {report.version}")
     console.print(f"of the domain {report.domain}")
-    for line in report.domain_keys:
+    if unlisted := report.domain_keys[:-_MAX_PRINTED_DOMAIN_KEYS]:
+        console.print(
+            f"its key material was encrypted under {len(unlisted)} earlier domain keys, which are all dropped"
+        )
+    for line in report.domain_keys[-_MAX_PRINTED_DOMAIN_KEYS:]:
         console.print(f"its key material is, or was, encrypted under the domain key {line}")
     console.print("modules that these domain keys were ever sealed to:")
     for line in report.holders:

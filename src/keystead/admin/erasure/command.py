@@ -159,7 +159,7 @@ def _describe_held_keys() -> list[str]:
     if not found.checked:
         return ["wait until the coordinator has examined all keys, because some may be held"]
     now = HostClock().now()
-    advice = f"have its owner shred it, or see what it waits for: {format_command('status')}"
+    advice = f"have its owner shred it, or see what it waits for and how to revive it: {format_command('status')}"
     return [f"{held}; {advice}" for held in endings.describe_endings(endings.select_overdue(found, now), now)]
 
 
@@ -221,7 +221,7 @@ def _write_receipt(
             raise
         return str(error.__cause__)
     file = store.save(erasure.key, receipts.encode_receipt(encoded, signatures))
-    body = receipts.RECEIPT_BODY_CODEC.decode(encoded)
+    body = receipts.decode_receipt_body(encoded)
     holders = [format_module_name(holder.module, state) for holder in body.sealing_keys_that_may_still_exist]
     version = max(key.dropped_version for material in body.materials for key in material.domain_keys)
     status = "SHRED_PENDING" if holders else "SHRED_COMPLETE"

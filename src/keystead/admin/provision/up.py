@@ -38,6 +38,7 @@ from keystead.host.listener import (
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
+from keystead.host.terminal import print_message
 
 SUPERVISE_COMMAND: Final = "supervise"
 _PORT_RELEASE_TIMEOUT_SECONDS: Final = 10.0
@@ -67,6 +68,8 @@ class UpOptions(HostSettings, frozen=True, kw_only=True):
     """Whether to ignore ``identity_port``, and use a fixed offset from the front end's port or else any free port."""
     is_identity_optional: bool = False
     """Whether to run no identity service if an existing domain does not list it."""
+    has_bounded_history: bool | None = None
+    """Whether a new domain prunes its history; None for the default."""
     allows_domain_view: bool = False
     """Whether a first start allows its account to call DescribeDomain."""
     devices: tuple[Path, ...] = ()
@@ -185,6 +188,18 @@ def _warn_about_unapplied_tls_names(data: Path, options: UpOptions) -> None:
             )
 
 
+def _warn_about_unapplied_history_option(directory: DataDirectory, options: UpOptions) -> None:
+    from keystead.admin.domain import documents  # noqa: PLC0415  # slow to import
+
+    settings = documents.read_domain(documents.DomainDocumentLocation(data=directory.path)).state.parameters
+    if settings.has_bounded_history != options.has_bounded_history:
+        print_message(
+            "warning: --bounded-history and --no-bounded-history apply only to a new installation, "
+            f"and this one's history is {'bounded' if settings.has_bounded_history else 'not bounded'}; "
+            "see docs/how-to/bound-the-history.md"
+        )
+
+
 def build_plan(
     directory: DataDirectory,
     options: UpOptions,
@@ -212,6 +227,8 @@ def build_plan(
     regions = tuple(dict.fromkeys((region, *directory.list_additional_regions(), *options.regions)))
     check_account_and_regions(account, regions)
     directory.check_new_regions(regions)
+    if installation is not None and options.has_bounded_history is not None:
+        _warn_about_unapplied_history_option(directory, options)
     _check_files(options)
     names = () if options.tls_cert is None else read_certificate_names(options.tls_cert)
     warn_of_unreadable_ca_bundle(options.tls_cert)
@@ -242,6 +259,7 @@ def build_plan(
         metrics_port=options.metrics_port,
         storage=storage,
         identity=identity,
+        has_bounded_history=options.has_bounded_history is not False,
         allows_domain_view=options.allows_domain_view,
         modules=len(options.devices) or cores.compute_module_count(cores.resolve_core_count(options.cores)),
         devices=_read_hsm_configurations(directory, options.devices),

@@ -95,7 +95,7 @@ class RecoveryMember:
             for predecessor, successor in domain.iter_verified_tokens():
                 if successor.state.version > self._membership.installed_domain.state.version:
                     promises = domain.read_promises_to_install_token(predecessor, successor)
-                    self._membership.install_token(successor.encoded, promises, b"", HostClock().now())
+                    self._membership.install_token(successor.encoded, promises, b"", HostClock().now(), successor.base)
         except OfferMissing:
             raise ForbiddenError(
                 "these recovery files are an older copy: their key was replaced after the copy was made",

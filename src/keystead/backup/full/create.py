@@ -39,6 +39,7 @@ from keystead.host.data_directory import (
     LOG_DIRECTORY,
     LOST_AND_FOUND_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
+    PRUNED_TOKENS_DIRECTORY,
     RECOVERY_COPY_DIRECTORY,
     REGIONS_DIRECTORY,
     RUN_DIRECTORY,
@@ -467,15 +468,14 @@ def _read_files(directory: Path) -> dict[Path, bytes]:
     Each file is opened relative to the directory in which it was found. Otherwise the service that owns the directory
     could swap it for a symlink to something that only root can read.
     """
-    try:
-        return {
-            Path(parent, name).relative_to(directory): read_regular_file(Path(parent, name), directory_fd)
-            for parent, _, names, directory_fd in os.fwalk(directory)
-            for name in sorted(names)
-            if _is_included_file(Path(parent, name))
-        }
-    except FileNotFoundError:
-        return {}
+    files = {}
+    with suppress(FileNotFoundError):
+        for parent, subdirectories, names, directory_fd in os.fwalk(directory):
+            subdirectories[:] = set(subdirectories) - {PRUNED_TOKENS_DIRECTORY}
+            for path in filter(_is_included_file, (Path(parent, name) for name in sorted(names))):
+                with suppress(FileNotFoundError):  # the caller reads again, and so notices any other change
+                    files[path.relative_to(directory)] = read_regular_file(path, directory_fd)
+    return files
 
 
 def _list_files(directory: Path) -> list[Path]:

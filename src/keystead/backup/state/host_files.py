@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.core.domain.state import DomainState
-from keystead.core.ports import Disk
+from keystead.core.ports import Disk, ListableDisk
 from keystead.errors import FormatError
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Database
@@ -33,7 +33,7 @@ class HostFiles:
         documents: Path,
         domain: DomainId,
         store_source: Database | Path,
-        open_disk: Callable[[Path], Disk],
+        open_disk: Callable[[Path], ListableDisk],
     ) -> None:
         """``store_source`` is the shared database, or else a directory with a subdirectory for each service."""
         self._data = data
@@ -53,7 +53,7 @@ class HostFiles:
 
         They are the domain token, which contains that state, and the security modules' signed promises to install it.
         """
-        names = [domain_directory.format_token_file_name(version)]
+        names = [domain_directory.format_token_file_name(version), domain_directory.format_base_file_name(version)]
         # A partly written file has a temporary suffix. The pattern skips it by requiring a hex digit at the end.
         names += [path.name for path in self._documents.glob(f"promise-{version:08d}-*[0-9a-f]")]
         return {name: content for name in names if (content := self._document_disk.read(name)) is not None}

@@ -12,12 +12,13 @@ from typing import Final
 import msgspec
 
 from keystead import __version__
+from keystead.core.domain import lineage
 from keystead.errors import OperatorError
 from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain.domain_directory import DomainDirectory, format_token_file_name
+from keystead.persistence.domain.domain_directory import DomainDirectory, format_token_file_name, parse_file_version
 from keystead.primitives.digest import sha256
 
 CACHE_FILE: Final = "verified-domain"
@@ -29,6 +30,16 @@ class _VerifiedHistory(msgspec.Struct, frozen=True):
     version: int
     digests: dict[str, bytes]
     """The SHA-256 of each file that proves this version, by name."""
+    authority_changes: tuple[int, ...] = ()
+
+    def select_permanent_part(self) -> "_VerifiedHistory":
+        """Return the beginning of a bounded history, as far as pruning leaves it valid."""
+        digests = {
+            name: digest
+            for name, digest in self.digests.items()
+            if lineage.is_permanent(self.authority_changes, parse_file_version(name) or 0)
+        }
+        return _VerifiedHistory(max(self.authority_changes, default=self.version), digests)
 
 
 class _StoredHistory(msgspec.Struct, frozen=True):
@@ -59,12 +70,16 @@ class _HashingDisk(HostDisk):
 def open_domain(directory: Path, pin: DomainId) -> DomainDirectory:
     """Like ``DomainDirectory``, but skips the versions whose unchanged files this process has verified."""
     disk = _HashingDisk(directory)
-    token = _read_verified_token(disk, _histories[pin]) if pin in _histories else None
+    token = None
+    if history := _histories.get(pin):
+        token = _read_verified_token(disk, history) or _read_verified_token(disk, history.select_permanent_part())
     if token is None:
         disk.digests.clear()
     domain = DomainDirectory(disk, pin, token)
     if domain.state.version >= MIN_CACHED_VERSION:
-        _histories[pin] = _VerifiedHistory(domain.state.version, dict(disk.digests))
+        _histories[pin] = _VerifiedHistory(
+            domain.state.version, dict(disk.digests), domain.state.lineage.authority_changes
+        )
     return domain
 
 
@@ -98,6 +113,7 @@ def _open_with_cache_file(data: Path, pin: DomainId, scope: str) -> DomainDirect
 
 def _read_verified_token(disk: _HashingDisk, history: _VerifiedHistory) -> bytes | None:
     """Return the last token of a history; None if any of its files is missing or has changed."""
+    disk.digests.clear()
     token_name = format_token_file_name(history.version)
     token = disk.read(token_name)
     for name in history.digests.keys() - {token_name}:

@@ -11,11 +11,12 @@ from typing import Final, Protocol
 
 import msgspec
 
+from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.domain import change_request, genesis
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
 from keystead.core.domain.genesis import GenesisDocument, MemberSignature
 from keystead.core.domain.quorum import KEY_ROTATION_REQUEST_KINDS, OperatorThreshold, QuorumRules, RuleForRequestKind
-from keystead.core.domain.state import Member, Operator, Permission
+from keystead.core.domain.state import DomainSettings, Member, Operator, Permission
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
@@ -81,6 +82,7 @@ async def create_domain(
     clock: Clock,
     randomness: Randomness,
     quorum: int | None = None,
+    settings: DomainSettings = genesis.DEFAULT_DOMAIN_SETTINGS,
 ) -> bytes:
     """Create a domain, and return its genesis document, signed by all modules and initial operators.
 
@@ -98,6 +100,7 @@ async def create_domain(
         members=members,
         operators=[founder.to_operator() for founder in founders],
         rules=_build_quorum_rules(founders, quorum),
+        settings=settings,
     )
     pin(genesis.compute_domain_id(body))
     signed = GenesisDocument(body, _sign_genesis_as_initial_operators(body, founders), ())
@@ -228,6 +231,16 @@ async def prepare_database(url: str, location: RegionDirectory) -> None:
         ) from None
 
 
+def _choose_domain_settings(plan: StartupPlan) -> DomainSettings:
+    """Let an added region follow the first one, whose partners may be unable to read a bounded history."""
+    data = Path(plan.data)
+    first_region = DataDirectory(data).read_installation()
+    if first_region is None:
+        return DomainSettings(has_bounded_history=plan.has_bounded_history)
+    state = load_pinned_domain(str(data / DOMAIN_DIRECTORY), first_region.domain).state
+    return DomainSettings(has_bounded_history=state.parameters.has_bounded_history)
+
+
 async def run_first_start(
     plan: StartupPlan,
     location: RegionDirectory,
@@ -293,7 +306,8 @@ async def run_first_start(
             for name in modules:
                 _pin_domain(location, name, domain.hex())
 
-        genesis = await create_domain(clients, founders, pin, clock, randomness, plan.quorum)
+        settings = _choose_domain_settings(plan)
+        genesis = await create_domain(clients, founders, pin, clock, randomness, plan.quorum, settings)
         publish_genesis_document(system.HostDisk(location.directory / DOMAIN_DIRECTORY, public=True), genesis)
         served = supervised.RegionSpec(location, pinned[0].hex(), modules, plan.repositories.get(location.region))
         supervisor.add(supervised.prepare_coordinator(served))

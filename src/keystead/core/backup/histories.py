@@ -5,6 +5,8 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from keystead.core.backup.inventory import Omissions, RestoredKeys
+from keystead.core.domain import lineage
+from keystead.core.domain.state import DomainState
 from keystead.core.identities import history
 from keystead.core.identities.revocations import Revocations
 
@@ -13,7 +15,8 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     """What decides about access to keys, apart from their own records. It has no secrets."""
 
     domain_digests: Sequence[bytes] = ()
-    """One for each version of the domain."""
+    """One for each stored version of the domain, oldest first."""
+    domain_state: DomainState | None = None
     users: Mapping[str, tuple[str, bytes]] = {}
     """The name and digest of each user, role, managed policy and issuer, by its ID in the history."""
     users_history: history.History | None = None
@@ -31,10 +34,21 @@ class HostHistory(msgspec.Struct, frozen=True):
     """Whether the host went on after another one was restored or copied from it."""
 
 
+def _has_domain_changes(result: HostSettings, other: HostSettings) -> bool:
+    """Whether the result's domain has every change that the other's has."""
+    if (
+        result.domain_state
+        and other.domain_state
+        and lineage.is_pruned(result.domain_state, other.domain_state.version)
+    ):
+        return lineage.is_on_same_branch(other.domain_state, result.domain_state)
+    return set(other.domain_digests[-1:]) <= set(result.domain_digests)  # a token's hash covers all earlier ones
+
+
 def list_missing_settings(result: HostSettings, other: HostSettings) -> list[str]:
     """Name the changes that ``other`` has and the result lacks."""
     is_missing = {
-        "a change of the domain": not set(other.domain_digests) <= set(result.domain_digests),
+        "a change of the domain": not _has_domain_changes(result, other),
         "a change of custom key stores": (
             other.key_stores_digest not in {b"", result.key_stores_digest}
             and other.key_stores_generation >= result.key_stores_generation

@@ -19,7 +19,11 @@ def has_usable_hsm(state: DomainState, backup_version: int) -> bool:
 def list_renewals(state: DomainState, modules: list[Member]) -> list[int]:
     """Return the versions at which these modules replaced their sealing keys, and with them their root secrets."""
     module_ids = {module.id for module in modules}
-    return [holder.until for holder in state.holders if holder.until and holder.module in module_ids]
+    ended = [holder for holder in state.holders if holder.until and holder.module in module_ids]
+    renewals = [holder.until for holder in ended]
+    if ended and state.parameters.has_bounded_history:  # a merged entry hides the drops that it spans
+        renewals += [key.dropped_version for key in state.dropped if ended[0].since < key.dropped_version]
+    return renewals
 
 
 def list_modules(state: DomainState, slot: RootSlotKind, version: int) -> list[Member]:

@@ -70,7 +70,6 @@ _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.MarkSealingKeysDestroyed: (
         "shredding receipts will state that these sealing keys are destroyed, as the module attested"
     ),
-    change_request.ReplaceDomainSettings: "a shorter retirement leaves less time to notice that a key is still needed",
     change_request.ReplaceDomainAttributes: (
         "by signing, you confirm these attributes: customers rely on what the domain demands"
     ),
@@ -131,7 +130,9 @@ def preview_change(
 def list_state_warnings(state: DomainState) -> tuple[str, ...]:
     """Return warnings about a domain's configuration, such as having only one security module."""
     warnings: tuple[str, ...] = (_ROOT_SECRETS_IN_MEMORY_WARNING,) if state.is_memory_only else ()
-    if state.version >= _LONG_HISTORY_VERSIONS:
+    is_bounded = state.parameters.has_bounded_history
+    last_drop = state.dropped[-1].dropped_version if is_bounded and state.dropped else 0
+    if state.version - last_drop >= _LONG_HISTORY_VERSIONS:
         warnings += (_LONG_HISTORY_WARNING.format(versions=state.version),)
     if len(state.members) > 1:
         return warnings
@@ -164,16 +165,14 @@ def compute_domain_state_after_change(before: DomainState, request: change_reque
 def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
     """Describe the domain's state as lines of text, grouped by section title.
 
-    Two states have the same description if and only if they are equal.
+    Two states have the same description if and only if they are equal, apart from their lineage.
     """
     return {
         "members": tuple(describe_member(member) for member in state.members),
         "operators": tuple(describe_operator(operator) for operator in state.operators),
         "rules": tuple(_describe_rules(state)),
         "domain keys": tuple(describe_domain_key(entry, state) for entry in state.domain_keys),
-        "parameters": (
-            f"a domain key is retired for {format_duration(state.parameters.retirement_ms)} before it may be dropped",
-        ),
+        "parameters": tuple(_describe_settings(state)),
         "placement": tuple(_describe_domain_attributes(state)),
         "dropped domain keys": tuple(
             f"{format_short_id(key.id)}  of versions {key.added_version} to {key.dropped_version - 1}"
@@ -241,6 +240,12 @@ def format_duration(milliseconds: int) -> str:
     return f"{milliseconds} ms"
 
 
+def _describe_settings(state: DomainState) -> Iterator[str]:
+    yield f"a domain key is retired for {format_duration(state.parameters.retirement_ms)} before it may be dropped"
+    if state.parameters.has_bounded_history:
+        yield "the history is bounded: the tokens of old rotations are pruned"
+
+
 def _describe_rules(state: DomainState) -> Iterator[str]:
     yield f"constitutional: {format_rule(state.rules.constitutional, state)}"
     for routine_rule in state.rules.routine:
@@ -264,8 +269,9 @@ def _describe_domain_attributes(state: DomainState) -> Iterator[str]:
 def _diff_states(before: DomainState, after: DomainState) -> Iterator[StateDiffSection]:
     old, new = describe_state(before), describe_state(after)
     for title, lines in old.items():
-        removed = tuple(line for line in lines if line not in new[title])
-        added = tuple(line for line in new[title] if line not in lines)
+        unchanged = set(lines).intersection(new[title])
+        removed = tuple(line for line in lines if line not in unchanged)
+        added = tuple(line for line in new[title] if line not in unchanged)
         if removed or added:
             yield StateDiffSection(title, removed, added)
 
@@ -414,6 +420,16 @@ def _warn_of_dropped_key(before: DomainState, change: change_request.DropDomainK
     yield "the modules' root secrets are replaced: take a new backup afterwards, and renew any separate copy of them"
 
 
+def _warn_of_changed_settings(before: DomainState, change: change_request.ReplaceDomainSettings) -> Iterator[str]:
+    if change.parameters.retirement_ms != before.parameters.retirement_ms:
+        yield "a shorter retirement leaves less time to notice that a key is still needed"
+    if change.parameters.has_bounded_history and not before.parameters.has_bounded_history:
+        yield (
+            "cannot be undone, and versions before 0.8 cannot read a bounded history: first upgrade partner regions, "
+            "recovery computers, and all other computers that verify this domain or its receipts"
+        )
+
+
 def _warn_of_weaker_rules(before: DomainState, change: change_request.ReplaceQuorumRules) -> Iterator[str]:
     both = (before.rules, change.rules)
     listed = {rule.kind for rules in both for rule in rules.routine}
@@ -458,6 +474,7 @@ _WARNING_FUNCTIONS_BY_CHANGE_TYPE: Final[
 ] = {
     change_request.AbandonPendingDomainToken: _warn_of_members_declared_lost,
     change_request.ReplaceDomainAttributes: _warn_of_changed_required_attributes,
+    change_request.ReplaceDomainSettings: _warn_of_changed_settings,
     change_request.ReplaceQuorumRules: _warn_of_weaker_rules,
     change_request.DiscardDamagedKeys: _warn_of_discarded_keys,
     change_request.DropDomainKey: _warn_of_dropped_key,

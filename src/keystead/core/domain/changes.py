@@ -220,6 +220,8 @@ def _replace_domain_settings(
 ) -> DomainState:
     if change.parameters == before.parameters:
         raise StateMismatch("the request would leave the domain's parameters unchanged")
+    if before.parameters.has_bounded_history and not change.parameters.has_bounded_history:
+        raise StateMismatch("the domain's history is bounded, and that cannot be undone")
     return _replace(before, parameters=change.parameters)
 
 
@@ -269,6 +271,9 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
     renewed = [apply_offer(after, predecessor, change.key, offer) for offer in change.offers]
     # A member that kept its old sealing key could recover the dropped key from an old token.
     _require_new_key_from_each_member(after, renewed)
+    if before.parameters.has_bounded_history:
+        # A departure can make the previous renewal outstanding, so merge after the departures and before the renewals.
+        after = _replace(after, holders=destruction.merge_ended_sealing_keys(after.holders))
     for member in renewed:
         after = _replace_sealing_key(after, member)
     dropped = DroppedDomainKey(entry.id, entry.added_version, before.version + 1)

@@ -7,6 +7,7 @@ the approved change request. Members can decrypt the random key and verify the M
 the encrypted keys belong to this state. The signature proves to everyone which module issued the token.
 """
 
+from functools import lru_cache
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -68,6 +69,12 @@ BODY_CODEC: Final[DocumentCodec[TokenBody]] = DocumentCodec(
     TokenBody, "keystead domain token body", 1, _omit_empty_optional_fields
 )
 CODEC: Final[DocumentCodec[DomainToken]] = DocumentCodec(DomainToken, "keystead domain token", 1)
+
+
+@lru_cache(maxsize=2)  # a large token takes 20 ms, and successive checks look at the same one
+def decode_body(token: bytes) -> TokenBody:
+    """Return the body of an encoded token, without verifying it; raises FormatError."""
+    return BODY_CODEC.decode(CODEC.decode(token).body)
 
 
 def list_recipients(state: DomainState, change: DomainChange) -> tuple[Member, ...]:

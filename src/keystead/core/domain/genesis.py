@@ -13,7 +13,15 @@ from msgspec import Meta
 from keystead.core.domain.change_request import OperatorSignature
 from keystead.core.domain.holders import build_record_for_new_sealing_key
 from keystead.core.domain.quorum import QuorumRules, check_rules
-from keystead.core.domain.state import DomainSettings, DomainState, Member, MemberRole, Operator, Permission
+from keystead.core.domain.state import (
+    DomainSettings,
+    DomainState,
+    Member,
+    MemberRole,
+    Operator,
+    Permission,
+    omit_unbounded_history,
+)
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.errors import FormatError, SignatureError
 from keystead.identifiers import DomainId, OperatorId
@@ -55,7 +63,9 @@ class GenesisDocument(msgspec.Struct, frozen=True, array_like=True):
     """In the order of the members in the body."""
 
 
-BODY_CODEC: Final[DocumentCodec[GenesisDocumentBody]] = DocumentCodec(GenesisDocumentBody, "keystead genesis body", 1)
+BODY_CODEC: Final[DocumentCodec[GenesisDocumentBody]] = DocumentCodec(
+    GenesisDocumentBody, "keystead genesis body", 1, lambda body: omit_unbounded_history(body[-1])
+)
 GENESIS_DOCUMENT_CODEC: Final[DocumentCodec[GenesisDocument]] = DocumentCodec(GenesisDocument, "keystead genesis", 1)
 
 
@@ -66,6 +76,7 @@ def encode_body(
     members: Iterable[Member],
     operators: Iterable[Operator],
     rules: QuorumRules,
+    settings: DomainSettings = DEFAULT_DOMAIN_SETTINGS,
 ) -> bytes:
     """Encode the content of a domain's founding document (genesis) for signing.
 
@@ -73,7 +84,7 @@ def encode_body(
     """
     listed = tuple(sorted(operators, key=lambda operator: operator.id))
     in_order = tuple(sorted(members, key=lambda member: member.id))
-    body = GenesisDocumentBody(nonce, created, in_order, listed, rules, DEFAULT_DOMAIN_SETTINGS)
+    body = GenesisDocumentBody(nonce, created, in_order, listed, rules, settings)
     _validate_body(body)
     return BODY_CODEC.encode(body)
 

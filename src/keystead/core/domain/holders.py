@@ -2,7 +2,8 @@
 
 Old domain tokens are public, and the domain keys in each can be decrypted with the private sealing keys that members
 had at the time. A dropped domain key is therefore gone only when all of these private keys are destroyed. The signed
-receipts for destroyed (shredded) customer keys rely on this list, so entries are never removed.
+receipts for destroyed (shredded) customer keys rely on this list, so entries are never removed. A bounded history
+merges those of keys that are gone.
 """
 
 from collections.abc import Iterable, Mapping
@@ -174,6 +175,25 @@ def mark_sealing_keys_destroyed(holders: tuple[Holder, ...], module: ModuleId, v
     if settled == holders:
         raise StateMismatch("the module has no previous sealing keys left to mark as destroyed")
     return settled
+
+
+def merge_ended_sealing_keys(holders: tuple[Holder, ...]) -> tuple[Holder, ...]:
+    """Merge each module's consecutive keys that are gone and have the same slot and fate. The first hash stays."""
+    merged: list[Holder] = []
+    last_index_by_module: dict[bytes, int] = {}
+    for holder in holders:
+        index = last_index_by_module.get(holder.module)
+        if index is not None and _can_merge(merged[index], holder):
+            merged[index] = msgspec.structs.replace(merged[index], until=holder.until)
+        else:
+            last_index_by_module[holder.module] = len(merged)
+            merged.append(holder)
+    return tuple(merged)
+
+
+def _can_merge(earlier: Holder, later: Holder) -> bool:
+    is_alike = (earlier.slot, earlier.fate) == (later.slot, later.fate)
+    return is_alike and earlier.until == later.since and not later.may_still_exist
 
 
 def _is_current_sealing_key(holder: Holder, module: ModuleId) -> bool:

@@ -139,6 +139,8 @@ class AcceptedDomainToken(msgspec.Struct, frozen=True, kw_only=True):
     """The approved request to abandon the token; empty if there is none."""
     releases: Mapping[ModuleId, bytes] = msgspec.field(default_factory=dict)
     """Each module's signed statement, in response to that request, that it will not install the token."""
+    version: int = 0
+    """Unverified. A host with Keystead 0.7 does not report it."""
 
 
 class TokenRepository(Protocol):
@@ -182,5 +184,11 @@ class TokenRepository(Protocol):
     async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the domain tokens that a quorum abandoned (cancelled before installation), in order of version."""
 
-    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
-        """Return a consistent snapshot of the domain tokens that the coordinator has accepted, in order of version."""
+    async def list_accepted_domain_tokens(self, after_version: int = 0) -> list[AcceptedDomainToken]:
+        """Return the domain tokens that the coordinator has accepted, in order of version."""
+
+    async def list_versions(self) -> list[int]:
+        """Return the versions of all stored tokens, including rejected and abandoned ones."""
+
+    async def delete_version(self, version: int) -> None:
+        """Delete all tokens of this version, and everything that is stored about them, in one transaction."""

@@ -210,12 +210,28 @@ class Holder(msgspec.Struct, frozen=True, array_like=True):
     """0 while it is in use."""
     fate: SealingKeyStatus = SealingKeyStatus.HOLDS
 
+    @property
+    def may_still_exist(self) -> bool:
+        """Whether the private key is in use, or its destruction is not recorded."""
+        return self.fate not in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED}
+
 
 class DomainSettings(msgspec.Struct, frozen=True, array_like=True):
     """Settings that a quorum can change."""
 
     retirement_ms: Annotated[int, Meta(ge=0, lt=2**53)] = 3_600_000
     """How long a domain key must be retired before members agree to destroy (drop) it."""
+    has_bounded_history: bool = False
+    """Whether the tokens of old rotations are pruned. This cannot be undone (``spec/bounded-history.md``)."""
+
+
+class Lineage(msgspec.Struct, frozen=True, array_like=True):
+    """What a state records about earlier versions, so that their tokens can be pruned."""
+
+    authority_changes: tuple[Version, ...] = ()
+    """The first version with a bounded history, and each later one that changed more than a rotation does."""
+    branch_ids: bytes = b""
+    """A short hash of the request of each of these versions and of each drop, concatenated."""
 
 
 class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
@@ -238,7 +254,8 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     holders: tuple[Holder, ...] = ()
     """Every sealing key to which the domain keys in a token were ever encrypted, oldest first."""
     placement: DomainAttributes = DomainAttributes()
-    """The encoding omits this field while it is empty (``omit_empty_field_from_state``)."""
+    lineage: Lineage = Lineage()
+    """Empty unless the history is bounded."""
 
     @property
     def domain_id(self) -> DomainId:
@@ -251,6 +268,11 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         if not self.domain_keys:
             raise NoDomain("the domain has no domain key yet")
         return DomainKeyId(self.domain_keys[-1].id)
+
+    @property
+    def all_domain_keys(self) -> tuple[DroppedDomainKey | DomainKeyEntry, ...]:
+        """The dropped domain keys, followed by the present ones."""
+        return (*self.dropped, *self.domain_keys)
 
     @property
     def retired_key_ids(self) -> frozenset[DomainKeyId]:
@@ -323,12 +345,17 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 
 def omit_empty_field_from_state(fields: list[Any]) -> None:
-    """Remove the ``placement`` field (the domain's attributes) from an encoded state when the field is empty.
-
-    Keystead 0.1 has no such field.
-    """
-    if not any(fields[-1]):
+    """Remove the unused fields from an encoded state that earlier versions of Keystead do not have."""
+    names = DomainState.__struct_fields__
+    omit_unbounded_history(fields[names.index("parameters")])
+    while len(fields) > names.index("placement") and not any(fields[-1]):
         fields.pop()
+
+
+def omit_unbounded_history(settings: list[Any]) -> None:
+    """Remove ``has_bounded_history`` from encoded settings if it is false, because Keystead 0.7 has no such field."""
+    if not settings[-1]:
+        settings.pop()
 
 
 def check_sealing_key(sealing: bytes, slot: RootSlotKind) -> None:

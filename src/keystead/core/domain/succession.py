@@ -18,7 +18,7 @@ from typing import TypeVar
 import msgspec
 
 from keystead import errors
-from keystead.core.domain import change_request, domain_token
+from keystead.core.domain import change_request, domain_token, lineage
 from keystead.core.domain.changes import apply_change
 from keystead.core.domain.domain_token import TokenBody
 from keystead.core.domain.quorum import check_rules, require_quorum
@@ -41,6 +41,8 @@ class VerifiedDomainToken(msgspec.Struct, frozen=True, kw_only=True):
     hash: bytes
     encoded: bytes
     request: change_request.ChangeRequest
+    base: bytes = b""
+    """The previous token, if the reader has skipped to it (``core.domain.checkpoints``)."""
 
 
 def apply_change_request(
@@ -55,7 +57,7 @@ def apply_change_request(
     proposed = apply_change(predecessor, request, commitments)
     # Stops a change from leaving the domain with rules that no set of operators can satisfy.
     check_rules(proposed.rules, frozenset(proposed.get_operators_with_permission(Permission.GOVERN)))
-    return proposed
+    return lineage.record_change(predecessor, proposed, request)
 
 
 def verify_change_request(
@@ -142,7 +144,7 @@ def verify_next_domain_token(
     NotAMember, StateMismatch, UnsatisfiableRule.
     """
     token = domain_token.CODEC.decode(encoded)
-    body = domain_token.BODY_CODEC.decode(token.body)
+    body = domain_token.decode_body(encoded)
     proposed = body.state
     # The next three checks stop the coordinator (T5) from replaying an old token, skipping a change such as a removal,
     # or splicing in a token from another chain.

@@ -6,21 +6,24 @@ keys encrypted its material, and that these are dropped in the domain state that
 """
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import DomainState, DroppedDomainKey, Holder, SealingKeyStatus, Version
+from keystead.core.domain import lineage
+from keystead.core.domain.state import DomainState, DroppedDomainKey, Holder, Version
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.keys.shredding import (
+    KnownDomainKey,
     ShreddingProgress,
     compute_shredding_progress,
     find_recipients_of_domain_keys,
     list_domain_keys_in_range,
 )
-from keystead.errors import NotShredded, ReceiptRefused, RecordError, SignatureError
+from keystead.errors import FormatError, NotShredded, ReceiptRefused, RecordError, SignatureError
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
@@ -73,11 +76,17 @@ class ShreddingReceiptBody(msgspec.Struct, frozen=True, array_like=True):
 
         A sealing key is a security module's key pair. It can decrypt the domain keys that protected the key material.
         """
-        return tuple(
-            holder
-            for holder in self.holders
-            if holder.fate not in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED}
-        )
+        return tuple(holder for holder in self.holders if holder.may_still_exist)
+
+
+class BoundedReceiptBody(ShreddingReceiptBody, frozen=True, array_like=True):
+    """The statement in a bounded history, where ``token`` may be pruned (``spec/bounded-history.md``, section 5).
+
+    Each material names only its first and its last domain key.
+    """
+
+    newest_domain_key: Bytes16
+    branch_id: bytes
 
 
 class SignatureOnShreddingReceipt(msgspec.Struct, frozen=True, array_like=True):
@@ -96,6 +105,9 @@ class KeyShreddingReceipt(msgspec.Struct, frozen=True, array_like=True):
 
 RECEIPT_BODY_CODEC: Final[DocumentCodec[ShreddingReceiptBody]] = DocumentCodec(
     ShreddingReceiptBody, "keystead shredding receipt body", 1
+)
+BOUNDED_RECEIPT_BODY_CODEC: Final[DocumentCodec[BoundedReceiptBody]] = DocumentCodec(
+    BoundedReceiptBody, "keystead shredding receipt body", 2
 )
 RECEIPT_CODEC: Final[DocumentCodec[KeyShreddingReceipt]] = DocumentCodec(
     KeyShreddingReceipt, "keystead shredding receipt", 1
@@ -141,7 +153,35 @@ def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState,
         holders=progress.holders,
         given_up=progress.given_up_region or "",
     )
+    if state.parameters.has_bounded_history:
+        return BOUNDED_RECEIPT_BODY_CODEC.encode(_build_bounded_body(body, state))
     return RECEIPT_BODY_CODEC.encode(body)
+
+
+def _build_bounded_body(body: ShreddingReceiptBody, state: DomainState) -> BoundedReceiptBody:
+    fields = msgspec.structs.asdict(body)
+    fields["materials"] = tuple(
+        msgspec.structs.replace(material, domain_keys=(material.domain_keys[0], material.domain_keys[-1]))
+        for material in body.materials
+    )
+    branch_id = lineage.get_branch_id(state, state.version)
+    return BoundedReceiptBody(**fields, newest_domain_key=state.newest_key_id, branch_id=branch_id)
+
+
+def decode_receipt_body(encoded: bytes) -> ShreddingReceiptBody:
+    """Decode a body of either version, without verifying it; raises FormatError."""
+    with suppress(FormatError):
+        return RECEIPT_BODY_CODEC.decode(encoded)
+    return BOUNDED_RECEIPT_BODY_CODEC.decode(encoded)
+
+
+def list_destroyed_domain_keys(body: ShreddingReceiptBody, state: DomainState) -> list[DroppedDomainKey]:
+    """Return the dropped domain keys in the ranges of all the receipt's materials, oldest first."""
+    ranges = {
+        (material.domain_keys[0].added_version, material.domain_keys[-1].added_version) for material in body.materials
+    }
+    keys = [key for key in state.dropped if any(first <= key.added_version <= last for first, last in ranges)]
+    return sorted(keys, key=lambda key: key.added_version)
 
 
 def sign_receipt_body(body: bytes, member: ModuleId, key: IdentityKey) -> SignatureOnShreddingReceipt:
@@ -159,7 +199,7 @@ def encode_receipt(body: bytes, signatures: Iterable[SignatureOnShreddingReceipt
 def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> ShreddingReceiptBody:
     """Verify a receipt for the destruction of a key against the domain's history, and return the receipt's body.
 
-    ``states`` holds every verified state of the domain since its creation, by the SHA-256 of the domain token.
+    ``states`` holds verified states of the domain, including the newest, by the SHA-256 of the domain token.
 
     Raises:
         FormatError: the receipt is malformed.
@@ -167,13 +207,60 @@ def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> Shred
         ReceiptRefused: the history contradicts the receipt.
     """
     receipt = RECEIPT_CODEC.decode(encoded)
-    body = RECEIPT_BODY_CODEC.decode(receipt.body)
-    state = states.get(body.token)
-    if state is None or (state.domain, state.version) != (body.domain, body.version):
+    body = decode_receipt_body(receipt.body)
+    state = find_state_of_signers(body, states)
+    if state is None or state.domain != body.domain:
         raise ReceiptRefused("the receipt refers to a domain version that is not in the domain's verified history")
-    _check_against_domain_history(body, state)
+    if not body.materials:
+        raise ReceiptRefused("the receipt lists no key material")
+    if isinstance(body, BoundedReceiptBody):
+        _check_against_newest_state(body, max(states.values(), key=lambda known: known.version), state)
+    else:
+        _check_against_domain_history(body, state)
     _check_signatures(receipt, state)
     return body
+
+
+def find_state_of_signers(body: ShreddingReceiptBody, states: Mapping[bytes, DomainState]) -> DomainState | None:
+    """Return a state whose active members are those of the receipt's version; None if ``states`` has none."""
+    if not isinstance(body, BoundedReceiptBody):
+        state = states.get(body.token)
+        return state if state is not None and state.version == body.version else None
+    newest = max(states.values(), key=lambda known: known.version, default=None)
+    if newest is None or newest.version < body.version:
+        return None
+    change = lineage.find_last_authority_change(newest, body.version)
+    return next((state for state in states.values() if state.lineage.authority_changes[-1:] == (change,)), None)
+
+
+def _check_against_newest_state(body: BoundedReceiptBody, newest: DomainState, signers: DomainState) -> None:
+    keys_by_version = {key.added_version: key.id for key in newest.all_domain_keys if key.added_version <= body.version}
+    newest_key = keys_by_version.get(max(keys_by_version, default=0))
+    # Stops a receipt from vouching for a domain that was restored from an earlier backup, in which the key may live.
+    if (body.newest_domain_key, body.branch_id) != (newest_key, lineage.get_branch_id(newest, body.version)):
+        raise ReceiptRefused("the receipt belongs to another branch of the domain, as after a restore")
+    for material in body.materials:
+        known = _list_known_domain_keys(material, newest)
+        were_dropped = all(isinstance(key, DroppedDomainKey) and key.dropped_version <= body.version for key in known)
+        if not were_dropped or material.domain_keys != (known[0], known[-1]):
+            raise ReceiptRefused("the receipt's range of destroyed domain keys does not match the domain's history")
+    holders = find_recipients_of_domain_keys(newest, list_destroyed_domain_keys(body, newest))
+    _check_holders(body, holders, signers)
+
+
+def _check_holders(body: BoundedReceiptBody, holders: tuple[Holder, ...], signers: DomainState) -> None:
+    """Compare the signed holders with today's, which may have been merged or have changed their fate since."""
+    if {(holder.module, holder.slot) for holder in holders} != {
+        (holder.module, holder.slot) for holder in body.holders
+    }:
+        raise ReceiptRefused("the receipt does not list the security modules that had the domain keys")
+    admitted = {(holder.module, holder.sealing) for holder in body.sealing_keys_that_may_still_exist}
+    for holder in holders:
+        # A removal in the next version reopens such a key, but the signature proves that it was replaced.
+        was_replaced_by_signer = holder.until == body.version and holder.module in signers.active_member_ids
+        # Stops the modules (T10) from claiming complete destruction while a sealing key can open a domain key.
+        if holder.may_still_exist and not was_replaced_by_signer and (holder.module, holder.sealing) not in admitted:
+            raise ReceiptRefused("the receipt omits a sealing key that may still exist")
 
 
 def _get_dropped_domain_keys(progress: ShreddingProgress, version: int) -> tuple[DroppedDomainKey, ...]:
@@ -185,8 +272,6 @@ def _get_dropped_domain_keys(progress: ShreddingProgress, version: int) -> tuple
 
 
 def _check_against_domain_history(body: ShreddingReceiptBody, state: DomainState) -> None:
-    if not body.materials:
-        raise ReceiptRefused("the receipt lists no key material")
     for version in body.materials:
         _check_domain_key_range(version, state)
     keys = {key for version in body.materials for key in version.domain_keys}
@@ -202,13 +287,16 @@ def _check_domain_key_range(version: DestroyedMaterial, state: DomainState) -> N
 
     The list must be a consecutive run of the domain keys in the domain's history, without gaps.
     """
+    if version.domain_keys != _list_known_domain_keys(version, state):
+        raise ReceiptRefused("the receipt's list of destroyed domain keys does not match the domain's history")
+
+
+def _list_known_domain_keys(version: DestroyedMaterial, state: DomainState) -> tuple[KnownDomainKey, ...]:
     first, last = version.domain_keys[0], version.domain_keys[-1]
     try:
-        known = list_domain_keys_in_range(state, DomainKeyId(first.id), DomainKeyId(last.id))
+        return list_domain_keys_in_range(state, DomainKeyId(first.id), DomainKeyId(last.id))
     except RecordError as error:
         raise ReceiptRefused(str(error)) from None
-    if version.domain_keys != known:
-        raise ReceiptRefused("the receipt's list of destroyed domain keys does not match the domain's history")
 
 
 def _check_signatures(receipt: KeyShreddingReceipt, state: DomainState) -> None:

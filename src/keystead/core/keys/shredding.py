@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedDomainKey, Holder, SealingKeyStatus
+from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedDomainKey, Holder
 from keystead.core.keys.metadata import EXTERNAL_ORIGIN, MARKER_MATERIAL_SENT_TO_OWNER, KeyMetadata, KeyVersion
 from keystead.core.protocols.aws_json.extension import ShreddingStatus, SuspensionStatus
 from keystead.core.replication.shared import get_region_to_notify_of_deleted_replica
@@ -139,9 +139,8 @@ def list_domain_keys_in_range(state: DomainState, first: DomainKeyId, *last: Dom
         _get_existing_or_dropped_domain_key(state, first).added_version,
         max(_get_existing_or_dropped_domain_key(state, domain_key).added_version for domain_key in last),
     )
-    all_domain_keys: list[KnownDomainKey] = [*state.dropped, *state.domain_keys]
     found = sorted(
-        (domain_key for domain_key in all_domain_keys if begun <= domain_key.added_version <= ended),
+        (domain_key for domain_key in state.all_domain_keys if begun <= domain_key.added_version <= ended),
         key=lambda known: known.added_version,
     )
     if not found:
@@ -157,7 +156,7 @@ def find_recipients_of_domain_keys(state: DomainState, domain_keys: Iterable[Kno
 def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[Holder]) -> bool:
     """Whether these domain keys are dropped, and every private key that could decrypt them is replaced or destroyed."""
     dropped = all(isinstance(domain_key, DroppedDomainKey) for domain_key in domain_keys)
-    return dropped and all(holder.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for holder in holders)
+    return dropped and not any(holder.may_still_exist for holder in holders)
 
 
 def _get_existing_or_dropped_domain_key(state: DomainState, domain_key: DomainKeyId) -> KnownDomainKey:

@@ -67,6 +67,15 @@ class DomainVersionResponse(msgspec.Struct, frozen=True, array_like=True, tag=3)
     promises: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_SECURITY_MODULES_PER_MESSAGE)]
 
 
+class CheckpointResponse(DomainVersionResponse, frozen=True, array_like=True, tag=5):
+    """The response to a DomainVersionRequest for a pruned version. Since format level 8.
+
+    ``version`` is the requested version, but ``token`` and ``promises`` are those of the successor of ``base``.
+    """
+
+    base: bytes
+
+
 class HostAddress(msgspec.Struct, frozen=True, array_like=True):
     """Where a host's link service listens, and which security modules it offers."""
 
@@ -90,7 +99,9 @@ class HostList(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 Opening: TypeAlias = ForwardConnectionRequest | StartDomainSyncRequest
-Message: TypeAlias = LatestDomainVersionNotice | DomainVersionRequest | DomainVersionResponse | HostList
+Message: TypeAlias = (
+    LatestDomainVersionNotice | DomainVersionRequest | DomainVersionResponse | CheckpointResponse | HostList
+)
 
 OPENING_MESSAGE_CODEC: Final[StrictCodec[Opening]] = StrictCodec(Opening, "the first message between link services")
 MESSAGE_CODEC: Final[StrictCodec[Message]] = StrictCodec(Message, "a message between link services")

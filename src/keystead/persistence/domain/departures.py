@@ -14,19 +14,22 @@ def find_last_departure(directory: Path, state: DomainState, now: int) -> int:
     active = state.active_member_ids
     if all(holder.module in active for holder in state.holders):
         return 0
+    # In a bounded history, only a change of authority can remove a member.
+    first, *later = state.lineage.authority_changes or (state.version,)
+    versions = (*range(1, first + 1), *later)
     try:
-        return min(_read_last_departure(directory, state.version), now)
+        return min(_read_last_departure(directory, versions), now)
     except (OSError, Refusal):
         return now
 
 
 @lru_cache(maxsize=64)
-def _read_last_departure(directory: Path, newest_version: int) -> int:
+def _read_last_departure(directory: Path, versions: tuple[int, ...]) -> int:
     time = 0
     active = genesis.verify_genesis_document((directory / GENESIS_FILE).read_bytes()).active_member_ids
-    for version in range(1, newest_version + 1):
+    for version in versions:
         file = directory / format_token_file_name(version)
-        body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(file.read_bytes()).body)
+        body = domain_token.decode_body(file.read_bytes())
         if active - body.state.active_member_ids:
             # A token has no time. Its file was written after the change, and is much younger if it is a copy.
             expires = change_request.CODEC.decode(body.approved.request).expires

@@ -50,7 +50,8 @@ ORDER BY version LIMIT ?
 _TOKENS_PER_TRANSACTION: Final = 20
 """A statement has a timeout, and a leader cannot renew its lease during its own transaction."""
 SELECT_ABANDONED_TOKENS: Final = """
-SELECT hash, token, submitter, decided, CAST(? AS BIGINT) FROM domain_tokens WHERE decision = ? ORDER BY version
+SELECT version, hash, token, submitter, decided, CAST(? AS BIGINT) FROM domain_tokens WHERE decision = ?
+ORDER BY version
 """
 SELECT_REQUEST_TO_ABANDON_TOKEN_SQL: Final = "SELECT approved FROM domain_abandonments WHERE token = ?"
 SELECT_CONSENTS_TO_ABANDON_TOKEN_SQL: Final = "SELECT member, release FROM domain_releases WHERE token = ?"
@@ -61,6 +62,14 @@ _DELETE_DOMAIN_SQL_STATEMENTS: Final = (
     "DELETE FROM domain_promises WHERE token IN (SELECT hash FROM domain_tokens WHERE predecessor = ?)",
     "DELETE FROM domain_installations WHERE token IN (SELECT hash FROM domain_tokens WHERE predecessor = ?)",
     "DELETE FROM domain_tokens WHERE predecessor = ?",
+)
+_SELECT_VERSIONS: Final = "SELECT DISTINCT version FROM domain_tokens ORDER BY version"
+_DELETE_VERSION_STATEMENTS: Final = (
+    "DELETE FROM domain_promises WHERE token IN (SELECT hash FROM domain_tokens WHERE version = ?)",
+    "DELETE FROM domain_installations WHERE token IN (SELECT hash FROM domain_tokens WHERE version = ?)",
+    "DELETE FROM domain_releases WHERE token IN (SELECT hash FROM domain_tokens WHERE version = ?)",
+    "DELETE FROM domain_abandonments WHERE token IN (SELECT hash FROM domain_tokens WHERE version = ?)",
+    "DELETE FROM domain_tokens WHERE version = ?",
 )
 _DELETE_ORPHANED_DOMAIN_KEYS: Final = "DELETE FROM domain_keys WHERE NOT EXISTS (SELECT 1 FROM domain_tokens)"
 SELECT_MODULES_THAT_INSTALLED_TOKEN_SQL: Final = "SELECT member, installed FROM domain_installations WHERE token = ?"
@@ -142,14 +151,28 @@ class SqlTokenRepository(TokenRepository):
         """Return the domain tokens whose installation was cancelled."""
         return await self._database.write(_read_abandoned_tokens)
 
-    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
+    async def list_accepted_domain_tokens(self, after_version: int = 0) -> list[AcceptedDomainToken]:
         """Return the domain tokens that were accepted for installation, in order of version."""
         tokens: dict[int, AcceptedDomainToken] = {}
         while True:
-            page = await self._database.write(partial(_read_accepted_tokens, max(tokens, default=0)))
+            page = await self._database.write(partial(_read_accepted_tokens, max(tokens, default=after_version)))
             tokens |= page
             if len(page) < _TOKENS_PER_TRANSACTION:
                 return list(tokens.values())
+
+    async def list_versions(self) -> list[int]:
+        """Return the versions of all stored tokens, including rejected and abandoned ones."""
+        return [version for (version,) in await self._database.scan(_SELECT_VERSIONS)]
+
+    async def delete_version(self, version: int) -> None:
+        """Delete all tokens of this version, and everything that is stored about them, in one transaction."""
+        with mark_durable_write(DurableWriteKind.PRUNING):
+            await self._database.write(partial(_delete_version, version))
+
+
+async def _delete_version(version: int, transaction: Transaction) -> None:
+    for statement in _DELETE_VERSION_STATEMENTS:
+        await transaction.execute(statement, (version,))
 
 
 async def _save_submitted_token(submission: TokenSubmission, transaction: Transaction) -> None:
@@ -183,7 +206,7 @@ async def _store_request_to_abandon_token(token: bytes, approved: bytes, transac
 
 async def _read_accepted_tokens(after_version: int, transaction: Transaction) -> dict[int, AcceptedDomainToken]:
     rows = await transaction.fetch(SELECT_ACCEPTED_TOKENS, (after_version, _TOKENS_PER_TRANSACTION))
-    return {version: await _read_token(transaction, *row) for version, *row in rows}
+    return {version: await _read_token(transaction, version, *row) for version, *row in rows}
 
 
 async def _read_abandoned_tokens(transaction: Transaction) -> list[AcceptedDomainToken]:
@@ -194,7 +217,7 @@ async def _read_abandoned_tokens(transaction: Transaction) -> list[AcceptedDomai
 
 
 async def _read_token(
-    transaction: Transaction, token_hash: bytes, token: bytes, submitter: bytes, decided: int, stage: int
+    transaction: Transaction, version: int, token_hash: bytes, token: bytes, submitter: bytes, decided: int, stage: int
 ) -> AcceptedDomainToken:
     approved = await transaction.fetch(SELECT_REQUEST_TO_ABANDON_TOKEN_SQL, (token_hash,))
     promises, installed, releases = [
@@ -214,4 +237,5 @@ async def _read_token(
         installed=installed,
         abandonment=approved[0][0] if approved else b"",
         releases=releases,
+        version=version,
     )

@@ -2,18 +2,20 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final, Literal, Protocol
 
 from keystead.core.domain import promise
+from keystead.core.domain.checkpoints import verify_later_token
 from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.promise import require_promises_to_install_domain_token
 from keystead.core.domain.state import DomainState
 from keystead.core.domain.succession import verify_next_domain_token
-from keystead.core.ports import Buffer, Channel, ChannelHandler
+from keystead.core.ports import Buffer, Channel, ChannelHandler, SharedDisk
 from keystead.core.protocols import links
 from keystead.errors import Refusal, WrongPredecessor
 from keystead.identifiers import DomainId, ModuleId
-from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles, delete_pruned_files
 from keystead.services.link.hosts import KnownHosts
 
 POLL_INTERVAL_SECONDS: Final = 1.0
@@ -38,18 +40,19 @@ class DomainVersionSynchronizer:
     def __init__(
         self,
         domain: DomainDirectory,
-        documents: DomainTokenFiles,
+        disk: SharedDisk,
         on_change: Callable[[DomainState, DomainState | None], None],
         log: EventLog,
         hosts: KnownHosts,
     ) -> None:
-        """``documents`` writes the directory that ``domain`` reads.
+        """``disk`` is the directory that ``domain`` reads.
 
         ``on_change`` is called with each new state, and with the state that is being installed, if any.
         """
         self.hosts = hosts
         self._domain = domain
-        self._documents = documents
+        self._disk = disk
+        self._documents = DomainTokenFiles(disk)
         self._on_change = on_change
         self._log = log
         self._exchanges: list[DomainSyncConnection] = []
@@ -95,6 +98,13 @@ class DomainVersionSynchronizer:
         if is_new:
             self.newest = links.LatestDomainVersionNotice(self._state.version, self._domain.hash)
             self._send_status_to_all_hosts()
+            await self._delete_pruned_files()
+
+    async def _delete_pruned_files(self) -> None:
+        try:
+            await asyncio.to_thread(delete_pruned_files, self._disk, self._state)
+        except OSError as error:
+            self._log.log_throttled("error", "history_not_pruned", reason=error.strerror)
 
     def _verify_pending_domain_token(self, token: bytes) -> DomainState | None:
         """Verify an approved domain token that is not installed yet, and return the domain state in it.
@@ -136,14 +146,23 @@ class DomainVersionSynchronizer:
             self._log_diverged_domain_history(exchange)
 
     def send_domain_version(self, exchange: "DomainSyncConnection", request: links.DomainVersionRequest) -> None:
-        """Send another host the domain version that it requested, if this host has that version.
+        """Send another host the domain version that it requested, or the next checkpoint if that version is pruned.
 
         The response contains the domain token, and the security modules' signed promises to install it.
         """
-        token = self._documents.read_domain_token(request.version)
-        if token is not None:
-            promises = self._documents.read_promises_to_install_token(request.version, map(ModuleId, request.members))
-            exchange.send(links.DomainVersionResponse(request.version, token, tuple(promises.values())))
+        may_skip = self._state.parameters.has_bounded_history
+        with suppress(Refusal):  # this host's own readers report a damaged file
+            for stored in self._documents.iter_next_tokens(request.version - 1, may_skip=may_skip):
+                promises = self._documents.read_promises_to_install_token(
+                    stored.version, map(ModuleId, request.members)
+                )
+                fields = request.version, stored.token, tuple(promises.values())
+                exchange.send(
+                    links.CheckpointResponse(*fields, stored.base)
+                    if stored.base
+                    else links.DomainVersionResponse(*fields)
+                )
+                return
 
     def enqueue_domain_version(self, exchange: "DomainSyncConnection", received: links.DomainVersionResponse) -> None:
         """Queue a domain version that another host has sent, so that ``run`` verifies and stores it.
@@ -198,11 +217,11 @@ class DomainVersionSynchronizer:
                 self.compare_versions(exchange, exchange.newest)
 
     def _verify_and_publish(self, received: links.DomainVersionResponse) -> None:
-        state, previous_hash = self._domain.state, self._domain.hash
-        successor = verify_next_domain_token(state, previous_hash, received.token, None)
-        require_promises_to_install_domain_token(state, previous_hash, successor, received.promises)
+        base = received.base if isinstance(received, links.CheckpointResponse) else b""
+        predecessor, successor = verify_later_token(self._domain.state, self._domain.hash, received.token, base)
+        require_promises_to_install_domain_token(predecessor, successor.body.predecessor, successor, received.promises)
         promises = {ModuleId(promise.PROMISE_CODEC.decode(encoded).member): encoded for encoded in received.promises}
-        self._documents.write_installed_domain_token(received.version, received.token, promises)
+        self._documents.write_installed_domain_token(successor.state.version, received.token, promises, base)
 
     def _get_domain_token_hash(self, version: int) -> bytes | None:
         """Return the hash of the domain token with this version number; None if this host lacks that token."""

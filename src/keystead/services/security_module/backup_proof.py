@@ -67,6 +67,9 @@ class _MemoryDisk:
     def remove(self, name: str) -> None:
         self._files.pop(name, None)
 
+    def list_names(self) -> list[str]:
+        return list(self._files)
+
 
 def open_keys(
     given: ProofInput, records: Iterable[tuple[str, KeyRecord]], randomness: Randomness, now: int
@@ -111,7 +114,7 @@ def _start_module(
         for predecessor, successor in domain.iter_verified_tokens():
             if successor.state.version > membership.installed_domain.state.version:
                 promises = domain.read_promises_to_install_token(predecessor, successor)
-                membership.install_token(successor.encoded, promises, b"", now)
+                membership.install_token(successor.encoded, promises, b"", now, successor.base)
     return state_store, membership
 
 

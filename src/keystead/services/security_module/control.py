@@ -108,6 +108,11 @@ def _install_domain_token(module: SecurityModule, request: messages.Ingest, now:
     return _report_installed_domain_token(module)
 
 
+def _skip_to_checkpoint(module: SecurityModule, request: messages.SkipToCheckpoint, now: int) -> Response:
+    module.membership.install_token(request.token, request.promises, b"", now, request.base)
+    return _report_installed_domain_token(module)
+
+
 def _consent_to_abandon_domain_token(module: SecurityModule, request: messages.ReleaseSuccessor, now: int) -> Response:
     return messages.ConsentToAbandonResponse(module.membership.consent_to_abandon_domain_token(request.approved, now))
 
@@ -246,6 +251,7 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.Propose: _build_next_domain_token,
     messages.PromiseSuccessor: _promise_to_install_domain_token,
     messages.Ingest: _install_domain_token,
+    messages.SkipToCheckpoint: _skip_to_checkpoint,
     messages.ReleaseSuccessor: _consent_to_abandon_domain_token,
     messages.MakeOffer: _propose_new_sealing_key,
     messages.AttestDestruction: _attest_that_old_keys_are_destroyed,

@@ -104,6 +104,15 @@ def test_members_at_different_versions_sign_no_common_receipt(shredded_key: Shre
         receipts._combine_responses({b"1": mine, b"2": ShreddingReceiptResponse(mine.body + b"x", mine.signature)})  # noqa: SLF001 - likewise
 
 
+def test_a_receipt_that_no_verifier_could_read_is_refused(shredded_key: ShreddedKey) -> None:
+    response = request_module_signature(shredded_key, 0)
+    body = RECEIPT_BODY_CODEC.decode(response.body)
+    material = replace(body.materials[0], domain_keys=body.materials[0].domain_keys * 1_000)
+    encoded = RECEIPT_BODY_CODEC.encode(replace(body, materials=(material,) * 26))
+    with pytest.raises(OperatorError, match="was not written"):
+        receipts._combine_responses({b"1": replace(response, body=encoded)})  # noqa: SLF001 - likewise
+
+
 def test_a_receipt_is_verified_with_the_domains_documents_alone(
     shredded_key: ShreddedKey, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -7,11 +7,11 @@ import pytest
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.state import verification_cache
 from keystead.backup.state.verification_cache import CACHE_FILE
+from keystead.core.domain import checkpoints
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import ForbiddenError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
-from keystead.persistence.domain import domain_directory
 from tests.simulators.modules import ACCOUNT, ModuleDomain
 
 
@@ -32,7 +32,7 @@ class Host:
     def count_verified_versions(self):
         """Act as a new command that reads the domain twice."""
         verified = []
-        verify = domain_directory.verify_next_domain_token
+        verify = checkpoints.verify_next_domain_token
 
         def verify_and_count(*arguments):
             verified.append(arguments)
@@ -41,7 +41,7 @@ class Host:
         with self.monkeypatch.context() as patch:
             patch.setattr(verification_cache, "_histories", {})
             patch.setattr(verification_cache, "_own_tokens", {})
-            patch.setattr(domain_directory, "verify_next_domain_token", verify_and_count)
+            patch.setattr(checkpoints, "verify_next_domain_token", verify_and_count)
             for _ in range(2):
                 found = read_domain(DomainDocumentLocation(data=self.data))
                 assert (found.state, found.hash) == (self.domain.state, self.domain.hash)

@@ -13,7 +13,7 @@ from keystead.core.domain.change_request import DomainChange
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import links
-from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
+from keystead.persistence.domain.domain_directory import DomainDirectory, publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.link.documents import DomainVersionSynchronizer
 from keystead.services.link.hosts import KnownHosts
@@ -110,7 +110,7 @@ class Host:
         directory = DomainDirectory(self.disk, domain.parties.state.domain_id)
         self.trust = PeerHostAuthenticator(key or LINKS[name].key, directory.state)
         self.documents = DomainVersionSynchronizer(
-            directory, DomainTokenFiles(self.disk), self.trust.set_domain_state, self.log, KnownHosts({})
+            directory, self.disk, self.trust.set_domain_state, self.log, KnownHosts({})
         )
         self.listen(socket.create_server(("127.0.0.1", 0)), offers or {}, patience)
         self.services: list[RemoteService] = []

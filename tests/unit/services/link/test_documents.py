@@ -209,7 +209,7 @@ def make_synchronizer(domain, on_change, log):
     publish_genesis_document(disk, domain.parties.genesis)
     files = DomainTokenFiles(disk)
     directory = DomainDirectory(disk, domain.parties.state.domain_id)
-    return DomainVersionSynchronizer(directory, files, on_change, log, None), files
+    return DomainVersionSynchronizer(directory, disk, on_change, log, None), files
 
 
 @pytest.mark.parametrize("reason", ["SignatureError", "PromiseMissing"])

@@ -19,10 +19,12 @@ from keystead.core.backup.histories import HostSettings
 from keystead.core.backup.inventory import Inventory, build_token, summarize_entries, summarize_entry
 from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT
 from keystead.core.current_records import to_fingerprint
+from keystead.core.domain.domain_token import decode_body
 from keystead.core.identities.entry_fields import index_entries
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostClock, HostDisk
+from keystead.persistence.domain.domain_directory import DomainTokenFiles, parse_file_version
 from keystead.persistence.engines import sqlite
 from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.digest import sha256
@@ -93,8 +95,12 @@ def read_segments(store: SegmentStore) -> Iterator[tuple[int, journal.JournalEnt
 
 def read_settings(data: Path) -> HostSettings:
     """Return the domain, users and key stores of a data directory. The proof reports a store that does not open."""
-    tokens = sorted((data / DOMAIN_DIRECTORY).glob("token-*[0-9]"))
-    settings = HostSettings(domain_digests=[sha256(path.read_bytes()) for path in tokens])
+    disk = HostDisk(data / DOMAIN_DIRECTORY)
+    versions = sorted(set(filter(None, map(parse_file_version, disk.list_names()))))
+    tokens = list(filter(None, map(DomainTokenFiles(disk).read_base, versions)))
+    settings = HostSettings(domain_digests=[sha256(token) for token in tokens])
+    with suppress(Refusal):
+        settings = replace(settings, domain_state=decode_body(tokens[-1]).state if tokens else None)
     with suppress(Refusal):
         if users := _open_sealed_file(data, shared_store.IDENTITY_STORE_NAME):
             sealed, key = users.read_ciphertext_and_key()

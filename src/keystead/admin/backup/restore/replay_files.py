@@ -4,7 +4,6 @@ The encrypted (*sealed*) stores are the identity store and the key store registr
 registers.
 """
 
-import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -18,12 +17,11 @@ from keystead.host import service_names
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId, ModuleId
-from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE, DomainDirectory
+from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE, DomainDirectory, parse_file_version
 from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 
-_DOMAIN_FILE_NAME_PATTERN: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
 ENCRYPTION_LABEL_BY_STORE: Final = {
     shared_store.IDENTITY_STORE_NAME: DomainSeparationLabel.CREDENTIALS,
     shared_store.KEY_STORE_REGISTRY_NAME: DomainSeparationLabel.KEY_STORES,
@@ -50,6 +48,9 @@ class _StagedDocuments:
 
     def remove(self, name: str) -> None:
         self.files.pop(name, None)
+
+    def list_names(self) -> list[str]:
+        return list({*self.files, *self.disk.list_names()})
 
 
 class BackupFileUpdater:
@@ -99,11 +100,14 @@ class BackupFileUpdater:
         """Verify new domain documents in memory, without writing them, and return the resulting domain state."""
         if not documents:
             return self.state
-        for name in filter(_DOMAIN_FILE_NAME_PATTERN.fullmatch, documents):
+        for name, content in documents.items():
+            if (version := parse_file_version(name)) is None:
+                continue
             present = self._documents.read(name)
-            if present is None:
-                self._documents.write(name, documents[name])
-            elif name.startswith("token-") and present != documents[name]:
+            # Only later versions are verified below, so nothing may fill the gaps of pruned ones.
+            if present is None and version > self.state.version:
+                self._documents.write(name, content)
+            elif name.startswith("token-") and present not in {None, content}:
                 raise ReplayStoppedError(f"the continuous backup and the full backup have different copies of {name}")
         try:
             self._domain.refresh()

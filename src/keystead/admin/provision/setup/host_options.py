@@ -33,6 +33,8 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
     identity_tls_cert: Path | None = None
     """The identity service's certificate chain, PEM; None for a generated one (``tls_names``) or plain HTTP."""
     identity_tls_key: Path | None = None
+    has_bounded_history: bool = True
+    """Whether a new domain prunes its history."""
     quorum: int | None = None
     """Number of operators who must sign a change of a new domain."""
     start: bool = False

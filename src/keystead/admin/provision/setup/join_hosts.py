@@ -5,6 +5,7 @@ approves the application, and the other hosts record the new address. Both files
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -231,11 +232,12 @@ def read_public_documents(data: Path) -> dict[str, bytes]:
     """Return the domain's documents by file name."""
     # A compromised coordinator could put symbolic links into the domain directory to get secret files copied into
     # the invitation, so those are not followed.
-    return {
-        path.name: read_regular_file(path)
-        for path in sorted((data / DOMAIN_DIRECTORY).iterdir())
-        if path.is_file() and path.name != other_hosts.DISCOVERED_HOSTS_FILE and path.suffix != ".new"
-    }
+    documents = {}
+    for path in sorted((data / DOMAIN_DIRECTORY).iterdir()):
+        with suppress(FileNotFoundError):  # pruned meanwhile
+            if path.is_file() and path.name != other_hosts.DISCOVERED_HOSTS_FILE and path.suffix != ".new":
+                documents[path.name] = read_regular_file(path)
+    return documents
 
 
 def write_invitation(root: Path, address: str | None, output: Path, *, as_json: bool) -> int:

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -9,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.admin.domain.documents import enter_data_directory
+from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
 from keystead.admin.repository.clock import require_confirmed_clock, require_no_unused_key_held
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
@@ -80,7 +81,18 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
     _wait_until_format_level_is_written(report.level)
     request_full_backup(Path())
     _print_report(report, data, as_json=as_json)
+    _advise_bounded_history(data)
     return ExitStatus.DONE
+
+
+def _advise_bounded_history(data: Path) -> None:
+    with suppress(errors.OperatorError):  # the upgrade is finished, and status reports damaged documents
+        if not read_domain(DomainDocumentLocation(data=Path())).state.parameters.has_bounded_history:
+            command = format_command("domain", "request", "change-parameters", "--bounded-history", data=data)
+            print_message(
+                "until the domain's history is bounded, each rotation enlarges it for good",
+                f"once partner regions and recovery computers are upgraded, have a quorum approve: {command}",
+            )
 
 
 def _wait_until_format_level_is_written(level: int) -> None:

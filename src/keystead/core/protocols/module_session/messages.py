@@ -89,6 +89,15 @@ class Ingest(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """
 
 
+class SkipToCheckpoint(msgspec.Struct, frozen=True, array_like=True, tag=70):
+    """Like Ingest, for a module whose next token is pruned. Since format level 8."""
+
+    base: bytes
+    """The token before ``token``."""
+    token: bytes
+    promises: tuple[bytes, ...]
+
+
 class Negotiate(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Requests a session with the hello from ``handshake.create_hello``. Response: SessionResponse."""
 
@@ -589,6 +598,7 @@ Request: TypeAlias = (
     | Propose
     | PromiseSuccessor
     | Ingest
+    | SkipToCheckpoint
     | ReleaseSuccessor
     | MakeOffer
     | AttestDestruction

@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Protocol
 
-from keystead.core.domain import domain_token, installation
+from keystead.core.domain import checkpoints, domain_token, installation
 from keystead.core.domain.release import ProofOfAbandonedDomainToken, verify_request_to_abandon_token
 from keystead.core.keys.repository import WriteFenceForDomainKeys
 from keystead.core.ports import Clock
 from keystead.core.protocols.coordination import InstallDomainTokenRequest
-from keystead.errors import ConflictError, InstallationDenied, PromiseMissing, Refusal
+from keystead.errors import ConflictError, InstallationDenied, PromiseMissing, Refusal, WrongVersion
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.services.coordinator.installation.ledger import DomainTokenChain, DomainTokenInstallation
 from keystead.services.coordinator.installation.submissions import build_denial_error, evaluate_submitted_domain_token
@@ -34,11 +34,13 @@ class DomainDocumentPublisher(Protocol):
     def remove_pending_token(self) -> None:
         """Remove the token that was being installed, because it was abandoned."""
 
-    def write_installed_domain_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
+    def write_installed_domain_token(
+        self, version: int, token: bytes, promises: Mapping[ModuleId, bytes], base: bytes
+    ) -> None:
         """Write a domain token that all modules have installed to the domain directory.
 
         ``promises`` holds the modules' signed promises to install it. They are written first, because readers need
-        them to verify the token.
+        them to verify the token. So is ``base``, the previous token, if it follows a gap.
         """
 
 
@@ -138,7 +140,7 @@ class Coordinator:
                 return
             entry = self.ledger.verify(token, None)
             await self.check_installable(entry)
-            submission = reconstruct_token_submission(entry, self._clock.now())
+            submission = reconstruct_token_submission(token, self._clock.now())
             await self._record_submission(submission)
             await self._start_installing_domain_token(entry, submission.decided)
 
@@ -322,13 +324,34 @@ class Coordinator:
         in_flight = self.ledger.installation_in_progress
         if in_flight is not None and in_flight.position.hash in self.ledger.abandonment_proofs:
             self.ledger.entries.pop()  # abandoned by another coordinator
-        stored = await self._repository.list_accepted_domain_tokens()
-        for accepted in stored[len(self.ledger.entries) :]:
+        unverified: dict[int, installation.AcceptedDomainToken] = {}
+        for accepted in await self._repository.list_accepted_domain_tokens(self.ledger.newest[1].version):
             await asyncio.sleep(0)  # lets the leader renew its lease during a long history
-            entry = self.ledger.verify(accepted.token, None)
+            entry = self._verify_stored_token(accepted, unverified.get(accepted.version - 1))
+            if entry is None:
+                unverified[accepted.version] = accepted
+                continue
+            unverified.clear()
             _restore_progress(entry, accepted)
             self.ledger.append(entry)
             self._write_token_to_domain_directory(entry)
+        if unverified:
+            raise WrongVersion(f"version {max(unverified)} cannot be reached from {self.ledger.newest[1].version}")
+
+    def _verify_stored_token(
+        self, stored: installation.AcceptedDomainToken, base: installation.AcceptedDomainToken | None
+    ) -> DomainTokenInstallation | None:
+        """Return the entry for a token from the database; None if it can only be the base of a checkpoint."""
+        state, _ = self.ledger.newest
+        is_installed = stored.stage is installation.TokenInstallationStage.INSTALLED
+        is_next = stored.version == state.version + 1 and (stored.promises or not is_installed)
+        if is_next or not state.parameters.has_bounded_history:
+            return self.ledger.verify(stored.token, None)
+        if base is None or not is_installed or not checkpoints.can_end_gap(stored.token):
+            return None
+        entry = self.ledger.verify(stored.token, None, base.token)
+        entry.base_promises = tuple(base.promises.values())
+        return entry
 
     async def _advance_token_installation(self) -> None:
         """Advance the pending token's installation as far as possible. Each stage is stored before the next starts."""
@@ -372,21 +395,21 @@ class Coordinator:
         """
         if entry.stage is installation.TokenInstallationStage.INSTALLED:
             self._documents.write_installed_domain_token(
-                entry.position.version, entry.successor.encoded, entry.promises
+                entry.position.version, entry.successor.encoded, entry.promises, entry.successor.base
             )
         else:
             self._documents.write_pending_domain_token(entry.successor.encoded)
 
 
-def reconstruct_token_submission(entry: DomainTokenInstallation, decided: int) -> installation.TokenSubmission:
+def reconstruct_token_submission(token: bytes, decided: int) -> installation.TokenSubmission:
     """Build a submission record for a domain token that was missing from the database and was found elsewhere.
 
     The real submitter is unknown, so the first operator that signed the token's request is recorded.
     """
-    body = entry.successor.body
+    body = domain_token.decode_body(token)
     return installation.TokenSubmission(
-        token=entry.successor.encoded,
-        position=entry.position,
+        token=token,
+        position=installation.DomainVersionReference(body.state.version, domain_token.hash_token(token)),
         predecessor=body.predecessor,
         submitter=OperatorId(body.approved.signatures[0].operator),
         decision=installation.SubmissionDecision.ACCEPTED,

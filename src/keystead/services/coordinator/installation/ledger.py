@@ -1,17 +1,19 @@
 """The coordinator's verified chain of domain tokens, and the next message that each module needs."""
 
+from bisect import bisect_right
 from collections.abc import Iterable
+from itertools import pairwise
 from typing import TypeAlias
 
 import msgspec
 
-from keystead.core.domain import release
+from keystead.core.domain import checkpoints, lineage, release
 from keystead.core.domain.domain_token import list_recipients
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.installation import DomainVersionReference, TokenInstallationEvent, TokenInstallationStage
 from keystead.core.domain.promise import get_members_needed_to_install_token, verify_promise_to_install_domain_token
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedDomainToken, verify_next_domain_token
+from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.domain.token_difference import encode_token_delta
 from keystead.core.protocols.module_session import messages
 from keystead.errors import NotPinned, PromiseBroken, PromiseMissing, StateMismatch
@@ -21,6 +23,7 @@ Delivery: TypeAlias = (
     messages.AdoptGenesis
     | messages.PromiseSuccessor
     | messages.Ingest
+    | messages.SkipToCheckpoint
     | messages.ReleaseSuccessor
     | messages.ExportRandomKey
     | messages.ImportRandomKey
@@ -48,6 +51,8 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
     """New members that have received the domain keys. Not stored, because sending the keys again is harmless."""
     decided: int = 0
     """When the token was accepted, in milliseconds since the epoch."""
+    base_promises: tuple[bytes, ...] = ()
+    """If the token follows a gap: the promises to install its base, as far as they are stored."""
 
     @property
     def position(self) -> DomainVersionReference:
@@ -189,6 +194,13 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
             return messages.PromiseSuccessor(self.wire_encoding, abandonment_proof)
         return None
 
+    def choose_message_across_gap(self, version: int) -> Delivery:
+        """Return the next message for a module that has a version before this token's base."""
+        if version + 1 == self.predecessor.version and self.base_promises:
+            # A member that was removed before it had installed the base still considers itself active.
+            return messages.Ingest(self.successor.base, self.base_promises)
+        return messages.SkipToCheckpoint(self.successor.base, self.successor.encoded, tuple(self.promises.values()))
+
     def choose_follow_up_message_for_module(self, member: ModuleId) -> Delivery | None:
         """Return the next message for a module that already has this domain token, or None.
 
@@ -258,16 +270,15 @@ class DomainTokenChain:
             else None
         )
 
-    def verify(self, token: bytes, now: int | None) -> DomainTokenInstallation:
-        """Verify that a domain token is a valid next version of the domain.
+    def verify(self, token: bytes, now: int | None, base: bytes = b"") -> DomainTokenInstallation:
+        """Verify that a domain token is a valid next version of the domain, or forms a checkpoint with ``base``.
 
         Returns an object that tracks the token's installation, but does not add it to the chain. Raises the same errors
         as ``verify_next_domain_token``.
         """
         state, position = self.newest
-        return DomainTokenInstallation(
-            predecessor=state, successor=verify_next_domain_token(state, position.hash, token, now)
-        )
+        predecessor, successor = checkpoints.verify_later_token(state, position.hash, token, base, now)
+        return DomainTokenInstallation(predecessor=predecessor, successor=successor)
 
     def append(self, entry: DomainTokenInstallation) -> None:
         """Add a domain token to this in-memory chain. The caller must first have saved it in the database."""
@@ -281,9 +292,23 @@ class DomainTokenChain:
         entry = self.entries.pop()
         self.abandonment_proofs[entry.position.hash] = entry.proof_that_token_was_abandoned
 
-    def get_entry(self, version: int) -> DomainTokenInstallation | None:
-        """Return the chain's entry for this domain version, or None."""
-        return self.entries[version - 1] if 0 < version <= len(self.entries) else None
+    def remove_pruned_tokens(self, newest: DomainState) -> None:
+        """Forget the tokens that this installed state prunes. The first token after a gap remains only as a base."""
+        kept = self.entries[:1]
+        for previous, entry in pairwise(self.entries):
+            if lineage.is_pruned(newest, entry.position.version) or lineage.is_pruned(
+                newest, entry.predecessor.version
+            ):
+                continue
+            if previous is not kept[-1] and not entry.successor.base:
+                entry.successor = msgspec.structs.replace(entry.successor, base=previous.successor.encoded)
+                entry.base_promises = tuple(previous.promises.values())
+            kept.append(entry)
+        self.entries = kept
+
+    def _find_entry_after(self, version: int) -> DomainTokenInstallation | None:
+        index = bisect_right(self.entries, version, key=lambda entry: entry.successor.state.version)
+        return self.entries[index] if index < len(self.entries) else None
 
     def choose_next_message_for_module(
         self, member: ModuleId, position: DomainVersionReference | None, promised: bytes | None = None
@@ -300,7 +325,9 @@ class DomainTokenChain:
             return messages.AdoptGenesis(self._genesis)
         if not self.contains_version(position):
             return None
-        following = self.get_entry(position.version + 1)
+        following = self._find_entry_after(position.version)
+        if following is not None and position.version < following.predecessor.version:
+            return following.choose_message_across_gap(position.version)
         if following is not None:
             return following.choose_next_message_for_module(member, self.abandonment_proofs.get(promised or b""))
         return (
@@ -310,11 +337,14 @@ class DomainTokenChain:
         )
 
     def contains_version(self, position: DomainVersionReference) -> bool:
-        """Whether the chain contains this version with this hash."""
+        """Whether the chain contains this version with this hash. A module at a pruned version checks that itself."""
         if position.version == 0:
             return position.hash == self._initial.domain
-        entry = self.get_entry(position.version)
-        return entry is not None and entry.position == position
+        entry = self._find_entry_after(position.version - 1)
+        if entry is None:
+            return False
+        base = DomainVersionReference(entry.predecessor.version, entry.successor.body.predecessor)
+        return position.version < base.version or position in {base, entry.position}
 
     def has_module_promised_unknown_token(self, greeting: messages.Greeting) -> bool:
         """Whether a module has promised to install a domain token that the coordinator does not know.

@@ -6,38 +6,22 @@ only with the promises of all required members, because then no other token can 
 
 import asyncio
 from collections.abc import Iterable, Mapping
-from typing import Protocol
 
 from keystead.core.domain.domain_token import hash_token
-from keystead.core.domain.installation import TokenInstallationStage, TokenRepository
+from keystead.core.domain.installation import AcceptedDomainToken, TokenInstallationStage, TokenRepository
+from keystead.core.domain.state import DomainState
 from keystead.core.keys.repository import WriteFenceForDomainKeys
 from keystead.core.ports import Clock
-from keystead.errors import PromiseMissing, Refusal
-from keystead.identifiers import ModuleId
+from keystead.errors import Refusal
+from keystead.identifiers import DomainKeyId, ModuleId
+from keystead.persistence.domain.domain_directory import DomainTokenFiles
 from keystead.services.coordinator.installation.coordinator import EventLogger, reconstruct_token_submission
 from keystead.services.coordinator.installation.ledger import DomainTokenChain, DomainTokenInstallation
 
 
-class DomainTokenFileReader(Protocol):
-    """The published documents of the domain, unverified."""
-
-    @property
-    def last_started_domain_token(self) -> bytes | None:
-        """The domain token that a coordinator most recently began to install on the security modules, or None.
-
-        Its installation may since have been completed or cancelled.
-        """
-
-    def read_domain_token(self, version: int) -> bytes | None:
-        """Return the domain token for this version of the domain; None if that version has not been installed."""
-
-    def read_promises_to_install_token(self, version: int, members: Iterable[ModuleId]) -> Mapping[ModuleId, bytes]:
-        """Return the given modules' stored promises to install the domain token of this version."""
-
-
 async def rebuild_repository(
     ledger: DomainTokenChain,
-    documents: DomainTokenFileReader,
+    documents: DomainTokenFiles,
     repository: TokenRepository,
     fence: WriteFenceForDomainKeys,
     clock: Clock,
@@ -50,61 +34,64 @@ async def rebuild_repository(
     """
     accepted = await repository.list_accepted_domain_tokens()
     known = {hash_token(token.token) for token in (*accepted, *await repository.list_abandoned_domain_tokens())}
-    installed = sum(token.stage is TokenInstallationStage.INSTALLED for token in accepted)
+    installed = max((token.version for token in accepted if token.stage is TokenInstallationStage.INSTALLED), default=0)
     begun = documents.last_started_domain_token
-    if documents.read_domain_token(installed + 1) is None and (begun is None or hash_token(begun) in known):
+    if not documents.list_versions_after(installed) and (begun is None or hash_token(begun) in known):
         return
-    writer, version = _RepositoryWriter(repository, fence, clock), 1
+    writer = _RepositoryWriter(repository, fence, clock, installed, accepted)
+    first_state, first_position = ledger.newest
     try:
-        while (token := documents.read_domain_token(version)) is not None:
+        for predecessor, successor in documents.iter_verified_tokens(first_state, first_position.hash):
             await asyncio.sleep(0)  # lets the leader renew its lease during a long history
-            entry = ledger.verify(token, None)
-            if version > installed:
-                rival = next(
-                    (hash_token(token.token) for token in accepted[version - 1 : version]), entry.position.hash
-                )
-                await writer.save_token_as_installed(
-                    entry,
-                    documents.read_promises_to_install_token(version, entry.members_that_must_promise_to_install),
-                    rival,
-                )
-                report("installation_found", version=version)
-            ledger.append(entry)
-            version += 1
+            entry = DomainTokenInstallation(predecessor=predecessor, successor=successor)
+            if entry.position.version > installed:
+                await writer.save_installation(entry, documents)
+                report("installation_found", version=entry.position.version)
+            ledger.entries = [entry]  # only the newest one is needed
         if begun is not None and hash_token(begun) not in known | {ledger.newest[1].hash}:
-            await writer.save_token_as_accepted(ledger.verify(begun, None))
+            ledger.verify(begun, None)
+            await repository.save_submitted_domain_token(reconstruct_token_submission(begun, clock.now()))
     except Refusal as refusal:
-        report("documents_refused", version=version, reason=str(refusal))
+        report("documents_refused", version=ledger.newest[1].version + 1, reason=str(refusal))
 
 
 class _RepositoryWriter:
     """Writes verified tokens to the repository, in the same steps as an installation."""
 
-    def __init__(self, repository: TokenRepository, fence: WriteFenceForDomainKeys, clock: Clock) -> None:
+    def __init__(
+        self,
+        repository: TokenRepository,
+        fence: WriteFenceForDomainKeys,
+        clock: Clock,
+        installed_version: int,
+        accepted: Iterable[AcceptedDomainToken],
+    ) -> None:
         self._repository = repository
         self._fence = fence
         self._clock = clock
+        self._installed_version = installed_version
+        self._pending = {token.version: token.token for token in accepted if token.version > installed_version}
 
-    async def save_token_as_accepted(self, entry: DomainTokenInstallation) -> None:
-        """Save a domain token in the database, marked as accepted by the coordinator but not yet installed."""
-        await self._repository.save_submitted_domain_token(reconstruct_token_submission(entry, self._clock.now()))
+    async def save_installation(self, entry: DomainTokenInstallation, documents: DomainTokenFiles) -> None:
+        """Store a token whose promises are verified as installed, and first its base if it follows a gap."""
+        members = entry.members_that_must_promise_to_install
+        promises = documents.read_promises_to_install_token(entry.position.version, members)
+        if entry.successor.base and entry.predecessor.version > self._installed_version:
+            base = entry.predecessor
+            base_promises = documents.read_promises_to_install_token(base.version, base.active_member_ids)
+            await self._save_token(entry.successor.base, base, base_promises)
+        await self._save_token(entry.successor.encoded, entry.successor.state, promises)
 
-    async def save_token_as_installed(
-        self, entry: DomainTokenInstallation, promises: Mapping[ModuleId, bytes], rival: bytes
-    ) -> None:
-        """Store a domain token as installed, replacing any other accepted token of that version.
-
-        Raises PromiseMissing unless all required members have signed a promise to install it.
-        """
+    async def _save_token(self, token: bytes, state: DomainState, promises: Mapping[ModuleId, bytes]) -> None:
+        for version, pending in self._pending.items():
+            if self._installed_version < version <= state.version and pending != token:
+                await self._repository.mark_abandoned(hash_token(pending))
+        await self._repository.save_submitted_domain_token(reconstruct_token_submission(token, self._clock.now()))
         for member, promise in promises.items():
-            entry.verify_promise_to_install_token(member, promise)
-        if entry.members_that_must_promise_to_install - promises.keys():
-            raise PromiseMissing("some required members have not signed a promise to install the domain token")
-        if rival != entry.position.hash:
-            await self._repository.mark_abandoned(rival)
-        await self.save_token_as_accepted(entry)
-        for member, promise in promises.items():
-            await self._repository.save_promise_to_install_token(entry.position.hash, member, promise)
-        for key in entry.added_keys:
-            await self._fence.allow_writes(key, self._clock.now())
-        await self._repository.set_token_installation_stage(entry.position.hash, TokenInstallationStage.INSTALLED)
+            await self._repository.save_promise_to_install_token(hash_token(token), member, promise)
+        # The journal may still bring back records under keys that were added and dropped within a gap.
+        for key in state.all_domain_keys:
+            if key.added_version > self._installed_version:
+                await self._fence.allow_writes(DomainKeyId(key.id), self._clock.now())
+        await self._repository.set_token_installation_stage(hash_token(token), TokenInstallationStage.INSTALLED)
+        self._installed_version = state.version

@@ -24,7 +24,7 @@ import msgspec
 
 from keystead import errors
 from keystead.core.clock_gaps import is_far_ahead
-from keystead.core.domain import domain_token, genesis, holders, promise, release, succession
+from keystead.core.domain import checkpoints, domain_token, genesis, holders, promise, release, succession
 from keystead.core.domain.promise import get_members_needed_to_install_token
 from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import DomainState, MemberRole
@@ -202,12 +202,13 @@ class Membership:
         return updated.offer
 
     def install_token(
-        self, token: bytes, promises: tuple[bytes, ...], statement: bytes, now: int
+        self, token: bytes, promises: tuple[bytes, ...], statement: bytes, now: int, base: bytes = b""
     ) -> tokens.DomainStateWithKeys:
         """Verify and install the next domain token, and return the domain's new state and keys.
 
         ``promises`` must contain every required member's promise to install the token. If the token uses the new key
-        from ``propose_sealing_key``, the module destroys its previous private key.
+        from ``propose_sealing_key``, the module destroys its previous private key. ``base`` is the previous token, if
+        the ones before it are pruned.
 
         Raises PromiseBroken if this module promised to install a different token, and another Refusal if the token or
         the promises are invalid. Also propagates errors from ``require_domain_token_not_abandoned`` and
@@ -217,21 +218,33 @@ class Membership:
         token = rebuild_token(current.state, current.hash, token)
         if domain_token.hash_token(token) == current.hash:
             return current
-        successor = succession.verify_next_domain_token(current.state, current.hash, token, None)
+        if domain_token.hash_token(base) == current.hash:
+            base = b""
+        # Stops the coordinator (T5) from taking a member past its promise, or past a drop that it has not timed.
+        if base and self._state_store.identity.id in current.state.active_member_ids:
+            raise errors.WrongVersion(
+                f"this active member has version {current.state.version}, and must not skip the pruned versions after "
+                "it: its files are an old copy, so replace the module"
+            )
+        predecessor, successor = checkpoints.verify_later_token(current.state, current.hash, token, base)
         # Stops the coordinator (T5) from forking the domain by installing another token than the promised one (M14).
-        if self._state_store.identity.id in get_members_needed_to_install_token(current.state, successor):
+        if self._state_store.identity.id in get_members_needed_to_install_token(predecessor, successor):
             require_no_conflicting_promise(record, successor)
         require_domain_token_not_abandoned(record, current, successor, statement)
         updated = MembershipRecord(
             record.genesis,
-            current.state,
-            current.hash,
+            predecessor,
+            successor.body.predecessor,
             token,
             promises,
             _record_when_domain_keys_were_retired(record, successor.state, now),
             record.offers,
         )
-        key = select_key_to_decrypt_domain_token(self._state_store, successor)
+        key = select_key_to_decrypt_domain_token(self._state_store, successor.state)
+        if base and key is None:
+            # Stops an old copy of a recovery member from skipping a renewal on its way to its removal, and then
+            # attesting the destruction of a key that only the newer copy has.
+            key = select_key_to_decrypt_domain_token(self._state_store, predecessor)
         installed = self._verify_token_and_decrypt_keys(updated, key)
         if key is None or key is self._state_store.identity.sealing:
             self._state_store.save(updated)

@@ -23,7 +23,7 @@ from keystead.core.domain.release import (
     ProofOfAbandonedDomainToken,
     verify_domain_token_was_abandoned,
 )
-from keystead.core.domain.state import MemberRole
+from keystead.core.domain.state import DomainState, MemberRole
 from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.ports import Randomness
 from keystead.errors import Abandoned, NotAMember, OfferMissing, PromiseBroken, TooEarly
@@ -183,12 +183,12 @@ def require_no_conflicting_promise(record: MembershipRecord, successor: Verified
         raise PromiseBroken("the module has promised to install another token")
 
 
-def select_key_to_decrypt_domain_token(state_store: StateStore, successor: VerifiedDomainToken) -> RecipientKey | None:
-    """Return this module's current or proposed private key, whichever the domain token is encrypted to.
+def select_key_to_decrypt_domain_token(state_store: StateStore, state: DomainState) -> RecipientKey | None:
+    """Return this module's current or proposed private key, whichever the state's token is encrypted to.
 
     Returns None if the token does not list this module. Raises OfferMissing if neither key matches.
     """
-    member = successor.state.find_member(state_store.identity.id)
+    member = state.find_member(state_store.identity.id)
     if member is None:
         return None
     for key in (state_store.identity.sealing, state_store.offered_key):
@@ -247,6 +247,6 @@ def _enforce_delay_before_dropping_domain_key(
 
 
 def _check_module_can_decrypt_domain_keys(state_store: StateStore, successor: VerifiedDomainToken) -> None:
-    key, identity = select_key_to_decrypt_domain_token(state_store, successor), state_store.identity
+    key, identity = select_key_to_decrypt_domain_token(state_store, successor.state), state_store.identity
     if key is not None:
         wipe_domain_keys(decrypt_domain_keys(successor, identity.id, key, device=identity.device).values())

@@ -248,7 +248,7 @@ def test_a_repeated_init_names_every_option_that_differs(capsys: Capture) -> Non
     )
     lines = (
         f"{PUBLIC} --events --cores 3 --issuer-host i.example --audit-archive /archive --audit-keep 1 {STORAGE}",
-        f"{PUBLIC} --public-name keys.example",
+        f"{PUBLIC} --public-name keys.example --bounded-history",
         "--operator-key ben --quorum 2 --account-id 111122223333 --name a --address a:1 --modules 3 --no-strict",
         f"--identity --identity-name a --kmip --kmip-port 1 {certificates} --device hsm.toml --device hsm.toml",
         "--kmip --kmip-tls-name a --database postgresql://k@db/k --database-password-file access-key --credentials c",

@@ -118,6 +118,7 @@ REQUESTS: list[Request] = [
     UseFormatLevel(2),
     messages.ReportChangeResult("ticket", "NotStored:ConflictException"),
     Ingest(b"token", ()),
+    messages.SkipToCheckpoint(b"base", b"token", (b"promise",)),
     Ingest(b"token", (b"promise", b"other")),
     AdoptGenesis(b"genesis"),
     Negotiate(b"hello"),

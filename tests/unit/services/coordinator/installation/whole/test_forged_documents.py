@@ -114,7 +114,7 @@ def test_a_forged_document_in_the_database_is_not_loaded(error, forge):
         process.kill()
 
         class ForgedRepository(MemoryTokenRepository):
-            async def list_accepted_domain_tokens(self):
+            async def list_accepted_domain_tokens(self, after_version=0):
                 return [forged]
 
         ledger = DomainTokenChain(world.domain.genesis, world.state.domain_id)
