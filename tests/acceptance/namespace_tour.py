@@ -102,7 +102,7 @@ DOMAIN = (
 ERASURE = (
     Step("rotation status", "keystead --namespace kms rotation begin --key FILE"),
     Step("rotation begin", "name your key with --key", ExitStatus.USAGE),
-    Step("shred finish --key operator_key --yes", "SHRED_COMPLETE"),
+    Step("shred finish --retired-keys --key operator_key --yes", "SHRED_COMPLETE"),
     Step("shred verify receipts/{shredded}.receipt", "SHRED_COMPLETE"),
     Step("shred receipt {shredded}", "signed by 2"),
     Step("rotation abort --key operator_key", "rotation status", ExitStatus.REFUSED),

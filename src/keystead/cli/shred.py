@@ -26,13 +26,16 @@ def finish(  # noqa: PLR0913, options of a command
     output: Annotated[
         Path, typer.Option("--output", "-o", metavar="DIRECTORY", help="Directory for the receipts.")
     ] = Path("receipts"),
+    retired_keys: Annotated[
+        bool, typer.Option("--retired-keys", help="Drop the retired domain keys even if no erasure is pending.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the drop.")] = False,
     no_wait: Annotated[bool, typer.Option("--no-wait", help="Exit instead of waiting for the rotation.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Make all erasures final: rotate the domain key, back up, drop the old one, and write the receipts.
 
-    Covers all regions of the host, unless --data names an additional one. Asks before each drop.
+    Covers all regions of the host, unless --data names an additional one. Asks once for each rotation.
 
     Exits with 6 if something else must happen first. Run it again to continue.
     """
@@ -45,13 +48,16 @@ def finish(  # noqa: PLR0913, options of a command
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
     )
     host = choose_host(data, via, ssh, remote_command)
+    call = command.RemoteCall(wait=not no_wait, retired_keys=retired_keys)
     if cluster := get_selected_cluster():
-        raise typer.Exit(
-            remote_erasure.finish_erasures_in_pod(cluster, approval, output, wait=not no_wait, as_json=as_json)
-        )
+        raise typer.Exit(remote_erasure.finish_erasures_in_pod(cluster, approval, output, call, as_json=as_json))
     if isinstance(host, Path):
-        raise typer.Exit(command.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))
-    raise typer.Exit(remote_erasure.finish_erasures(host, approval, output, wait=not no_wait, as_json=as_json))
+        raise typer.Exit(
+            command.finish_erasures(
+                host, approval, output, wait=not no_wait, retired_keys=retired_keys, as_json=as_json
+            )
+        )
+    raise typer.Exit(remote_erasure.finish_erasures(host, approval, output, call, as_json=as_json))
 
 
 @app.command("receipt")

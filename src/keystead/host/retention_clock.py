@@ -27,10 +27,6 @@ class RetentionClock:
         """Return the running time between two times. This is an ``AgeMeter``."""
         return self._history.observe(now).measure_running_time(since)
 
-    def measure_skipped_time(self, since: int) -> int:
-        """Return by how much the recorded gaps extend the retention of something from that time."""
-        return self._history.measure_skipped_time(since)
-
     def has_gaps(self) -> bool:
         """Return whether the clock has skipped time that nobody has confirmed."""
         return bool(self._history.observe(self._clock.now()).gaps)

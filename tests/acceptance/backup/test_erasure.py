@@ -6,16 +6,21 @@ import shlex
 import shutil
 import sys
 from contextlib import chdir, contextmanager, redirect_stderr, redirect_stdout
+from functools import partial
 from unittest.mock import Mock
 
 import botocore.auth
 import pytest
 
+from keystead.admin.domain import shred_receipts
 from keystead.admin.domain.approval import Approval
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.erasure import command, drop, receipt_stores
 from keystead.admin.provision.admission.remote_erasure import _follow_erasures
+from keystead.admin.provision.setup.join_hosts import read_public_documents
 from keystead.cli.app import run_cli
+from keystead.errors import OperatorError
+from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
 from tests.acceptance.probes import get_outcome, wait_until
@@ -59,6 +64,11 @@ class Host:
         """Without the usual minute before the retirement, the services first have to renew their sessions."""
         client = self.service.create_client()
         wait_until(lambda: all(get_outcome(client.generate_random, NumberOfBytes=1) == "served" for _ in range(10)))
+
+    def retire_domain_keys(self, count):
+        for _ in range(count):
+            self.run("rotation begin")
+            self.operator.wait_for_stage("retired")
 
     def require_no_drop(self, options, status, reason):
         self.run(f"shred finish {options}", status)
@@ -136,6 +146,10 @@ def test_one_command_leads_to_receipts_and_to_a_backup_of_the_other_keys(host):
     host.wait_for_sessions()
     host.run("decrypt kept.enc -o kept")
     assert json.loads(host.run("status --json"))["erasures"]["pending"] == []
+    offline = f"shred verify receipts/{host.tenant}.receipt --domain-directory keystead-data/domain --domain"
+    host.run(f"{offline} {host.operator.state.domain.hex()[:16]}", ExitStatus.USAGE)
+    assert "first line of keystead domain show" in host.messages
+    host.run(f"{offline} {host.run('domain show').split()[1].rstrip(',')}")
 
     assert host.run("shred finish --yes") == ""
     assert host.operator.read_rotation_status().number == 1
@@ -148,23 +162,73 @@ def test_a_remote_operator_gets_receipts_in_batches_and_verifies_each_once(host,
     host.run("key create other")
     keys = {host.tenant, host.shred("other")}
     data, output, batch_sizes = host.service.data, host.folder / "receipts", []
-    location = DomainDocumentLocation(data=data)
+    fetch = partial(read_domain, DomainDocumentLocation(data=data))
     approval = Approval(keys=(data / "operator/operator_key",), yes=True)
-    verify = Mock(wraps=receipt_stores.receipts.verify_receipt)
-    monkeypatch.setattr(receipt_stores.receipts, "verify_receipt", verify)
+    verify = Mock(wraps=shred_receipts.receipts.verify_receipt)
+    monkeypatch.setattr(shred_receipts.receipts, "verify_receipt", verify)
     monkeypatch.setattr(receipt_stores, "_MAX_BATCH_BYTES", 1)
 
-    def advance(known, approved):
-        result = command.continue_for_remote_operator(data, known, approved, wait=True)
+    def advance(call):
+        result = command.continue_for_remote_operator(data, call)
         batch_sizes.append(len(result.contents))
-        return result, read_domain(location)
+        return result
 
     for _ in range(2):
         verify.reset_mock()
-        assert _follow_erasures(advance, read_domain(location), "", approval, output, as_json=True) == ExitStatus.DONE
+        call = command.RemoteCall(wait=True, retired_keys=False)
+        assert not _follow_erasures(advance, fetch, fetch(), approval, output, call).waiting_for
         assert {file.stem for file in output.iterdir()} == keys
         assert verify.call_count == len(keys)
     assert [size for size in batch_sizes if size] == [1, 1]
+
+
+def test_retired_keys_are_dropped_without_an_erasure_after_one_question(host, monkeypatch):
+    host.set_up_backups()
+    host.run("shred finish --yes")
+    host.retire_domain_keys(3)
+    host.run("shred finish --yes")
+    assert "us-east-1: 3; to drop them, repeat this command with --retired-keys" in host.messages
+    host.run("shred finish --retired-keys", ExitStatus.REFUSED)
+    host.run("rotation pause")
+    host.run("shred finish --retired-keys --yes", ExitStatus.WAITING)
+    host.follow_advice()
+    with monkeypatch.context() as patch:
+        patch.setattr(drop, "_wait_for_documents", Mock(side_effect=OperatorError("interrupted", "")))
+        host.run("shred finish --retired-keys --yes", ExitStatus.FAILED)
+    assert len(host.operator.state.retired_key_ids) == 2
+
+    monkeypatch.setattr(drop, "confirm", Mock(side_effect=[True]))
+    host.run("shred finish --retired-keys")
+    assert "left to drop in us-east-1: 1" in host.messages
+    assert len(host.operator.state.domain_keys) == 1
+    host.run("shred finish --retired-keys")
+    assert host.operator.read_rotation_status().number == 4
+    host.run("backup drill --recovery-key recovery.key")
+    host.wait_for_sessions()
+    host.run("decrypt kept.enc -o kept")
+
+
+def test_a_remote_series_of_drops_repeats_no_question_survey_or_download(host, monkeypatch):
+    host.set_up_backups()
+    host.retire_domain_keys(4)
+    data, copies = host.service.data, []
+    survey = Mock(wraps=drop.find_erasures)
+    monkeypatch.setattr(drop, "find_erasures", survey)
+    monkeypatch.setattr("keystead.admin.domain.approval.confirm", Mock(side_effect=[True]))
+
+    def fetch():
+        copies.append(host.folder / f"copy-{len(copies)}")
+        for name, content in read_public_documents(data).items():
+            HostDisk(copies[-1]).write(name, content)
+        domain = host.operator.state.domain.hex()
+        return read_domain(DomainDocumentLocation(data=data, directory=copies[-1], domain=domain))
+
+    advance = partial(command.continue_for_remote_operator, data)
+    approval = Approval(keys=(data / "operator/operator_key",))
+    call = command.RemoteCall(wait=True, retired_keys=True)
+    report = _follow_erasures(advance, fetch, fetch(), approval, host.folder / "receipts", call)
+    assert ([receipt.status for receipt in report.receipts], report.waiting_for) == (["SHRED_COMPLETE"], [])
+    assert (len(host.operator.state.dropped), survey.call_count, len(copies)) == (4, 1, 3)
 
 
 def test_the_question_follows_the_keys_the_secrets_and_the_backups(ready, monkeypatch):
@@ -241,12 +305,14 @@ def test_a_key_that_was_shredded_after_its_rewrapping_gets_a_second_rotation(hos
 
 
 @pytest.mark.real_processes
-def test_a_key_that_can_be_undeleted_starts_no_rotation_until_it_is_shredded(tmp_path, monkeypatch):
+def test_a_key_that_can_be_undeleted_keeps_its_domain_key_until_it_is_shredded(tmp_path, monkeypatch):
     data = tmp_path / "keystead-data"
     with running_keystead(data) as service:
         arn = Host(service).run("key create old").strip()
         Host(service).run("key allow old shred")
         Host(service).run("key delete old --days 7")
+        Host(service).operator.set_min_retirement_time(0)
+    remove_delay_before_retirement(data)
     environment = shift_clock(tmp_path / "clock", 8 * 86400, monkeypatch)
     with running_keystead(data, environment=environment) as service:
         with monkeypatch.context() as shifted:
@@ -256,9 +322,20 @@ def test_a_key_that_can_be_undeleted_starts_no_rotation_until_it_is_shredded(tmp
         host = Host(service)
         host.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "can be undeleted until")
         assert host.operator.read_rotation_status().number == 0
+        host.retire_domain_keys(2)
+        needed = host.operator.state.domain_keys[0].id
+        host.run("rotation waive-backup")
+        with monkeypatch.context() as shifted:
+            shifted.setenv("PYTHONPATH", environment["PYTHONPATH"])
+            places = ("--data", str(data), "--output", str(tmp_path))
+            finished = run_keystead_command("shred", "finish", "--retired-keys", "--yes", *places)
+        assert "is kept for old" in finished.stderr
+        assert host.operator.state.retired_key_ids == {needed}
         monkeypatch.setitem(botocore.auth.AUTH_TYPE_MAPS, "v4", botocore.auth.SigV4Auth)  # uses the shifted clock
+        host.wait_for_sessions()
         host.run(f"key shred {arn} --yes")
-        host.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "began a domain key rotation")
+        host.run("shred finish", ExitStatus.REFUSED)
+        assert "did not confirm" in host.messages
         assert "can be undeleted" not in host.messages
 
 
@@ -297,7 +374,7 @@ def test_erasures_of_a_second_region_need_no_data_option(tmp_path):
         assert host.run("shred finish --yes").count("SHRED_COMPLETE") == 2
         assert "unrecoverable" not in host.messages
         assert not host.operator.state.dropped
-        assert "backups from before the drop" in host.run(f"shred verify receipts/eu-west-1/{replicable}.receipt")
+        assert "backups and copies of disks" in host.run(f"shred verify receipts/eu-west-1/{replicable}.receipt")
 
 
 def test_a_switched_installation_prunes_its_history_and_keeps_its_receipts(tmp_path):

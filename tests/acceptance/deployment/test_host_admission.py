@@ -148,6 +148,13 @@ def test_an_erasure_is_finished_with_keys_that_are_not_on_the_host(
     assert run_json_command("shred", "verify", str(folder / receipt["file"]), *data)["status"] == "SHRED_COMPLETE"
     assert run(0, "shred", "finish")["receipts"] == []
 
+    for _ in range(2):
+        run(0, "rotation", "begin")
+        wait_until(lambda: run_json_command("rotation", "status", *data)["stage"] == "retired")
+    run(0, "rotation", "waive-backup")
+    run(0, "shred", "finish", "--retired-keys", "--yes", "--key", "ben")
+    assert len(run_json_command("rotation", "status", *data)["uses"]) == 1
+
 
 def add_with_a_second_signature(first: Host, second: Host) -> None:
     """Ben signs the admission on his own computer, and is present for the remaining changes."""

@@ -39,6 +39,7 @@ NEED_NO_SIGNATURE = {
     messages.ReadSchedules,
     messages.FindWaitingPeriod,
     messages.InspectDeletion,
+    messages.InspectErasure,
     messages.ReportBoundKeys,
     messages.RotateDue,
     messages.WriteReplication,

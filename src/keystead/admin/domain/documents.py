@@ -63,7 +63,8 @@ def _parse_domain_id(digits: str) -> DomainId:
     if len(digits) != _DOMAIN_ID_HEX_DIGITS or len(domain) * 2 != _DOMAIN_ID_HEX_DIGITS:
         raise UsageError(
             f"{digits!r} is not a domain id",
-            f"use the 64 hexadecimal digits from {format_remote_command('domain', 'show')} on the host",
+            "status prints only the beginning of the id; all 64 hexadecimal digits are in the first line of "
+            f"{format_remote_command('domain', 'show')} on the host",
         )
     return DomainId(domain)
 

@@ -10,6 +10,7 @@ from keystead.admin.common.key_names import resolve_key_id
 from keystead.admin.domain import documents, files, signing
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
+from keystead.core.domain import lineage
 from keystead.core.domain.change_preview import describe_sealing_key_of_module, format_module_name, format_short_id
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
 from keystead.core.keys import receipt as receipts
@@ -17,7 +18,7 @@ from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddin
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
 from keystead.host.data_directory import locate_repository, read_host_installations
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId, is_key_id
 from keystead.output.formatting import create_console, format_command, format_time, style_text
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -41,6 +42,13 @@ _LIMITS = (
         "the receipt does not cover a copy that a database writer made before the drop by rolling the key back; "
         "modules refuse that, but forget a shredding at a restart, or after many other keys (threat model, L3)"
     ),
+)
+"""Released JSON output. People read the next list instead."""
+_UNCOVERED_COPIES = (
+    "backups and copies of disks from before the erasure was complete, until they are deleted",
+    "copies elsewhere, such as in another region, the original of an imported key, or keys that applications fetched",
+    "a copy made by someone who tampered with the service's database before the erasure was complete",
+    "a recovery computer that the operators approved, but never added to the service",
 )
 
 
@@ -107,7 +115,7 @@ def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, a
         encoded = files.read_document(receipt)
         if source.directory is None:
             domain = _find_domain_of_receipt(source.data, encoded) or domain
-        body = _verify_against_domain(encoded, domain)
+        body = verify_against_domain(encoded, domain)
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
             f"{receipt} is not a valid receipt: {refusal}",
@@ -117,15 +125,19 @@ def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, a
     if as_json:
         print_json(report)
     else:
-        _print_report(report)
+        signers = [entry.member for entry in receipts.RECEIPT_CODEC.decode(encoded).signatures]
+        print_lines(*_summarize_receipt(report, [format_module_name(signer, domain.state) for signer in signers]), "")
+        _print_details(report)
     return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
 
 
-def _verify_against_domain(encoded: bytes, domain: DomainDirectory) -> ShreddingReceiptBody:
+def verify_against_domain(encoded: bytes, domain: DomainDirectory) -> ShreddingReceiptBody:
+    """Verify a receipt without verifying the domain's history again; raises Refusal."""
     claimed = receipts.decode_receipt_body(receipts.RECEIPT_CODEC.decode(encoded).body)
     states = {domain.hash: domain.state}
-    if receipts.find_state_of_signers(claimed, states) is None:  # only then is the whole history read again
-        states = index_states_by_hash(domain)
+    if receipts.find_state_of_signers(claimed, states) is None:
+        authority_change = lineage.find_last_authority_change(domain.state, claimed.version)
+        states |= domain.read_permanent_state(authority_change or claimed.version)
     return receipts.verify_receipt(encoded, states)
 
 
@@ -207,11 +219,6 @@ def _combine_responses(
     return body, [SignatureOnShreddingReceipt(member, response.signature) for member, response in responses.items()]
 
 
-def index_states_by_hash(domain: DomainDirectory) -> dict[bytes, DomainState]:
-    """Return the history against which receipts are verified."""
-    return {successor.hash: successor.state for _, successor in domain.iter_verified_tokens()}
-
-
 def _build_report(body: ShreddingReceiptBody, state: DomainState) -> ReceiptReport:
     return ReceiptReport(
         key=f"arn:aws:kms:{body.region}:{body.account}:key/{body.key_id}",
@@ -229,7 +236,22 @@ def _build_report(body: ShreddingReceiptBody, state: DomainState) -> ReceiptRepo
     )
 
 
-def _print_report(report: ReceiptReport) -> None:
+def _summarize_receipt(report: ReceiptReport, signers: list[str]) -> list[str]:
+    """Return sentences for a customer who does not know Keystead."""
+    verdict = "The erasure is complete: the service has destroyed the secrets that it needs to recover this key."
+    if report.outstanding:
+        modules = ", ".join(sorted(set(report.outstanding)))
+        verdict = f"The erasure is NOT complete: these security modules may still be able to recover it: {modules}."
+    return [
+        f"The encryption key {report.key} was marked for erasure at {report.marked}.",
+        verdict,
+        f"This receipt was signed by every security module in service: {', '.join(sorted(signers))}.",
+        "The receipt does not cover:",
+        *(f"- {copies}" for copies in _UNCOVERED_COPIES),
+    ]
+
+
+def _print_details(report: ReceiptReport) -> None:
     console = create_console()
     console.print(f"{report.key}:", style_text(report.status, "bold"))
     console.print(f"marked {report.marked}, signed by every active member at version {report.version}")
@@ -250,7 +272,3 @@ def _print_report(report: ReceiptReport) -> None:
         console.print(
             f"the primary key in {report.given_up} never confirmed the shredding, and was given up", style="yellow"
         )
-    for limit in report.limits:
-        console.print(limit)
-    if any("slot file" in line for line in report.holders):
-        console.print("a root slot in a file does not protect against a copy of the disk from before the drop")

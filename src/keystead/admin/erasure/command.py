@@ -1,8 +1,8 @@
 """``keystead shred finish``. It keeps no state: the rotation and the receipts show where it has to continue."""
 
 import sys
-from collections.abc import Sequence
-from contextlib import chdir, redirect_stdout
+from collections.abc import Iterator, Sequence
+from contextlib import chdir, contextmanager, redirect_stdout
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -14,21 +14,22 @@ from keystead.admin.domain import documents, shred_receipts, signing
 from keystead.admin.domain.approval import Approval
 from keystead.admin.erasure import copies, drop
 from keystead.admin.erasure.receipt_stores import ReceiptBatch, ReceiptDirectory, ReceiptStore
-from keystead.admin.erasure.survey import Erasure, find_erasures
-from keystead.admin.repository import endings
+from keystead.admin.erasure.steps import find_spared_keys
+from keystead.admin.erasure.survey import Erasure, describe_held_keys, find_erasures
 from keystead.backup.full.create import require_installation
 from keystead.core.domain import change_request
-from keystead.core.domain.change_preview import format_module_name
+from keystead.core.domain.change_preview import format_module_name, format_short_id
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import receipt as receipts
 from keystead.host.advice import complete_commands, format_command, select_region
 from keystead.host.data_directory import read_region_installations
-from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
 _MAX_ROTATIONS: Final = 2
 """A rotation that is already running may have rewrapped a key before it was shredded."""
+_UNDELETION_STEP: Final = "wait until the deleted keys can no longer be undeleted, or have their owners shred them"
 # The modules have one type of error for all reasons to refuse a receipt.
 _NEEDS_DROP_REASON: Final = "an old domain key has not been destroyed"
 _NO_MATERIAL_REASON: Final = "never had any material"
@@ -52,18 +53,34 @@ class FinishReport(msgspec.Struct):
     waiting_for: list[str] = []
 
 
+class RemoteCall(msgspec.Struct, kw_only=True):
+    """The request that an operator on another computer sends to a host."""
+
+    wait: bool
+    retired_keys: bool
+    known: set[str] = set()
+    """The IDs of the keys that need no receipt."""
+    approved: change_request.ApprovedRequest | None = None
+    confirmed: Sequence[DomainKeyId] = ()
+    """The domain keys that the operator has agreed to drop, beginning with that of ``approved``."""
+
+
 class RemoteResult(msgspec.Struct):
     """What a host has done for an operator on another computer."""
 
     report: FinishReport
     contents: dict[str, bytes] = {}
     """The new receipts, by key ID."""
-    wanted_drop: change_request.DropDomainKey | None = None
+    wanted_drop: drop.PlannedDrop | None = None
+    newest_token: tuple[bytes, dict[ModuleId, bytes]] | None = None
+    """With its promises. Within a series of drops, it saves fetching all documents again."""
     has_more: bool = False
     """Whether the host stopped because no more receipts fit."""
 
 
-def finish_erasures(data: Path, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
+def finish_erasures(
+    data: Path, approval: Approval, output: Path, *, wait: bool, retired_keys: bool, as_json: bool
+) -> int:
     """Take the erasures of all regions in ``data`` to their receipts; return WAITING if one is not final.
 
     Raises OperatorError.
@@ -76,7 +93,7 @@ def finish_erasures(data: Path, approval: Approval, output: Path, *, wait: bool,
         label = f"{region}: " if len(regions) > 1 else ""
         with select_region(directory):
             try:
-                options = _build_options(directory, region, approval, wait=wait)
+                options = _build_options(directory, region, approval, wait=wait, retired_keys=retired_keys)
                 output.mkdir(parents=True, exist_ok=True)
                 report = _finish_region(options, ReceiptDirectory(output, options.data, region), as_json=as_json)
             except errors.OperatorError as error:
@@ -90,7 +107,7 @@ def finish_erasures(data: Path, approval: Approval, output: Path, *, wait: bool,
     return print_outcome(total, ", ".join(regions.values()), output, as_json=as_json)
 
 
-def _build_options(data: Path, region: str, approval: Approval, *, wait: bool) -> drop.Options:
+def _build_options(data: Path, region: str, approval: Approval, *, wait: bool, retired_keys: bool) -> drop.Options:
     if not (approval.keys or approval.agent_keys or approval.signatures):
         approval = msgspec.structs.replace(approval, keys=(signing.find_default_key(data),))
     approval.check_files()
@@ -98,26 +115,33 @@ def _build_options(data: Path, region: str, approval: Approval, *, wait: bool) -
         operator = signing.load_submitter_key(data, next(iter(approval.keys), None))
     except errors.ForbiddenError:  # a passphrase or a touch is asked for only at the drop
         operator = signing.load_submitter_key(data, None)
-    approve = partial(drop.approve_on_host, approval, Path.cwd(), region)
-    return drop.Options(data=data.resolve(), region=region, operator=operator, approve=approve, wait=wait)
+    approve = partial(drop.approve_on_host, approval, Path.cwd(), region, set())
+    return drop.Options(data.resolve(), region, operator, approve, wait=wait, retired_keys=retired_keys)
 
 
-def continue_for_remote_operator(
-    data: Path, known: set[str], approved: change_request.ApprovedRequest | None, *, wait: bool
-) -> RemoteResult:
-    """Go on up to a drop other than ``approved``. The keys in ``known`` need no receipt. Raises OperatorError."""
+def continue_for_remote_operator(data: Path, call: RemoteCall) -> RemoteResult:
+    """Go on up to a drop that the operator has not approved. Raises OperatorError."""
     result = RemoteResult(FinishReport())
 
-    def approve(_: DomainDirectory, change: change_request.DropDomainKey) -> change_request.ApprovedRequest | None:
-        if approved is not None and change_request.CODEC.decode(approved.request).change == change:
-            return approved
-        result.wanted_drop = change
+    def approve(domain: DomainDirectory, plan: drop.PlannedDrop) -> change_request.ApprovedRequest | None:
+        if call.approved is not None and change_request.CODEC.decode(call.approved.request).change == plan.change:
+            return call.approved
+        result.wanted_drop = plan
+        if domain.token and plan.change.key in call.confirmed[1:]:
+            promises = domain.files.read_promises_to_install_token(domain.state.version, domain.state.active_member_ids)
+            result.newest_token = (domain.token, promises)
         return None
 
     region = require_installation(data).region
     operator = signing.load_submitter_key(data, None)
-    options = drop.Options(data=data.resolve(), region=region, operator=operator, approve=approve, wait=wait)
-    batch = ReceiptBatch(known)
+    options = drop.Options(data.resolve(), region, operator, approve, wait=call.wait, retired_keys=call.retired_keys)
+    if call.approved is not None:
+        with _enter_region(options):
+            if obstacle := drop.drop_keys(options, call.confirmed):
+                result.report.waiting_for.append(obstacle)
+                return result
+            drop.back_up_new_secrets(options.data)
+    batch = ReceiptBatch(call.known)
     result.report = _finish_region(options, batch, as_json=True)
     result.contents, result.has_more = batch.contents, batch.is_full
     return result
@@ -140,10 +164,16 @@ def print_outcome(total: FinishReport, place: str, output: Path, *, as_json: boo
     return ExitStatus.WAITING if total.waiting_for else ExitStatus.DONE
 
 
-def _finish_region(options: drop.Options, store: ReceiptStore, *, as_json: bool) -> FinishReport:
+@contextmanager
+def _enter_region(options: drop.Options) -> Iterator[None]:
     with chdir(options.data), redirect_stdout(sys.stderr):  # noqa: TID251 - the results of the backup and the drop are progress here
+        yield
+
+
+def _finish_region(options: drop.Options, store: ReceiptStore, *, as_json: bool) -> FinishReport:
+    with _enter_region(options):
         report = _advance_erasures(options, store)
-        report.waiting_for += _describe_held_keys()
+        report.waiting_for += drop.query_database(describe_held_keys)
     if not as_json:
         print_receipts(report)
     if report.receipts:
@@ -153,38 +183,51 @@ def _finish_region(options: drop.Options, store: ReceiptStore, *, as_json: bool)
     return report
 
 
-def _describe_held_keys() -> list[str]:
-    """Return a step for each key that is due, but that no drop destroys because it is not marked."""
-    found = drop.query_database(partial(endings.query_endings, wait_for_first_sweep=True))
-    if not found.checked:
-        return ["wait until the coordinator has examined all keys, because some may be held"]
-    now = HostClock().now()
-    advice = f"have its owner shred it, or see what it waits for and how to revive it: {format_command('status')}"
-    return [f"{held}; {advice}" for held in endings.describe_endings(endings.select_overdue(found, now), now)]
-
-
 def _advance_erasures(options: drop.Options, store: ReceiptStore) -> FinishReport:
     report = FinishReport()
     survey = drop.query_database(find_erasures)
     remaining = _write_receipts(options, survey.erasures, store, report)
-    obstacle = ""
-    for _ in range(_MAX_ROTATIONS):
-        # A deleted key is no reason for a drop while its owner may still want it back.
-        due = [erasure for erasure in remaining if not erasure.reversible_until]
-        if not due or (obstacle := drop.rotate_and_drop(options, due)):
-            break
-        remaining = _write_receipts(options, remaining, store, report)
-    if remaining:
-        print_message(f"these erasures in {options.region} are not final:", *map(Erasure.describe, remaining))
-        if all(erasure.reversible_until for erasure in remaining):
-            obstacle = "wait until the deleted keys can no longer be undeleted, or have their owners shred them"
-        report.waiting_for.append(obstacle or "another rotation is needed")
+    if not store.is_full and (obstacle := _drop_what_is_due(options, remaining, store, report)):
+        report.waiting_for.append(obstacle)
     if survey.unidentified:
         report.waiting_for.append(
             f"the records of {survey.unidentified} erased keys are damaged, rolled back, or have just changed; "
             f"if this persists, follow the advice of: {format_command('repository', 'losses')}"
         )
     return report
+
+
+def _drop_what_is_due(
+    options: drop.Options, remaining: list[Erasure], store: ReceiptStore, report: FinishReport
+) -> str:
+    """Rotate, drop and write receipts. Return what the rest waits for; empty if nothing is left."""
+    spared = find_spared_keys(remaining)
+    unneeded = drop.read_state().retired_key_ids.difference(spared)
+    obstacle = ""
+    for _ in range(_MAX_ROTATIONS):
+        # A deleted key is no reason for a drop while its owner may still want it back.
+        due = [erasure for erasure in remaining if not erasure.reversible_until]
+        needs_drop = due or (options.retired_keys and unneeded)
+        if not needs_drop or (obstacle := drop.rotate_and_drop(options, due)):
+            break
+        remaining = _write_receipts(options, remaining, store, report)
+        unneeded &= drop.read_state().retired_key_ids
+    if remaining:
+        print_message(f"these erasures in {options.region} are not final:", *map(Erasure.describe, remaining))
+    if obstacle or not all(erasure.reversible_until for erasure in remaining):
+        return obstacle or "another rotation is needed"
+    _print_retired_keys(options, spared)
+    return _UNDELETION_STEP if remaining else ""
+
+
+def _print_retired_keys(options: drop.Options, spared: dict[DomainKeyId, Erasure]) -> None:
+    retired = drop.read_state().retired_key_ids
+    for key in sorted(retired.intersection(spared)):
+        print_message(f"the retired domain key {format_short_id(key)} is kept for {spared[key].describe()}")
+    if count := len(retired.difference(spared)):
+        print_message(
+            f"retired domain keys in {options.region}: {count}; to drop them, repeat this command with --retired-keys"
+        )
 
 
 def _write_receipts(
@@ -197,7 +240,7 @@ def _write_receipts(
         if store.is_full:
             return []  # the operator's next call continues
         is_complete = store.has_receipt(erasure.key)
-        if erasure.is_recoverable(domain.state):
+        if erasure.needs_drop(domain.state):
             remaining.append(erasure)
         elif not is_complete:
             refusal = _write_receipt(options, domain.state, erasure, store, report)

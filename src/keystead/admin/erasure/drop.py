@@ -5,7 +5,6 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import chdir
-from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -18,7 +17,7 @@ from keystead.admin.domain import changes, documents, installation, rotation
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.erasure import copies
-from keystead.admin.erasure.steps import Step, choose_step, describe_wait, is_quorum_for_drop
+from keystead.admin.erasure.steps import Step, choose_step, describe_wait, find_spared_keys, is_quorum_for_drop
 from keystead.admin.erasure.survey import Erasure, find_erasures
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.backup.state.continuous_files import read_policy
@@ -29,7 +28,7 @@ from keystead.core.protocols.coordination import RotationAction, RotationStatus
 from keystead.host.advice import complete_commands, format_command
 from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import confirm, print_message
-from keystead.identifiers import DomainKeyId
+from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import Database
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
@@ -45,7 +44,14 @@ _MAX_POLLS_WITHOUT_PROGRESS: Final = 20
 """The coordinator retries failed steps, and records a backup a moment after it has stored it."""
 
 
-class Options(msgspec.Struct, frozen=True, kw_only=True):
+class PlannedDrop(msgspec.Struct, frozen=True):
+    """The next drop. A request drops only one domain key, so a confirmation covers a series of requests."""
+
+    change: change_request.DropDomainKey
+    later_keys: Sequence[DomainKeyId]
+
+
+class Options(msgspec.Struct, frozen=True):
     """How ``keystead shred finish`` may act."""
 
     data: Path
@@ -53,9 +59,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     region: str
     operator: OperatorKey
     """Begins rotations and asks for receipts, for which the coordinator's key is enough."""
-    approve: Callable[[DomainDirectory, change_request.DropDomainKey], change_request.ApprovedRequest | None]
+    approve: Callable[[DomainDirectory, PlannedDrop], change_request.ApprovedRequest | None]
     """Returns None if the drop lacks a quorum."""
     wait: bool
+    retired_keys: bool
+    """Whether to drop retired domain keys even if no erasure needs that."""
 
 
 def read_state() -> DomainState:
@@ -85,9 +93,11 @@ def rotate_and_drop(options: Options, erasures: Sequence[Erasure]) -> str:
     _require_no_lost_changes(options.data)
     status = rotation.read_rotation_status()
     step = choose_step(status)
-    old = {key for key in status.old if read_state().find_domain_key(DomainKeyId(key))}
+    present = {entry.id for entry in read_state().domain_keys}
+    newer = present.difference(status.old)
     # A new rotation restarts the waiting period, so one that is of any use is finished first.
-    is_useful = old and any(not erasure.domain_keys or erasure.domain_keys & old for erasure in erasures)
+    has_beneficiary = not erasures or any(erasure.awaited.isdisjoint(newer) for erasure in erasures)
+    is_useful = has_beneficiary and not present.isdisjoint(status.old)
     if step is Step.BEGIN or (status.stage == "retired" and step is not Step.RESUME and not is_useful):
         rotation.send_rotation_action(options.operator, RotationAction.BEGIN)
         print_message(f"began a domain key rotation in {options.region}")
@@ -154,26 +164,59 @@ def _back_up(data: Path) -> bool:
 
 def _drop_old_keys(options: Options) -> str:
     status, state = rotation.read_rotation_status(), read_state()
-    old = [key for key in status.old if state.find_domain_key(DomainKeyId(key))]
+    erasures = query_database(find_erasures).erasures
+    droppable = state.retired_key_ids.difference(find_spared_keys(erasures))
+    old = [DomainKeyId(key) for key in status.old if key in droppable]
     if not old:  # a quorum has just dropped them
         return ""
-    _print_consequences(options, state, status, old)
-    for key in old:
+    _require_only_erasures(old, erasures)
+    _print_consequences(options, status, old, erasures)
+    obstacle = drop_keys(options, old)
+    if read_state().dropped != state.dropped:
+        back_up_new_secrets(options.data)
+    return obstacle
+
+
+def drop_keys(options: Options, keys: Sequence[DomainKeyId]) -> str:
+    """Drop domain keys whose consequences the operator has seen. Return what must happen first; empty when done."""
+    for number, key in enumerate(keys, 1):
+        # An automatic rotation may begin in the middle of a long series.
+        if number > 1 and (obstacle := _wait_until_droppable(options)):
+            return obstacle
         domain = documents.read_domain(documents.DomainDocumentLocation(data=options.data))
-        approved = options.approve(domain, _build_drop(options, domain.state, key))
+        approved = options.approve(domain, PlannedDrop(_build_drop(options, domain.state, key), keys[number:]))
         if approved is None:
             return f"a quorum must sign the drop: {format_command('domain', 'request', 'drop-domain-key', key.hex())}"
         _require_no_lost_changes(options.data)
         installation.install_approved_request(options.data, approved, options.operator, None, as_json=False)
-    if not _back_up(options.data):
-        print_message(f"take a backup with the new root secrets now: {format_backup_command(options.data)}")
+        _wait_for_documents(domain.state.version + 1)
+        print_message(f"domain keys left to drop in {options.region}: {len(keys) - number}")
     return ""
 
 
-def _print_consequences(options: Options, state: DomainState, status: RotationStatus, old: Sequence[bytes]) -> None:
+def _wait_for_documents(version: int) -> None:
+    """Wait briefly for a version's token, which reaches a host without the leading coordinator through its link."""
+    for _ in range(_MAX_POLLS_WITHOUT_PROGRESS):
+        if read_state().version >= version:
+            return
+        time.sleep(_POLL_INTERVAL_SECONDS)
+
+
+def back_up_new_secrets(data: Path) -> None:
+    """Take the backup that must follow a series of drops, or ask for it."""
+    if not _back_up(data):
+        print_message(f"take a backup with the new root secrets now: {format_backup_command(data)}")
+
+
+def _print_consequences(
+    options: Options, status: RotationStatus, old: Sequence[DomainKeyId], erasures: Sequence[Erasure]
+) -> None:
+    state = read_state()
+    doomed = [erasure.describe() for erasure in erasures if not erasure.domain_keys.isdisjoint(old)]
+    print_message(f"domain keys to drop: {len(old)}, each with its own signed request")
     print_message(
         f"after the drop, the active modules of {options.region} can no longer recover these keys:",
-        *map(Erasure.describe, _list_doomed_keys(old)),
+        *doomed or ["(no shredded or deleted key depends on these domain keys)"],
     )
     print_message("the same goes for older copies of ended or removed key material, and of suspended keys")
     print_message(*copies.describe_replaced_secrets(state))
@@ -182,21 +225,19 @@ def _print_consequences(options: Options, state: DomainState, status: RotationSt
         print_message(f"warning: {refusals} requests have needed the old domain key since its retirement")
 
 
-def _list_doomed_keys(old: Sequence[bytes]) -> list[Erasure]:
-    """Return the keys with material under these domain keys; raises ForbiddenError unless all are erasures."""
-    doomed = {
-        key
-        for domain_key in old
-        for key in query_database(partial(list_keys_with_material_under, domain_key=domain_key))
-    }
-    erasures = query_database(find_erasures).erasures
+def _require_only_erasures(old: Sequence[DomainKeyId], erasures: Sequence[Erasure]) -> None:
+    """Raise ForbiddenError if any other key has material under these domain keys."""
+
+    async def find_doomed_keys(database: Database) -> set[KeyId]:
+        return {key for domain_key in old for key in await list_keys_with_material_under(database, domain_key)}
+
+    doomed = query_database(find_doomed_keys)
     # The coordinator takes the database's word for which keys the rotation may leave behind.
     if others := doomed - {erasure.key for erasure in erasures}:
         raise errors.ForbiddenError(
             f"the drop would destroy keys that no module confirms as shredded or deleted: {', '.join(sorted(others))}",
             f"nothing was dropped; check {format_command('rotation', 'status')}",
         )
-    return [erasure for erasure in erasures if erasure.key in doomed or not erasure.domain_keys]
 
 
 def _build_drop(options: Options, state: DomainState, key: bytes) -> change_request.DropDomainKey:
@@ -208,18 +249,19 @@ def _build_drop(options: Options, state: DomainState, key: bytes) -> change_requ
 
 
 def approve_on_host(
-    approval: Approval, directory: Path, region: str, domain: DomainDirectory, change: change_request.DropDomainKey
+    approval: Approval, directory: Path, region: str, confirmed: set[bytes], domain: DomainDirectory, plan: PlannedDrop
 ) -> change_request.ApprovedRequest | None:
-    """Ask for confirmation, and sign a drop. ``directory`` is where the operator has run the command."""
-    if not approval.yes and not confirm(QUESTION):
+    """Ask once for a series of drops, and sign the next. ``directory`` is where the operator has run the command."""
+    if not (approval.yes or plan.change.key in confirmed or confirm(QUESTION)):
         if not any(is_quorum_for_drop(domain.state, operator.id) for operator in domain.state.operators):
             return None
         raise errors.ForbiddenError(
             "no domain key was dropped, because you did not confirm", "type yes on a terminal, or add --yes"
         )
+    confirmed.update(plan.later_keys)
     try:
         with chdir(directory):
-            return approval.approve(domain, change, f"{region}-")
+            return approval.approve(domain, plan.change, f"{region}-")
     except SignaturesMissingError as missing:
         missing.print_next_steps()
         return None

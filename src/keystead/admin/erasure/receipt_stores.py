@@ -1,6 +1,5 @@
 """Where ``keystead shred finish`` finds earlier receipts, and puts new ones."""
 
-from collections.abc import Mapping
 from functools import cached_property
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -10,8 +9,7 @@ import msgspec
 from keystead import errors
 from keystead.admin.domain import documents, files, shred_receipts
 from keystead.client.output_file import create_output_file
-from keystead.core.domain.state import DomainState
-from keystead.core.keys import receipt as receipts
+from keystead.persistence.domain.domain_directory import DomainDirectory
 
 _MAX_BATCH_BYTES: Final = 16 * 1024 * 1024
 
@@ -29,7 +27,7 @@ class ReceiptDirectory:
     def has_receipt(self, key: str) -> bool:
         """Whether an earlier run has proved the key's erasure; raises ForbiddenError."""
         file = self._locate(key)
-        return file.exists() and has_complete_receipt(file, self._history)
+        return file.exists() and has_complete_receipt(file, self._domain)
 
     def save(self, key: str, content: bytes) -> str:
         """Write a receipt, and return its path."""
@@ -40,9 +38,8 @@ class ReceiptDirectory:
         return str(file)
 
     @cached_property
-    def _history(self) -> Mapping[bytes, DomainState]:
-        domain = documents.read_domain(documents.DomainDocumentLocation(data=self._data))
-        return shred_receipts.index_states_by_hash(domain)
+    def _domain(self) -> DomainDirectory:
+        return documents.read_domain(documents.DomainDocumentLocation(data=self._data))
 
     def _locate(self, key: str) -> Path:
         # A multi-Region key has the same ID, but another receipt, in each region.
@@ -71,13 +68,13 @@ class ReceiptBatch(msgspec.Struct):
 ReceiptStore: TypeAlias = ReceiptDirectory | ReceiptBatch
 
 
-def has_complete_receipt(file: Path, history: Mapping[bytes, DomainState]) -> bool:
+def has_complete_receipt(file: Path, domain: DomainDirectory) -> bool:
     """Return whether the file proves its key's erasure; raises ForbiddenError if it is anything but its receipt."""
     if not file.exists():
         return False
     advice = "move it away, or choose another directory with --output"
     try:
-        body = receipts.verify_receipt(files.read_document(file), history)
+        body = shred_receipts.verify_against_domain(files.read_document(file), domain)
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(f"{file} is not a receipt of this domain: {refusal}", advice) from None
     if body.key_id != file.stem:

@@ -1,13 +1,15 @@
 """Decides what an erasure needs next from the domain key rotation. The coordinator and the modules enforce it."""
 
+from collections.abc import Sequence
 from enum import Enum, auto
 
+from keystead.admin.erasure.survey import Erasure
 from keystead.core.domain.quorum import RequestKind, require_quorum
 from keystead.core.domain.state import DomainState
 from keystead.core.domain_key_rotation.rotation import FINAL_STAGES, MISSING_BACKUP_REASON, RotationStage
 from keystead.core.protocols.coordination import RotationStatus
 from keystead.errors import QuorumNotMet
-from keystead.identifiers import OperatorId
+from keystead.identifiers import DomainKeyId, OperatorId
 
 
 class Step(Enum):
@@ -48,6 +50,14 @@ def describe_wait(status: RotationStatus) -> str:
     else:
         reason = "the services are changing to the new domain key"
     return f"waiting for rotation {status.number} ({status.stage}): {reason}"
+
+
+def find_spared_keys(erasures: Sequence[Erasure]) -> dict[DomainKeyId, Erasure]:
+    """Return the domain keys that an undeletion needs and no final erasure waits for, each with its latest deletion."""
+    awaited = {key for erasure in erasures if not erasure.reversible_until for key in erasure.awaited}
+    by_date = sorted(erasures, key=lambda erasure: erasure.reversible_until)
+    # A deleted key is lost with any one of its domain keys, and then has no use for the others.
+    return {key: erasure for erasure in by_date if not erasure.domain_keys & awaited for key in erasure.domain_keys}
 
 
 def is_quorum_for_drop(state: DomainState, operator: OperatorId) -> bool:

@@ -9,16 +9,17 @@ import msgspec
 
 from keystead import errors
 from keystead.admin.domain.peers import LocalServicesClient
+from keystead.admin.repository import endings
 from keystead.core.domain.state import DomainState
-from keystead.core.keys.metadata import DAY_MS
 from keystead.core.keys.record import KeyRecord
-from keystead.core.keys.undeletion import UNDELETION_WINDOW_DAYS
 from keystead.core.protocols.module_session import messages
 from keystead.core.tokens.envelope import read_domain_key_id
+from keystead.host.advice import format_command
+from keystead.host.system import HostClock
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.output.formatting import format_time
 from keystead.persistence.database import Database
-from keystead.persistence.keys import ended_keys
+from keystead.persistence.keys import ended_keys, held_keys
 from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
@@ -40,13 +41,16 @@ class Erasure(msgspec.Struct, frozen=True):
     names: Sequence[str]
     """Its former names, if the journal still has them."""
     domain_keys: frozenset[DomainKeyId]
-    """Those of its key tokens. Empty if its material was removed earlier; then only a receipt shows its progress."""
+    """Those that a quorum needs to undelete it, or whose drop destroys its last copies."""
+    awaited: frozenset[DomainKeyId]
+    """All domain keys that still have to be dropped for it."""
+    is_complete: bool
     reversible_until: str
     """When a quorum can no longer undelete it; empty if that is already so."""
 
-    def is_recoverable(self, state: DomainState) -> bool:
-        """Whether the domain can still decrypt one of its key tokens."""
-        return any(state.find_domain_key(domain_key) for domain_key in self.domain_keys)
+    def needs_drop(self, state: DomainState) -> bool:
+        """Whether the domain still has one of the awaited keys."""
+        return any(entry.id in self.awaited for entry in state.domain_keys)
 
     def describe(self) -> str:
         """Name the key for people."""
@@ -77,7 +81,7 @@ async def find_erasures(database: Database, skipped: Collection[KeyId] = (), lim
                 async with keep_connected(module):
                     erasures = await _inspect_candidates(database, module, skipped, count, limit)
                 return Survey(erasures, count - len(erasures))
-    raise errors.PeerUnavailable("no security module responds")
+    raise errors.PeerUnavailable("no security module of version 0.8 or later responds")
 
 
 async def _inspect_candidates(
@@ -107,16 +111,27 @@ async def _iter_candidates(database: Database, likely: Iterable[KeyId]) -> Async
 
 
 async def _inspect_key(module: ModuleClient, key_id: KeyId, record: KeyRecord, names: list[str]) -> Erasure | None:
-    try:
-        response = await module.send_admin_request(messages.InspectDeletion(KeyRecord(record.head, record.tokens, {})))
-    except errors.DeletionIsFinal:
-        until = ""
-    else:
-        deletion = messages.expect_response(messages.DeletionResponse, response)
-        if not deletion.is_deleted:
-            return None
-        until = format_time(deletion.date + UNDELETION_WINDOW_DAYS * DAY_MS)
-    response = await module.send_admin_request(messages.ReadSchedules((record.head,)))
-    if any(messages.expect_response(messages.SchedulesResponse, response).schedules):
-        return None  # a held key looks deleted, but has no tombstone
-    return Erasure(key_id, names, frozenset(map(read_domain_key_id, record.tokens.values())), until)
+    response = await module.send_admin_request(messages.InspectErasure(KeyRecord(record.head, record.tokens, {})))
+    verdict = messages.expect_response(messages.ErasureResponse, response)
+    if not verdict.is_marked:
+        return None
+    awaited = frozenset(map(DomainKeyId, verdict.awaited_domain_keys))
+    with_tokens = awaited.intersection(map(read_domain_key_id, record.tokens.values()))
+    until = format_time(verdict.reversible_until) if verdict.reversible_until else ""
+    return Erasure(key_id, names, with_tokens or awaited, awaited, verdict.is_complete, until)
+
+
+async def describe_held_keys(database: Database) -> list[str]:
+    """Return a step for each key that is due, but that no drop destroys because it is not marked."""
+    found = await endings.query_endings(database, wait_for_first_sweep=True)
+    record = await held_keys.read_clock_record(database)
+    now = HostClock().now()
+    if record is None or not found.checked or record.held.gaps != record.history.observe(now).gaps:
+        return ["wait until the coordinator has examined all keys, because some may be held"]
+    overdue = endings.select_overdue(found, now)
+    lines = endings.describe_endings(overdue, now)
+    # The endings omit expired material, and name only the first keys that are pending deletion.
+    others = record.held.named.keys() - {ending.key for ending in overdue.named}
+    lines += [f"{key} or its imported material is due, but held because of skipped time" for key in sorted(others)]
+    advice = f"have its owner shred it, or see what it waits for and how to revive it: {format_command('status')}"
+    return [f"{line}; {advice}" for line in lines]

@@ -52,7 +52,8 @@ def suggest_next_step(report: ClockReport, data: Path) -> str:
         return f"if the clock is wrong, correct it. Otherwise let that time count for retention: {confirmation}"
     return (
         "if the clock is wrong, correct it (docs/how-to/wrong-clock.md). "
-        f"Otherwise {endings.suggest_revival(data)}; then destroy the rest: {confirmation}"
+        f"Otherwise {endings.suggest_revival(data)}; "
+        f"then destroy the rest, except unused keys, which stay held until their hold ends: {confirmation}"
     )
 
 
@@ -125,6 +126,8 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
                 reports.append(report)
                 found = asyncio.run(endings.read_endings(locate_repository(directory)))
                 lines += [report.describe(), *endings.describe_endings(found, HostClock().now())]
+        if all(report.is_complete and not report.held_count for report in reports):
+            lines.append("no key is held because of skipped time")
         print_message(f"this host's clock says {format_time(HostClock().now())}", *lines)
         if not (
             yes or confirm("Is the clock right, and may all keys, material and backups that are due be destroyed?")

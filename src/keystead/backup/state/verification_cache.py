@@ -30,6 +30,7 @@ class _VerifiedHistory(msgspec.Struct, frozen=True):
     version: int
     digests: dict[str, bytes]
     """The SHA-256 of each file that proves this version, by name."""
+    permanent_hashes: dict[int, bytes]
     authority_changes: tuple[int, ...] = ()
 
     def select_permanent_part(self) -> "_VerifiedHistory":
@@ -39,7 +40,7 @@ class _VerifiedHistory(msgspec.Struct, frozen=True):
             for name, digest in self.digests.items()
             if lineage.is_permanent(self.authority_changes, parse_file_version(name) or 0)
         }
-        return _VerifiedHistory(max(self.authority_changes, default=self.version), digests)
+        return _VerifiedHistory(max(self.authority_changes, default=self.version), digests, self.permanent_hashes)
 
 
 class _StoredHistory(msgspec.Struct, frozen=True):
@@ -49,8 +50,8 @@ class _StoredHistory(msgspec.Struct, frozen=True):
 
 _histories: Final[dict[bytes, _VerifiedHistory]] = {}
 """The last history that this process has accepted for each domain."""
-_own_tokens: Final[dict[str, tuple[str, bytes | None]]] = {}
-"""The name and content of the newest token in each data directory that this process has read, by its scope."""
+_own_tokens: Final[dict[str, tuple[int, bytes | None, dict[int, bytes]]]] = {}
+"""The newest version, its token, and the permanent hashes of each data directory that this process has read."""
 
 
 class _HashingDisk(HostDisk):
@@ -76,9 +77,14 @@ def open_domain(directory: Path, pin: DomainId) -> DomainDirectory:
     if token is None:
         disk.digests.clear()
     domain = DomainDirectory(disk, pin, token)
+    if history and token:
+        domain.permanent_hashes |= history.permanent_hashes
     if domain.state.version >= MIN_CACHED_VERSION:
         _histories[pin] = _VerifiedHistory(
-            domain.state.version, dict(disk.digests), domain.state.lineage.authority_changes
+            domain.state.version,
+            dict(disk.digests),
+            dict(domain.permanent_hashes),
+            domain.state.lineage.authority_changes,
         )
     return domain
 
@@ -89,13 +95,15 @@ def open_own_domain(data: Path, pin: DomainId) -> DomainDirectory:
     pin_file = (data / INSTALLATION_FILE).stat()
     scope = f"{__version__} {pin.hex()} {pin_file.st_ino} {pin_file.st_ctime_ns}"
     disk = HostDisk(data / DOMAIN_DIRECTORY, public=True)
-    if scope in _own_tokens:
-        name, token = _own_tokens[scope]
-        if disk.read(name) == token:  # like a service, a command checks the earlier files only once
-            return DomainDirectory(disk, pin, token)
-    domain = _open_with_cache_file(data, pin, scope)
+    version, token, permanent_hashes = _own_tokens.get(scope, (0, None, {}))
+    # Like a service, a command checks the earlier files only once.
+    if token and disk.read(format_token_file_name(version)) == token:
+        domain = DomainDirectory(disk, pin, token)
+        domain.permanent_hashes |= permanent_hashes
+    else:
+        domain = _open_with_cache_file(data, pin, scope)
     if domain.state.version >= MIN_CACHED_VERSION:
-        _own_tokens[scope] = (format_token_file_name(domain.state.version), domain.token)
+        _own_tokens[scope] = (domain.state.version, domain.token, dict(domain.permanent_hashes))
     return domain
 
 

@@ -222,6 +222,9 @@ class DomainDirectory:
         self._hash: bytes = self._state.domain
         self.token = verified_token
         """The newest token; None at version 0."""
+        self.permanent_hashes: dict[int, bytes] = {}
+        """The hashes of the verified tokens that are never pruned. The caller adds those up to ``verified_token``."""
+        self._permanent_states: dict[bytes, DomainState] = {}
         if verified_token is not None:
             self._state = domain_token.decode_body(verified_token).state
             self._hash = domain_token.hash_token(verified_token)
@@ -273,6 +276,19 @@ class DomainDirectory:
         """
         for _, successor in self.files.iter_verified_tokens(self._state, self._hash):
             self._state, self._hash, self.token = successor.state, successor.hash, successor.encoded
+            if lineage.is_permanent(self._state.lineage.authority_changes, self._state.version):
+                self.permanent_hashes[self._state.version] = self._hash
+
+    def read_permanent_state(self, version: int) -> dict[bytes, DomainState]:
+        """Return the state of a version that is never pruned, by its token's hash; empty for any other version."""
+        token = self.files.read_domain_token(version) or b""
+        token_hash = domain_token.hash_token(token)
+        # Stops the coordinator (T5) from planting a token, or replacing one after it was verified.
+        if token_hash != self.permanent_hashes.get(version):
+            return {}
+        if token_hash not in self._permanent_states:
+            self._permanent_states[token_hash] = domain_token.decode_body(token).state
+        return {token_hash: self._permanent_states[token_hash]}
 
 
 async def poll_for_new_domain_tokens(domain: DomainDirectory, report_error: Callable[[str], None]) -> None:

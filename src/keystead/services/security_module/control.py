@@ -33,6 +33,7 @@ _KEY_RECORD_MESSAGES: Final = (
     messages.FindDamage,
     messages.DiscardDamage,
     messages.InspectDeletion,
+    messages.InspectErasure,
     messages.UndeleteKey,
     messages.FindDestruction,
 )
@@ -275,6 +276,7 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.FindDamage: _find_damaged_record_parts,
     messages.DiscardDamage: damaged_keys.discard_damage_in_key_record,
     messages.InspectDeletion: undeletion.inspect_deletion,
+    messages.InspectErasure: undeletion.inspect_erasure,
     messages.UndeleteKey: undeletion.undelete_key,
     messages.FindDestruction: _find_destruction,
     messages.UseFormatLevel: _allow_newer_data_formats,

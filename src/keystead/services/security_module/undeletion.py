@@ -1,17 +1,19 @@
 """Brings back a deleted key that a quorum has named (``spec/undeletion.md``). The caller is not trusted (M52)."""
 
+from contextlib import suppress
 from typing import Final
 
 from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, DeletedKey, UndeleteKeys
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys import undeletion
 from keystead.core.keys.kmip import list_name_and_owner_index_entries
-from keystead.core.keys.metadata import TOMBSTONE_FORMAT_LEVEL
+from keystead.core.keys.metadata import DAY_MS, TOMBSTONE_FORMAT_LEVEL
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
+from keystead.core.keys.shredding import compute_shredding_progress
 from keystead.core.keys.states import is_deleted_or_shredded
 from keystead.core.operations.table import UNDELETE_KEY_ACTION
 from keystead.core.protocols.module_session import messages
-from keystead.errors import StateMismatch
+from keystead.errors import DeletionIsFinal, StateMismatch
 from keystead.services.security_module.approved_changes import record_approved_change
 from keystead.services.security_module.module import SecurityModule
 
@@ -27,6 +29,26 @@ def inspect_deletion(module: SecurityModule, request: messages.InspectDeletion, 
     tombstone = undeletion.require_reversible_deletion(key, module.membership.installed_domain.state, now)
     entries = list_name_and_owner_index_entries(undeletion.build_undeleted_metadata(metadata, tombstone, (), now))
     return messages.DeletionResponse(metadata.arn, tombstone.due, is_deleted=True, index_entries=entries)
+
+
+def inspect_erasure(module: SecurityModule, request: messages.InspectErasure, now: int) -> messages.ErasureResponse:
+    """Report what a marked key waits for; raises NeedsHigherLevel, RecordError."""
+    key = _open_current_record(module, request.record, now)
+    if not key.metadata.shredded:
+        return messages.ErasureResponse(is_marked=False)
+    state = module.membership.installed_domain.state
+    progress = compute_shredding_progress(key.metadata, key.get_domain_keys_by_version(), state)
+    required = {entry.id for entries in progress.domain_keys_to_drop.values() for entry in entries}
+    reversible_until = 0
+    with suppress(DeletionIsFinal):
+        tombstone = undeletion.require_reversible_deletion(key, state, now)
+        reversible_until = tombstone.due + undeletion.UNDELETION_WINDOW_DAYS * DAY_MS
+    return messages.ErasureResponse(
+        is_marked=True,
+        is_complete=progress.status == "SHRED_COMPLETE",
+        awaited_domain_keys=tuple(entry.id for entry in state.domain_keys if entry.id in required),
+        reversible_until=reversible_until,
+    )
 
 
 def undelete_key(module: SecurityModule, request: messages.UndeleteKey, now: int) -> messages.UndeletedKeyResponse:

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Mapping
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -13,12 +14,18 @@ from keystead.admin.domain.documents import DomainDocumentLocation
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.domain.shred_receipts import verify_receipt
 from keystead.admin.erasure.receipt_stores import has_complete_receipt
+from keystead.backup.state import verification_cache
 from keystead.cli.app import run_cli
+from keystead.core.domain import checkpoints
 from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, RECEIPT_CODEC, encode_receipt, sign_receipt_body
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
-from keystead.errors import NoDomain, NotShredded, OperatorError, PeerUnavailable, Refusal
+from keystead.errors import NoDomain, NotShredded, OperatorError, PeerUnavailable, ReceiptRefused, Refusal
+from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.persistence.domain.domain_directory import format_token_file_name
+from tests.simulators.bounded_domain import SWITCH, BoundedDomain
+from tests.simulators.modules import ACCOUNT
 from tests.simulators.shredded_key import ShreddedKey
 
 Answers = Mapping[str, ShreddingReceiptResponse | Refusal | PeerUnavailable]
@@ -130,7 +137,10 @@ def test_a_receipt_is_verified_with_the_domains_documents_alone(
     assert (told["status"], told["outstanding"]) == ("SHRED_COMPLETE", [])
     assert told["key"].endswith(f":key/{shredded_key.key}")
     assert verify_receipt(where, receipt, as_json=False) == 0
-    assert "does not protect against a copy of the disk" in capsys.readouterr().out
+    summary = capsys.readouterr().out.partition("\n\n")[0]
+    names = [member.name for member in shredded_key.domain.state.members]
+    assert all(text in summary for text in (told["key"], told["marked"], "is complete", *names, "copies of disks"))
+    assert not any(jargon in summary for jargon in ("slot", "L3", "domain", "drop"))
     body = msgspec.structs.replace(
         RECEIPT_BODY_CODEC.decode(request_module_signature(shredded_key, 0).body), given_up="us-west-2"
     )
@@ -161,11 +171,52 @@ def test_a_receipt_with_exchanged_signatures_is_refused(shredded_key, tmp_path, 
 
 def test_a_forged_receipt_does_not_finish_an_erasure(shredded_key, tmp_path):
     receipt = RECEIPT_CODEC.decode(shredded_key.collect_signed_receipt())
-    history = {RECEIPT_BODY_CODEC.decode(receipt.body).token: shredded_key.domain.state}
+    domain = shredded_key.domain
     file = tmp_path / f"{shredded_key.key}.receipt"
     file.write_bytes(RECEIPT_CODEC.encode(receipt))
-    assert has_complete_receipt(file, history)
+    assert has_complete_receipt(file, domain)
     first, second = receipt.signatures
     file.write_bytes(encode_receipt(receipt.body, [replace(first, signature=second.signature), second]))
     with pytest.raises(OperatorError, match="not a receipt of this domain"):
-        has_complete_receipt(file, history)
+        has_complete_receipt(file, domain)
+
+
+def test_receipts_of_earlier_members_need_no_second_verification_of_the_history(tmp_path, monkeypatch):
+    domain = BoundedDomain(switches=False).shred_new_key().rotate()
+    (tmp_path / "unbounded").write_bytes(domain.make_receipt())
+    domain.change(SWITCH)
+    (tmp_path / "bounded").write_bytes(domain.rotate().make_receipt())
+    domain.add()
+    for name, content in domain.rotate(3).disk.snapshot().items():
+        HostDisk(tmp_path / "domain").write(name, content)
+    DataDirectory(tmp_path).complete_initialization(Installation(ACCOUNT, "us-east-1", domain.state.domain.hex()))
+    verify = Mock(wraps=checkpoints.verify_later_token)
+    monkeypatch.setattr(checkpoints, "verify_later_token", verify)
+    for _process in range(2):
+        monkeypatch.setattr(verification_cache, "_histories", {})
+        monkeypatch.setattr(verification_cache, "_own_tokens", {})
+        for name in ("unbounded", "bounded"):
+            assert verify_receipt(DomainDocumentLocation(data=tmp_path), tmp_path / name, as_json=True) == 0
+    tokens = [call.args[2] for call in verify.call_args_list]
+    assert len(tokens) == len(set(tokens)) > 0
+
+
+def test_a_token_that_was_replaced_after_its_verification_vouches_for_no_receipt():
+    domain = BoundedDomain().shred_new_key().rotate()
+    receipt, other_token = domain.make_receipt(), domain.tokens[-1]
+    domain.add()
+    directory = domain.read_directory()
+    domain.disk.write(format_token_file_name(domain.state.lineage.authority_changes[0]), other_token)
+    with pytest.raises(ReceiptRefused):
+        receipts.verify_against_domain(receipt, directory)
+
+
+def test_a_customer_is_told_that_a_pending_erasure_is_not_complete(tmp_path, capsys):
+    domain = BoundedDomain(modules=3).shred_new_key()
+    domain.remove(domain.hosts[-1])
+    for name, content in domain.rotate().disk.snapshot().items():
+        HostDisk(tmp_path).write(name, content)
+    (tmp_path / "receipt").write_bytes(domain.make_receipt())
+    source = DomainDocumentLocation(data=tmp_path, directory=tmp_path, domain=domain.state.domain.hex())
+    assert verify_receipt(source, tmp_path / "receipt", as_json=False) == ExitStatus.WAITING
+    assert "is NOT complete" in capsys.readouterr().out.splitlines()[1]

@@ -2,6 +2,8 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from keystead.admin.erasure import copies
 from keystead.core.backup.catalog import DAY_MS
 from keystead.host.retention_clock import RetentionClock
@@ -9,9 +11,10 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.output.formatting import format_time
 
 
-def test_skipped_time_postpones_the_date(tmp_path, monkeypatch):
+@pytest.mark.parametrize("skipped_days", [3, -365])
+def test_the_date_counts_only_running_time(tmp_path, monkeypatch, skipped_days):
     now = HostClock().now()
-    taken = now - 3 * DAY_MS
+    taken = now - skipped_days * DAY_MS
     entry = SimpleNamespace(domain_version=1, stream_id="a", name="b", taken=taken, recipients=())
     policy = SimpleNamespace(keep=0, keep_days=7, recipients=())
     monkeypatch.setattr(copies.continuous_files, "read_catalog", lambda _: SimpleNamespace(entries=[entry]))

@@ -1,10 +1,9 @@
 """``keystead shred finish`` with ``--via`` or ``--namespace``: the drop is signed on the operator's computer."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -20,33 +19,37 @@ from keystead.admin.provision.admission import steps
 from keystead.admin.provision.admission.remote_domain import RemoteDomain
 from keystead.admin.provision.admission.remote_host import RemoteHost
 from keystead.client.output_file import create_output_file
-from keystead.core.domain.change_request import ApprovedRequest
-from keystead.core.domain.state import DomainState
-from keystead.errors import ForbiddenError
+from keystead.core.domain.change_preview import format_short_id
+from keystead.errors import ForbiddenError, Refusal
 from keystead.host.service_names import COORDINATOR_SERVICE
-from keystead.identifiers import is_key_id
+from keystead.host.terminal import print_message
+from keystead.identifiers import DomainKeyId, is_key_id
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
-_Progress: TypeAlias = tuple[command.RemoteResult, DomainDirectory]
-_Advance: TypeAlias = Callable[[set[str], ApprovedRequest | None], _Progress]
-"""Takes the IDs of the keys that need no receipt and any approved drop, and goes on up to the next drop."""
 
-
-def finish_erasures(via: RemoteHost, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
+def finish_erasures(
+    via: RemoteHost, approval: Approval, output: Path, call: command.RemoteCall, *, as_json: bool
+) -> int:
     """Take a host's erasures to receipts in ``output``; return WAITING if one is not final. Raises OperatorError."""
     approval.check_files()
     with TemporaryDirectory() as scratch:
         domain = RemoteDomain(via, approval, Path(scratch))
 
-        def advance(known: set[str], approved: ApprovedRequest | None) -> _Progress:
-            result = via.call(steps.FinishErasures(known, approved, wait), command.RemoteResult)
+        def fetch_domain() -> DomainDirectory:
             domain.refresh()
-            return result, domain.documents
+            return domain.documents
 
-        return _follow_erasures(advance, domain.documents, via.destination, approval, output, as_json=as_json)
+        def advance(call: command.RemoteCall) -> command.RemoteResult:
+            result: command.RemoteResult = via.call(steps.FinishErasures(call), command.RemoteResult)
+            return result
+
+        total = _follow_erasures(advance, fetch_domain, domain.documents, approval, output, call)
+    return _print_result(total, via.destination, output, as_json=as_json)
 
 
-def finish_erasures_in_pod(cluster: Cluster, approval: Approval, output: Path, *, wait: bool, as_json: bool) -> int:
+def finish_erasures_in_pod(
+    cluster: Cluster, approval: Approval, output: Path, call: command.RemoteCall, *, as_json: bool
+) -> int:
     """Do the same through the coordinator's pod."""
     approval.check_files()
     with open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE)) as data, ExitStack() as mirrors:
@@ -55,66 +58,95 @@ def finish_erasures_in_pod(cluster: Cluster, approval: Approval, output: Path, *
             mirrors.close()
             return read_domain(DomainDocumentLocation(data=mirrors.enter_context(open_mirror(cluster))))
 
-        def advance(known: set[str], approved: ApprovedRequest | None) -> _Progress:
-            result = call_at(data, command.continue_for_remote_operator, known, approved, wait=wait)
-            return result, fetch_domain()
+        def advance(call: command.RemoteCall) -> command.RemoteResult:
+            return call_at(data, command.continue_for_remote_operator, call)
 
-        return _follow_erasures(advance, fetch_domain(), cluster.namespace, approval, output, as_json=as_json)
+        total = _follow_erasures(advance, fetch_domain, fetch_domain(), approval, output, call)
+    return _print_result(total, cluster.namespace, output, as_json=as_json)
 
 
 def _follow_erasures(
-    advance: _Advance, domain: DomainDirectory, place: str, approval: Approval, output: Path, *, as_json: bool
-) -> int:
-    history = shred_receipts.index_states_by_hash(domain)
-    known = _find_keys_with_complete_receipts(output, history)
+    advance: Callable[[command.RemoteCall], command.RemoteResult],
+    fetch_domain: Callable[[], DomainDirectory],
+    domain: DomainDirectory,
+    approval: Approval,
+    output: Path,
+    call: command.RemoteCall,
+) -> command.FinishReport:
+    call.known = _find_keys_with_complete_receipts(output, domain)
     total = command.FinishReport()
-    approved = None
     while True:
-        result, domain = advance(known, approved)
-        if result.contents and domain.hash not in history:
-            history = shred_receipts.index_states_by_hash(domain)
-        known.update(result.contents)
+        result = advance(call)
+        domain = _append_token(domain, result) or fetch_domain()
+        call.approved = None
+        call.known.update(result.contents)
         total.receipts = [receipt for receipt in total.receipts if receipt.key not in result.contents]
-        total.receipts += [_save_receipt(history, receipt, result, output) for receipt in result.report.receipts]
+        total.receipts += [_save_receipt(domain, receipt, result, output) for receipt in result.report.receipts]
         total.backups += [backup for backup in result.report.backups if backup not in total.backups]
         total.waiting_for += [step for step in result.report.waiting_for if step not in total.waiting_for]
         if result.has_more:
             continue
         if result.wanted_drop is None:
             break
-        # The host has chosen this change, so the operator sees what this computer makes of it.
-        approval.confirm_change(domain, result.wanted_drop, drop.QUESTION)
+        call.confirmed = _confirm_drops(approval, domain, result.wanted_drop, call.confirmed)
         try:
-            approved = approval.approve(domain, result.wanted_drop)
+            call.approved = approval.approve(domain, result.wanted_drop.change)
         except SignaturesMissingError as missing:
             missing.print_next_steps()
             break
         # The drop can complete pending receipts, and changes what is left to do.
-        known -= {receipt.key for receipt in total.receipts if receipt.status != "SHRED_COMPLETE"}
+        call.known -= {receipt.key for receipt in total.receipts if receipt.status != "SHRED_COMPLETE"}
         total.backups, total.waiting_for = [], []
+    return total
+
+
+def _append_token(domain: DomainDirectory, result: command.RemoteResult) -> DomainDirectory | None:
+    """Return the domain after the host's newest token; None unless that verifies as the next version."""
+    if result.newest_token is not None:
+        with suppress(Refusal):
+            domain.files.write_installed_domain_token(domain.state.version + 1, *result.newest_token)
+            domain.refresh()
+            return domain
+    return None
+
+
+def _confirm_drops(
+    approval: Approval, domain: DomainDirectory, plan: drop.PlannedDrop, confirmed: Sequence[DomainKeyId]
+) -> list[DomainKeyId]:
+    """Return the domain keys to drop, after asking unless an earlier answer covers them; raises ForbiddenError."""
+    keys = [DomainKeyId(plan.change.key), *plan.later_keys]
+    # The host has chosen this change. It must not use an earlier answer to drop other keys, or to remove members.
+    if plan.change.parked or not set(keys).issubset(confirmed):
+        if plan.later_keys:
+            print_message(f"the question covers these domain keys: {', '.join(map(format_short_id, keys))}")
+        approval.confirm_change(domain, plan.change, drop.QUESTION)
+    return keys
+
+
+def _print_result(total: command.FinishReport, place: str, output: Path, *, as_json: bool) -> int:
     if not as_json:
         command.print_receipts(total)
     return command.print_outcome(total, place, output, as_json=as_json)
 
 
-def _find_keys_with_complete_receipts(output: Path, history: Mapping[bytes, DomainState]) -> set[str]:
+def _find_keys_with_complete_receipts(output: Path, domain: DomainDirectory) -> set[str]:
     keys = set()
     for file in output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}"):
         with suppress(ForbiddenError):  # it may be another domain's, and is refused only if it is in the way
-            if has_complete_receipt(file, history):
+            if has_complete_receipt(file, domain):
                 keys.add(file.stem)
     return keys
 
 
 def _save_receipt(
-    history: Mapping[bytes, DomainState], receipt: command.WrittenReceipt, result: command.RemoteResult, output: Path
+    domain: DomainDirectory, receipt: command.WrittenReceipt, result: command.RemoteResult, output: Path
 ) -> command.WrittenReceipt:
     # A compromised host must not write elsewhere on the operator's computer, nor replace a complete receipt.
     file = output / f"{receipt.key}{shred_receipts.RECEIPT_SUFFIX}"
-    if not is_key_id(receipt.key) or has_complete_receipt(file, history):
+    if not is_key_id(receipt.key) or has_complete_receipt(file, domain):
         raise ForbiddenError(f"the host tried to write {file}", "find out whether it is compromised")
     output.mkdir(parents=True, exist_ok=True)
     with create_output_file(file, overwrite=True, advice="") as target:
         target.write(result.contents.get(receipt.key, b""))
-    status = "SHRED_COMPLETE" if has_complete_receipt(file, history) else "SHRED_PENDING"
+    status = "SHRED_COMPLETE" if has_complete_receipt(file, domain) else "SHRED_PENDING"
     return replace(receipt, file=str(file), status=status)

@@ -146,15 +146,12 @@ class FinishErasures(_Step, frozen=True):
     """Continue ``keystead shred finish`` up to the next drop that is not approved."""
 
     timeout_seconds: ClassVar[float | None] = None  # a quorum chooses the retirement period
-    known: set[str]
-    """The IDs of the keys whose receipts the operator has."""
-    approved: ApprovedRequest | None
-    wait: bool
+    call: erasure.RemoteCall
 
     def run(self, root: Path) -> erasure.RemoteResult:
         """Run the step."""
         state = prepend_root_directory(root, production.STATE_DIRECTORY)
-        return erasure.continue_for_remote_operator(state, self.known, self.approved, wait=self.wait)
+        return erasure.continue_for_remote_operator(state, self.call)
 
 
 class Install(_Step, frozen=True):

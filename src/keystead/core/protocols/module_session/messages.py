@@ -316,6 +316,12 @@ class ReadSchedules(msgspec.Struct, frozen=True, array_like=True, tag=57):
     heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
 
 
+class InspectErasure(msgspec.Struct, frozen=True, array_like=True, tag=58):
+    """Queries how far the destruction of a key has progressed. Response: ErasureResponse."""
+
+    record: KeyRecord
+
+
 class FindDestruction(msgspec.Struct, frozen=True, array_like=True, tag=54):
     """Queries how later records of keys endanger their material. Response: DestructionResponse."""
 
@@ -577,6 +583,16 @@ class SchedulesResponse(msgspec.Struct, frozen=True, array_like=True, tag=57):
     schedules: tuple[KeySchedule | None, ...]
 
 
+class ErasureResponse(msgspec.Struct, frozen=True, array_like=True, tag=58):
+    """The progress of an erasure, as DescribeShredding reports it to the key's owner."""
+
+    is_marked: bool
+    is_complete: bool = False
+    awaited_domain_keys: tuple[encoding.Bytes16, ...] = ()
+    reversible_until: encoding.Milliseconds = 0
+    """When a quorum can no longer undelete the key; 0 if that is already so."""
+
+
 class DestructionResponse(msgspec.Struct, frozen=True, array_like=True, tag=54):
     """One result for each pair of records."""
 
@@ -622,6 +638,7 @@ Request: TypeAlias = (
     | InspectDeletion
     | FindWaitingPeriod
     | ReadSchedules
+    | InspectErasure
     | UndeleteKey
     | FindDestruction
     | UseFormatLevel
@@ -656,6 +673,7 @@ Response: TypeAlias = (
     | DeletionResponse
     | WaitingPeriodResponse
     | SchedulesResponse
+    | ErasureResponse
     | UndeletedKeyResponse
     | DestructionResponse
     | SupportedFormatLevelsResponse

@@ -52,6 +52,10 @@ def test_a_receipt_is_written_only_under_a_key_id(tmp_path):
     (tmp_path / "key").touch()
     with pytest.raises(ForbiddenError, match="tried to write"):
         remote_erasure.finish_erasures(
-            host, Approval(keys=(tmp_path / "key",)), tmp_path / "out", wait=False, as_json=True
+            host,
+            Approval(keys=(tmp_path / "key",)),
+            tmp_path / "out",
+            command.RemoteCall(wait=False, retired_keys=False),
+            as_json=True,
         )
     assert not list(tmp_path.glob("planted*"))

@@ -85,6 +85,7 @@ from keystead.identifiers import AccountId, AliasName, DomainId, DomainKeyId, Ke
 
 REQUESTS: list[Request] = [
     messages.FindDestruction(((b"before", b"after"),)),
+    messages.InspectErasure(KeyRecord(b"head", {1: b"token"}, {})),
     messages.ReadSchedules((b"head",)),
     messages.FindWaitingPeriod(b"head", 1),
     messages.InspectDeletion(KeyRecord(b"head", {1: b"token"}, {})),
@@ -125,6 +126,7 @@ REQUESTS: list[Request] = [
     Attach(OperatorId(bytes(16)), b"token", bytes(16)),
 ]
 RESPONSES: list[Response] = [
+    messages.ErasureResponse(is_marked=True, awaited_domain_keys=(bytes(16),), reversible_until=1),
     messages.SchedulesResponse((None, KeySchedule(1, 2, 3, 4, is_pending_deletion=True))),
     messages.WaitingPeriodResponse(1),
     messages.DestructionResponse((Destruction.ENDED,)),
