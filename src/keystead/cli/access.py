@@ -15,6 +15,7 @@ class Job(StrEnum):
 
     ENCRYPT = "encrypt"
     DECRYPT = "decrypt"
+    REENCRYPT = "reencrypt"
     SIGN = "sign"
     VERIFY = "verify"
     GENERATE_MAC = "generate-mac"
@@ -58,7 +59,7 @@ def grant(
         typer.Option(
             "--job",
             metavar="JOB",
-            help="encrypt, decrypt, sign, verify, generate-mac or verify-mac; for a prefix, also create; "
+            help="encrypt, decrypt, reencrypt, sign, verify, generate-mac or verify-mac; for a prefix, also create; "
             "or, for all keys, view or admin. Can be repeated.",
             show_default="both jobs that the key is for; with a new profile, those granted before",
         ),

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Annotated, Final, cast
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from keystead import __version__
 from keystead.bootstrap import ServiceName
@@ -285,6 +285,19 @@ HELP_PANELS_BY_GROUP: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
         "Add hosts without SSH": ("invite", "accept", "settings"),
     },
 }
+_OPTION_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
+    "Domain and account": ("--operator-key", "--quorum", "--region", "--account-id", "--bounded-history"),
+    "After a restore": ("--recovery-key", "--take-over"),
+    "Address and TLS for clients": ("--host", "--port", "--tls-", "--public-name"),
+    "Database and other hosts": ("--database", "--own-database", "--name", "--address", "--fingerprint"),
+    "Modules and hardware": ("--modules", "--device", "--cores", "--strict", "--key-stores", "--attestation-root"),
+    "Quotas": ("--request-quota", "--most-keys"),
+    "Audit and monitoring": ("--audit-", "--events", "--metrics-port"),
+    "Object storage": ("--storage", "--weed", "--object-store"),
+    "Roles and identity providers": ("--identity", "--issuer-host"),
+    "KMIP": ("--kmip",),
+}
+"""The headings in the help of the commands that set up a host, with the prefixes of their options."""
 
 
 def build_cli(first_argument: str | None = None) -> TyperGroup:
@@ -300,7 +313,16 @@ def build_cli(first_argument: str | None = None) -> TyperGroup:
             _arrange_help(subcommands, HELP_PANELS_BY_GROUP.get(group.app.info.name, {}))
             commands.add_command(subcommands)
     _arrange_help(commands, HELP_PANELS)
+    for name in ("up", "init", "join"):
+        _group_options(cast("TyperCommand", commands.commands[name]))
     return commands
+
+
+def _group_options(command: TyperCommand) -> None:
+    for panel, prefixes in _OPTION_PANELS.items():
+        for option in command.params:
+            if isinstance(option, TyperOption) and option.opts[0].startswith(prefixes):
+                option.rich_help_panel = panel
 
 
 def _arrange_help(root: TyperGroup, panels: Mapping[str, tuple[str, ...]]) -> None:

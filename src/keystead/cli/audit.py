@@ -29,7 +29,7 @@ PrincipalFilterOption = Annotated[
 ]
 OperationFilterOption = Annotated[str, typer.Option(help="Only this operation, such as Decrypt or CreateUser.")]
 SinceOption = Annotated[
-    str, typer.Option(metavar="TIME", help="Start time: 2026-01-31T12:00 (UTC), or 2h for two hours ago.")
+    str, typer.Option(metavar="TIME", help="Start time: 2026-01-31T12:00 (UTC), or how long ago: 10min, 2h or 7d.")
 ]
 UntilOption = Annotated[str, typer.Option(metavar="TIME", help="End time, in the same format.")]
 

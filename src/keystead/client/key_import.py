@@ -3,7 +3,7 @@
 from base64 import b64decode
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -89,8 +89,9 @@ def rotate_to_material(options: ConnectionOptions, key: str, file: Path, encodin
 
 
 def _parse_file(file: Path, content: bytes, spec: str | None, encoding: str | None) -> tuple[str, bytes]:
+    read_passphrase = cache(partial(key_changes.ask_passphrase, file))
     try:
-        return parse_material(content, spec, encoding, partial(key_changes.ask_passphrase, file))
+        spec, material = parse_material(content, spec, encoding, read_passphrase)
     except owner_keys.EncryptedKeyError as error:
         raise errors.ForbiddenError(
             f"cannot import {file}: {error}", "correct this and try again; delete any decrypted copy afterwards"
@@ -100,6 +101,14 @@ def _parse_file(file: Path, content: bytes, spec: str | None, encoding: str | No
             f"cannot import {file}: {error}",
             "use an RSA or elliptic curve private key, a symmetric key of 32 bytes, or an HMAC key with --spec",
         ) from None
+    if spec not in _SECRET_SIZES and (
+        chosen := owner_keys.describe_pkcs12_key(normalize_key(content), read_passphrase)
+    ):
+        print_message(
+            f"took {chosen} ({spec}) from {file}",
+            "if a PKCS #12 file has several keys, only the first is read; export any other to a file of its own",
+        )
+    return spec, material
 
 
 def _require_waiting_for_material(metadata: Mapping[str, Any], key: key_changes.CreateKeyOptions) -> None:

@@ -80,6 +80,24 @@ def convert_private_key_to_der(encoded: bytes, read_passphrase: Callable[[], byt
     return spec, key.private_bytes(serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, unencrypted)
 
 
+def describe_pkcs12_key(encoded: bytes, read_passphrase: Callable[[], bytes]) -> str | None:
+    """Say which key ``convert_private_key_to_der`` has read from a PKCS #12 file; None for other formats.
+
+    The library reads only the first key, and does not tell whether there are others.
+    """
+    if _PEM_MARKER in encoded or not _PKCS12_PATTERN.match(encoded):
+        return None
+    try:
+        entry = pkcs12.load_pkcs12(encoded, None).cert
+    except ValueError:
+        entry = pkcs12.load_pkcs12(encoded, read_passphrase()).cert
+    if entry is None:
+        return "a key without a certificate"
+    if entry.friendly_name:
+        return f"the key named {entry.friendly_name.decode(errors='replace')}"
+    return f"the key of {entry.certificate.subject.rfc4514_string()}"
+
+
 def wrap_for_import(material: bytes, public_key: bytes) -> bytes:
     """Wrap material with a new AES key (RFC 5649), and that key with RSAES-OAEP: CKM_RSA_AES_KEY_WRAP of PKCS #11."""
     key = SystemRandomness().generate_bytes(_AES_KEY_BYTES)

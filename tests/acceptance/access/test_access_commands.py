@@ -4,6 +4,7 @@ import io
 import json
 import os
 import uuid
+from base64 import b64decode
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 
 from keystead.admin.iam import stored_policies
 from keystead.cli.app import run_cli
-from keystead.client.connection import create_client
+from keystead.client.connection import connect, create_client
 from keystead.client.kms_client import KmsClient, build_credentials
 from keystead.errors import ServiceError
 from keystead.host.client_options import ConnectionOptions
@@ -459,3 +460,21 @@ def test_a_removal_succeeds_although_its_search_reaches_a_limit(run, key, user, 
     run(f"principal put user/{user}")
     assert "is incomplete" in run(f"principal remove {user}")
     assert user not in run("principal list --json")
+
+
+@pytest.mark.parametrize("wildcard", ["", "*"])
+def test_the_job_reencrypt_is_granted_only_by_name(run, key: str, user: str, wildcard: str) -> None:
+    assert " encrypt, decrypt: " in run(f"access grant default-{user} --key {key}{wildcard}")
+    assert "can reveal data" in run(f"access grant {user} --key {key}{wildcard} --job reencrypt")
+    run(f"access import {user}.profile")
+    alias = f"alias/{key}"
+    with connect(ConnectionOptions(profile=user)) as client:
+        generated = client.request("GenerateDataKeyWithoutPlaintext", KeyId=alias, KeySpec="AES_256")
+        wrapped = b64decode(generated["CiphertextBlob"])
+        client.request("ReEncrypt", CiphertextBlob=wrapped, DestinationKeyId=alias)
+        with pytest.raises(ServiceError, match="kms:Decrypt"):
+            client.request("Decrypt", CiphertextBlob=wrapped)
+    assert f"user/{user}" in run(f"access who {key}")
+    run(f"access grant {user} --key {key}{wildcard} --job decrypt")
+    assert "can reveal data" in run(f"access revoke {user} --job decrypt")
+    assert "no jobs remain" in run(f"access revoke {user} --job reencrypt")

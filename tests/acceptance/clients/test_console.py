@@ -35,6 +35,7 @@ from tests.acceptance.console_data import (
     OWNER_PRIVATE_KEY,
     encode_owner_public_key,
 )
+from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import call_extension_operation, modify_repository, run_keystead_command, running_keystead
 
@@ -163,11 +164,54 @@ def test_no_repeated_keystroke_or_click_confirms_a_destructive_change(page, kms)
         page.keyboard.press("Enter")
         expect(dialog).to_have_count(0)
     page.get_by_role("button", name="Schedule deletion").click()
+    wait_until_idle(page)
     dialog.get_by_label("Waiting").press("Enter")
     dialog.get_by_role("button", name="Schedule deletion").dispatch_event("click", {"detail": 2})
     wait_until_idle(page)
     expect(dialog).to_be_visible()
     assert kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled"
+
+
+@pytest.mark.parametrize("label", ["Schedule deletion", "Shred"])
+def test_destroying_a_key_warns_of_a_use_since_the_page_was_opened(page, service, kms, label):
+    key = kms.create_key()["KeyMetadata"]["KeyId"]
+    open_view(page, f"#/keys/{key}")
+    dialog = page.get_by_role("dialog")
+    page.get_by_role("button", name=label).click()
+    expect(dialog.get_by_role("button", name=label)).to_be_enabled()
+    expect(dialog.locator(".notice").filter(has_text="This key")).to_have_count(0)
+    page.keyboard.press("Escape")
+    kms.encrypt(KeyId=key, Plaintext=b"x")
+    wait_until(lambda: kms.get_key_last_usage(KeyId=key).get("KeyLastUsage"))
+    page.get_by_role("button", name=label).click()
+    expect(dialog).to_contain_text("This key was used recently")
+    assert find_accessibility_violations(page) == []
+    _, *words = dialog.get_by_text("keystead key who").inner_text().split()
+    assert "root" in run_keystead_command(*words, "--data", str(service.data)).stdout
+
+
+def test_a_deletion_waits_for_the_last_use_and_says_if_it_is_unknown(page, kms):
+    open_view(page, f"#/keys/{kms.create_key()['KeyMetadata']['KeyId']}")
+    held = []
+    page.route("**/GetKeyLastUsage", lambda route: held.append(route))  # noqa: PLW0108 - Playwright marks its handlers
+    page.get_by_role("button", name="Schedule deletion").click()
+    confirm = page.get_by_role("dialog").get_by_role("button", name="Schedule deletion")
+    wait_until(lambda: confirm.is_disabled() and held)
+    held[0].fulfill(status=400, json={"__type": "AccessDeniedException"})
+    expect(page.get_by_role("dialog")).to_contain_text("This key may be in use")
+    expect(confirm).to_be_enabled()
+
+
+def test_a_denied_event_has_the_command_that_explains_it(page, service, kms):
+    allow = {"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Action": "kms:*", "Resource": "*"}
+    deny = {**allow, "Sid": "NoEncryption", "Effect": "Deny", "Action": "kms:Encrypt"}
+    key = kms.create_key(Policy=json.dumps({"Statement": [allow, deny]}))["KeyMetadata"]["KeyId"]
+    with pytest.raises(kms.exceptions.ClientError, match="AccessDenied"):
+        kms.encrypt(KeyId=key, Plaintext=b"x")
+    open_view(page, f"#/events?key={key}")
+    page.get_by_role("button", name="Details of Encrypt").click()
+    _, *words = page.get_by_text("keystead policy explain").inner_text().split()
+    assert "NoEncryption" in run_keystead_command(*words, "--data", str(service.data)).stdout
 
 
 def test_a_link_in_a_new_tab_shares_the_session(page, tabs, console_server, company_keys):

@@ -4,9 +4,11 @@ import getpass
 import io
 import shlex
 import subprocess
+from base64 import b64encode
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ed25519, x25519
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
@@ -14,11 +16,13 @@ from cryptography.hazmat.primitives.serialization import (
     NoEncryption,
     PrivateFormat,
     PublicFormat,
+    load_pem_private_key,
     pkcs12,
 )
 
 from keystead.client.key_import import _parse_file, parse_material
 from keystead.errors import ForbiddenError, FormatError
+from tests.certificates import create_localhost_certificate
 
 SECRET = bytes(range(200, 232))
 KEY = ed25519.Ed25519PrivateKey.from_private_bytes(SECRET)
@@ -88,3 +92,21 @@ def test_without_a_terminal_a_missing_passphrase_differs_from_a_wrong_one(monkey
             _parse_file(Path("key"), content, None, None)
         assert "RSA" not in refusal.value.next_step
     assert not capsys.readouterr().err
+
+
+@pytest.mark.parametrize("encode", [bytes, b64encode])
+@pytest.mark.parametrize(
+    ("name", "has_certificate", "expected"),
+    [(b"retired", True, "named retired"), (None, True, "of CN=localhost"), (None, False, "without a certificate")],
+)
+def test_the_key_from_a_keystore_is_named(name, has_certificate, expected, encode, tmp_path, monkeypatch, capsys):
+    certificate_file, key_file = create_localhost_certificate(tmp_path)
+    certificate = x509.load_pem_x509_certificate(certificate_file.read_bytes()) if has_certificate else None
+    key = load_pem_private_key(key_file.read_bytes(), None)
+    content = pkcs12.serialize_key_and_certificates(name, key, certificate, None, BestAvailableEncryption(b"right"))
+    answers = iter(["right"])  # the user is asked only once
+    monkeypatch.setattr("keystead.client.key_changes.getpass", lambda *_, **__: next(answers))
+    _parse_file(Path("keys.p12"), encode(content), None, None)
+    printed = capsys.readouterr().err
+    assert expected in printed
+    assert "only the first is read" in printed

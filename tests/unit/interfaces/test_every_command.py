@@ -262,6 +262,12 @@ def test_the_help_for_backups_begins_with_the_recommended_way(capsys: pytest.Cap
     assert "keystead backup setup" in capsys.readouterr().out.partition("Options")[0]
 
 
+@pytest.mark.parametrize("command", ["up", "init", "join"])
+def test_the_help_for_setting_up_a_host_groups_all_but_the_general_options(command: str) -> None:
+    ungrouped = {option.opts[0] for option in build_cli(command).commands[command].params if not option.rich_help_panel}
+    assert ungrouped <= {"invitation", "--data", "--dev", "--layout", "--root", "--credentials", "--start", "--json"}
+
+
 @pytest.mark.parametrize("group", HELP_PANELS_BY_GROUP)
 def test_the_help_of_a_large_group_has_a_heading_for_each_command(group: str) -> None:
     commands = build_cli().commands[group].commands

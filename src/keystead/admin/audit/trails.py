@@ -365,8 +365,11 @@ class AuditSearch:
             terminal.print_message(f"warning: records of {broken} may be missing: files were removed or damaged")
         if not self._has_matches:
             names = self._format_writers(self._trails) or "this archive"
+            start = format_time(self._filter.since) if self._filter.since else "the oldest record"
+            end = "now" if self._filter.until is None else format_time(self._filter.until)
             terminal.print_message(
                 f"no record matches in the audit trails of {names}",
+                f"the period searched, in UTC, is from {start} to {end}",
                 *(f"{option} names nothing in the records that were searched" for option in self._unmatched_options),
                 "check the spelling of the filters; other hosts and regions have their own audit trails",
             )
@@ -568,7 +571,8 @@ def _parse_time(text: str, now: int) -> int:
             return now - parse_duration(text)
         except UsageError:
             raise UsageError(
-                f"{text!r} is not a time", "use a time like 2026-01-31T12:00, or 2h for two hours ago"
+                f"{text!r} is not a time",
+                "use a time like 2026-01-31T12:00, or how long ago in s, min, h or d, such as 10min",
             ) from None
     return int((parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)).timestamp() * 1000)
 

@@ -22,7 +22,7 @@ from keystead.admin.iam.who_can import format_permissions
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.permissions import list_key_access
 from keystead.core.identities import access_jobs, principals
-from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, CREATE_JOB, JOBS_BY_KEY_USAGE, is_prefix
+from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, CREATE_JOB, is_prefix
 from keystead.core.identities.principals import AccessKey, Identities, Identity
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
@@ -71,6 +71,7 @@ def grant_access(name: str, options: AccessOptions, output: Path | None, *, as_j
         print_json({"principal": arn, "granted": granted, "profile": output and str(output)})
     print_message(f"granted to {arn}:", *_format_access(granted, {}))
     _explain_prefixes(granted)
+    _explain_reencrypt_job(granted)
     warn_of_similar_names(identities, existing)
     if output and profile:
         explain_profile(output, profile)
@@ -86,6 +87,14 @@ def _explain_prefixes(granted: access_jobs.Access) -> None:
         print_message(
             "to name a new key, the principal must allow itself kms:CreateAlias in that key's policy",
             "see docs/how-to/give-access.md#a-key-per-tenant",
+        )
+
+
+def _explain_reencrypt_job(access: access_jobs.Access) -> None:
+    if any("reencrypt" in jobs and "decrypt" not in jobs for jobs in access.values()):
+        print_message(
+            "the job reencrypt can reveal data: the principal can move a ciphertext to a key with which it may decrypt",
+            "that job is for the operation ReEncrypt; re-encrypting files needs the jobs encrypt and decrypt",
         )
 
 
@@ -221,6 +230,7 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
     warn_of_keys_in_use(usage, identity.keys if deleted else ())
     warn_of_similar_names(identities, identity)
     print_message("these jobs remain:" if remaining else "no jobs remain", *_format_access(remaining, names))
+    _explain_reencrypt_job(remaining)
     _warn_of_other_access(identity, revoked, remaining)
     _print_remaining_access(identity, sorted({*wanted, *revoked} - {ALL_KEYS}), options, names)
     return ExitStatus.DONE
@@ -314,7 +324,7 @@ def _choose_jobs(options: AccessOptions, lookup: KeyLookup) -> dict[str, list[st
 
 def _choose_jobs_for_key(key: str, jobs: list[str], lookup: KeyLookup) -> tuple[str, list[str]]:
     if prefix := lookup.build_prefix_arn(key):
-        return prefix, jobs or list(JOBS_BY_KEY_USAGE["ENCRYPT_DECRYPT"])
+        return prefix, jobs or access_jobs.select_jobs("ENCRYPT_DECRYPT", ())
     try:
         metadata = lookup.describe(key)
     except errors.UnreachableError:
@@ -323,7 +333,7 @@ def _choose_jobs_for_key(key: str, jobs: list[str], lookup: KeyLookup) -> tuple[
         print_message(f"warning: {lookup.endpoint.url} cannot be reached from here, so {key} was not checked")
         return key, jobs
     arn, usage = metadata["Arn"], metadata["KeyUsage"]
-    suitable = [job for job in JOBS_BY_KEY_USAGE.get(usage, ()) if not jobs or job in jobs]
+    suitable = access_jobs.select_jobs(usage, jobs)
     if not suitable:
         raise errors.UsageError(
             f"the key {key} has the usage {usage}, which suits none of the jobs",

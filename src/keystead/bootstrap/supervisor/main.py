@@ -404,4 +404,6 @@ try it in another shell:
 def find_keystead_executable() -> str:
     """Return the command that runs this program: its name if the shell finds it, otherwise its path."""
     beside_python = Path(sys.executable).with_name("keystead")
-    return "keystead" if shutil.which("keystead") == str(beside_python) else shlex.quote(str(beside_python))
+    on_path = shutil.which("keystead")
+    is_same_program = on_path and Path(on_path).resolve() == beside_python.resolve()  # pipx and uv install a link
+    return "keystead" if is_same_program else shlex.quote(str(beside_python))

@@ -24,6 +24,7 @@ _SEARCH_ACTIONS: Final = ("keystead:SearchKeys", "keystead:LookupEvents")
 ACTIONS_BY_JOB: Final[Mapping[str, tuple[str, ...]]] = {
     "encrypt": ("kms:Encrypt", "kms:GenerateDataKey", "kms:DescribeKey"),
     "decrypt": ("kms:Decrypt", "kms:DescribeKey"),
+    "reencrypt": ("kms:ReEncryptFrom", "kms:ReEncryptTo", "kms:GenerateDataKeyWithoutPlaintext", "kms:DescribeKey"),
     "sign": ("kms:Sign", "kms:GetPublicKey", "kms:DescribeKey"),
     "verify": ("kms:Verify", "kms:GetPublicKey", "kms:DescribeKey"),
     "generate-mac": ("kms:GenerateMac", "kms:DescribeKey"),
@@ -34,7 +35,7 @@ ACTIONS_BY_JOB: Final[Mapping[str, tuple[str, ...]]] = {
 }
 ACCOUNT_JOBS: Final = ("view", "admin")
 """These jobs apply to all keys of the account."""
-JOBS_BY_KEY_USAGE: Final[Mapping[str, tuple[str, ...]]] = {
+_DEFAULT_JOBS_BY_KEY_USAGE: Final[Mapping[str, tuple[str, ...]]] = {
     "ENCRYPT_DECRYPT": ("encrypt", "decrypt"),
     "SIGN_VERIFY": ("sign", "verify"),
     "GENERATE_VERIFY_MAC": ("generate-mac", "verify-mac"),
@@ -53,6 +54,15 @@ def has_common_name(first: str, second: str) -> bool:
     """Return whether two alias ARNs, each of which may be a prefix, can stand for the same name."""
     pairs = ((first, second), (second, first))
     return first == second or any(is_prefix(wide) and narrow.startswith(wide[:-1]) for wide, narrow in pairs)
+
+
+def select_jobs(usage: str, requested: Collection[str]) -> list[str]:
+    """Return the requested jobs that suit a key with this usage, or its default jobs if none is requested."""
+    defaults = _DEFAULT_JOBS_BY_KEY_USAGE.get(usage, ())
+    if not requested:
+        return list(defaults)
+    suitable = (*defaults, "reencrypt") if usage == "ENCRYPT_DECRYPT" else defaults
+    return [job for job in suitable if job in requested]
 
 
 def read_access(identity: Identity) -> dict[str, list[str]]:

@@ -29,7 +29,7 @@ class KeyStoreRegistry:
     def __init__(self, disk: Disk, randomness: Randomness) -> None:
         """Load the file; raises SealError or FormatError if it was altered. The service must then not start."""
         self._file = SealedFile(disk, "key-stores", DomainSeparationLabel.KEY_STORES, randomness)
-        self._codec = StrictCodec[_StoredRegistry](_StoredRegistry, "the register of key stores")
+        self._codec = StrictCodec[_StoredRegistry](_StoredRegistry, "the list of custom key stores")
         self._file.validate = self._codec.decode
         content = self._file.read()
         stored = _StoredRegistry() if content is None else self._codec.decode(content)

@@ -97,6 +97,18 @@ def shell(data: Path, capsys: pytest.CaptureFixture[str]) -> Shell:
     return Shell(data, capsys)
 
 
+def test_a_mistyped_duration_names_the_unit_for_minutes(shell: Shell) -> None:
+    """``m`` is refused, because someone who means months would take an empty result for "nobody"."""
+    assert "10min" in shell("show", "--since", "10m", ending=ExitStatus.USAGE)
+    shell("show", "--since", "10min")
+
+
+@pytest.mark.parametrize("command", [("audit", "show"), ("usage",)])
+def test_an_empty_result_names_its_period_in_utc(command, data: Path, capsys) -> None:
+    run_cli([*command, "--since", "2001-01-01T12:00+02:00", "--until", "2001-01-02", "--data", str(data)])
+    assert "from 2001-01-01T10:00:00+00:00 to 2001-01-02T00:00:00+00:00" in capsys.readouterr().err
+
+
 def test_audit_records_of_all_modules_are_shown_in_order(shell: Shell) -> None:
     """Each line has time, operation, principal, keys, result and request id."""
     assert shell.list_shown_requests() == [1, 2, 3, 4, 5, 6]

@@ -96,3 +96,14 @@ def test_the_watchdog_is_told_before_the_banner_is_printed(monkeypatch, tmp_path
     with pytest.raises(InterruptedError):
         asyncio.run(start())
     assert told == ["ready"]
+
+
+@pytest.mark.parametrize("linked", ["own", "other"])
+def test_commands_have_no_path_if_a_link_on_the_path_leads_to_this_program(linked, tmp_path, monkeypatch):
+    for name in ("own", "other"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "keystead").touch(0o700)
+    (tmp_path / "keystead").symlink_to(tmp_path / linked / "keystead")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr("sys.executable", str(tmp_path / "own/python"))
+    assert main.find_keystead_executable() == ("keystead" if linked == "own" else str(tmp_path / "own/keystead"))

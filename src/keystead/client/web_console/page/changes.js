@@ -72,6 +72,7 @@ export const LIFECYCLE_CHANGES = [
             ),
         parameters: ({ days }) => ({ PendingWindowInDays: Number(days) }),
         isDangerous: true,
+        warnsOfRecentUse: true,
         successMessage: "The deletion is scheduled.",
     },
     {
@@ -85,6 +86,7 @@ export const LIFECYCLE_CHANGES = [
         ],
         fields: confirmationField,
         isDangerous: true,
+        warnsOfRecentUse: true,
         successMessage: "The key is shredded.",
     },
 ];

@@ -18,9 +18,10 @@ export function showDialog(title, content) {
 
 /**
  * Explain a change, and make it if the user confirms. `submit` receives the form's values, and returns a callback to
- * run after the dialog has closed. If it throws, the dialog stays open and shows the error.
+ * run after the dialog has closed. If it throws, the dialog stays open and shows the error. If the explanation is
+ * still loading, the user cannot confirm until the promise `ready` has resolved.
  */
-export function showConfirmDialog({ title, explanation, fields, label, isDangerous, submit }) {
+export function showConfirmDialog({ title, explanation, fields, label, isDangerous, ready, submit }) {
     const problem = h("div", { role: "alert" });
     // An accidental second keystroke or click must not confirm. So Cancel has the focus, Enter in a field does not
     // confirm a dangerous change, and neither does the rest of the double click that opened the dialog.
@@ -28,6 +29,10 @@ export function showConfirmDialog({ title, explanation, fields, label, isDangero
     const confirmButton = isDangerous
         ? button(label, (event) => event.detail <= 1 && form.reportValidity() && makeChange(), { class: "danger" })
         : h("button", { class: "primary", click: (event) => event.detail > 1 && event.preventDefault() }, label);
+    if (ready) {
+        confirmButton.disabled = true;
+        ready.then(() => confirmButton.removeAttribute("disabled"));
+    }
     const description = h("div", { class: "explanation", id: createId() }, explanation);
     const form = h(
         "form",

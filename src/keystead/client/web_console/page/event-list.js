@@ -5,12 +5,14 @@ import {
     badge,
     breakableName,
     button,
+    code,
     errorNotice,
     formatErrorTitle,
     h,
     jsonBlock,
     link,
     mutedParagraph,
+    notice,
     setContent,
 } from "./elements.js";
 import { formatCount, formatTime, getCallerName } from "./format.js";
@@ -21,6 +23,7 @@ import { sortableTable } from "./table.js";
 const ROWS_PER_LOAD = 25;
 const MAX_PAGES_PER_LOAD = 10; // each page has up to 50 events; the user can request more
 const PAGE_INTERVAL_MS = 500; // matches the account's request quota
+const SHELL_WORD_PATTERN = /^\w[\w+=,.@:/-]*$/;
 const READING_OPERATION_PATTERN = /^(Keystead\.)?(Check|Count|Describe|Get(?!KmipObject)|List|Lookup|Search)/;
 
 /** Return the events that match a filter, newest first. `request` is the LookupEvents request that covers them. */
@@ -94,6 +97,7 @@ function parseEvent({ AccessKeyId, EventName, EventTime, ReadOnly, Resources, Us
         subject: describeChange(requestParameters ?? {}, recipientAccountId),
         user: Username,
         role,
+        principal: identity.arn,
         caller: Username ? displayName : `account ${identity.accountId}`,
         error: errorCode,
         rawEvent: CloudTrailEvent,
@@ -147,8 +151,23 @@ function renderResult({ error }) {
 
 function renderDetailsButton(event) {
     const title = `${event.name} at ${formatTime(event.time)}`;
-    return button("Details", () => showDialog(title, jsonBlock("Event", event.rawEvent)), {
+    return button("Details", () => showDialog(title, [renderDenialAdvice(event), jsonBlock("Event", event.rawEvent)]), {
         class: "small",
         "aria-label": `Details of ${title}`,
     });
+}
+
+function renderDenialAdvice({ error, name, principal, keys }) {
+    if (!error?.startsWith("AccessDenied")) return undefined;
+    // These operations need permissions with other names, and the event does not say which of them was denied.
+    const action = /^(Keystead\.|ReEncrypt|RetireGrant)/.test(name) ? undefined : `kms:${name}`;
+    const options = [formatOption("principal", principal), formatOption("action", action)];
+    if (keys.length) options.push(formatOption("key", keys.length === 1 ? keys[0] : undefined));
+    const command = code(`keystead policy explain ${options.join(" ")}`);
+    return notice("warning", "Access was denied", "Your administrator can see the reason on the host: ", command);
+}
+
+/** The command is pasted into a root shell, so a value that the shell would interpret becomes a placeholder. */
+function formatOption(name, value = "") {
+    return `--${name} ${SHELL_WORD_PATTERN.test(value) ? value : name.toUpperCase()}`;
 }
