@@ -82,6 +82,7 @@ docs: $(SITE_GENERATOR)/.installed tools/site/node_modules/.installed ## build t
 	rm -rf build/site
 	$(SITE_GENERATOR)/bin/python -m tools.site.prepare_pages build/site/source
 	$(SITE_GENERATOR)/bin/sphinx-build -M html build/site/source build/site --conf-dir tools/site --fail-on-warning --quiet --jobs auto
+	PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" node tools/site/check_search.js build/site/html
 	@echo "read it with: python3 -m http.server --bind 127.0.0.1 --directory build/site/html"
 
 dist: install ## build the wheel, the sdist, the chart, an SBOM and their checksums from the last commit, into dist/

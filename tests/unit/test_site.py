@@ -36,3 +36,16 @@ def test_links_lead_to_indexes_while_code_and_broken_links_stay(site):
 
 def test_only_linked_files_are_published(site):
     assert sorted(path.name for path in (site / "deploy").iterdir()) == ["index.md", "values.yaml"]
+
+
+def test_the_navigation_keeps_the_groups_of_the_guides(tmp_path):
+    files = {
+        "README.md": "",
+        "docs/how-to/README.md": "[a](a.md)\n## Use keys\n[c](c.md) [b](b.md) [home](../../README.md)",
+        **{f"docs/how-to/{name}.md": "" for name in "abc"},
+    }
+    write_files(tmp_path / "checkout", files)
+    prepare_pages(tmp_path / "checkout", tmp_path / "site")
+    for page, entries in (("index.md", "a.md index-use-keys.md"), ("index-use-keys.md", "c.md b.md")):
+        navigation = (tmp_path / "site/docs/how-to" / page).read_text().partition(":hidden:")[2]
+        assert navigation.split() == [*entries.split(), "```"]

@@ -11,6 +11,8 @@ INDEX: Final = "README.md"
 SITE_INDEX: Final = "index.md"
 INDEX_ONLY_DIRECTORIES: Final = ("adr", "spec")
 """The sidebar has only their indexes. It is rendered for every page, so their many entries would slow the build."""
+GROUPED_DIRECTORIES: Final = ("how-to",)
+"""The sidebar groups their pages under the headings of their indexes."""
 _CODE_OR_LINK_PATTERN: Final = re.compile(r"(`+).+?\1|\]\((?P<path>[^)#:\s]+)(?=[#)])", re.DOTALL)
 
 
@@ -19,6 +21,12 @@ def prepare_pages(root: Path, output: Path) -> None:
     pages, files = _follow_links(root)
     indexes = [page for page in pages if page.name == INDEX and page.parent.name not in INDEX_ONLY_DIRECTORIES]
     children = {index: _list_children(index, pages) for index in indexes}
+    for index in indexes:
+        groups = _split_into_groups(index, pages[index]) if index.parent.name in GROUPED_DIRECTORIES else {}
+        for group, text in groups.items():
+            pages[group] = text
+            children[group] = [link for link in _list_links(group, text) if link in children[index]]
+            children[index] = [*(child for child in children[index] if child not in children[group]), group]
     in_navigation = {root / INDEX}.union(*children.values())
     for path in (*pages, *files):
         copy = output / _rename_index(path.relative_to(root))
@@ -57,6 +65,15 @@ def _render_directory(directory: Path, root: Path) -> str:
         else:
             lines.append(f"- `{path.name}`")
     return "\n".join(lines) + "\n"
+
+
+def _split_into_groups(index: Path, text: str) -> dict[Path, str]:
+    """Return a page for each section of an index, because only a page can have entries below it in the sidebar."""
+    groups = {}
+    for section in text.split("\n## ")[1:]:
+        name = re.sub(r"\W+", "-", section.partition("\n")[0].lower())
+        groups[index.with_name(f"index-{name}.md")] = f"---\nnosearch: true\n---\n# {section}"
+    return groups
 
 
 def _list_links(page: Path, text: str) -> list[Path]:
