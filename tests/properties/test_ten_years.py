@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain import domain_token, lineage
+from keystead.core.domain import domain_token
 from keystead.core.domain.change_request import AddMember
-from keystead.core.domain.state import DroppedDomainKey, MemberRole
+from keystead.core.domain.state import MemberRole
 from keystead.core.keys import receipt as receipts
 from keystead.services.security_module.membership.tokens import DomainStateWithKeys
-from tests.simulators.bounded_domain import BoundedDomain
+from tests.simulators.bounded_domain import BoundedDomain, invent_rotations
 from tests.simulators.modules import FrontEnd
 from tests.simulators.shredded_key import POLICY
 
@@ -16,22 +16,13 @@ ROTATIONS = 3_650
 MEMBERSHIP_CHANGES = 40
 
 
-def invent_rotations(domain, total):
-    state, random_bytes = domain.state, domain.randomness.generate_bytes
-    count = total - len(state.dropped)
-    version = state.version + 3 * count
-    dropped = [DroppedDomainKey(random_bytes(16), added, added + 2) for added in range(state.version + 1, version, 3)]
-    branch_ids = state.lineage.branch_ids + random_bytes(count * lineage.BRANCH_ID_BYTES)
-    state = replace(
-        state,
-        version=version,
-        dropped=(*state.dropped, *dropped),
-        lineage=replace(state.lineage, branch_ids=branch_ids),
-    )
-    base = domain.sign_token(replace(domain_token.decode_body(domain.tokens[-1]), state=state))
-    domain.tokens += [base] * (3 * count)
-    domain.promised += domain.promised[-1:] * (3 * count)  # only their size matters
-    domain.publish(domain.disk, version)
+def skip_rotations(domain, total):
+    body = invent_rotations(domain_token.decode_body(domain.tokens[-1]), total, domain.randomness)
+    base, state = domain.sign_token(body), body.state
+    count = state.version - domain.state.version
+    domain.tokens += [base] * count
+    domain.promised += domain.promised[-1:] * count  # only their size matters
+    domain.publish(domain.disk, state.version)
     domain.founded = state, domain_token.hash_token(base)
     for membership in (host.module.membership for host in domain.hosts):
         membership._current = DomainStateWithKeys(*domain.founded, membership.installed_domain.keys)  # noqa: SLF001 - an active member cannot skip
@@ -46,9 +37,9 @@ def test_after_ten_years_the_history_is_small_a_first_key_gets_its_receipt_and_a
     domain.records.append(front_end.records[key])
     for change in range(1, MEMBERSHIP_CHANGES, 2):
         host = domain.make_host()
-        invent_rotations(domain, ROTATIONS * change // MEMBERSHIP_CHANGES)
+        skip_rotations(domain, ROTATIONS * change // MEMBERSHIP_CHANGES)
         domain.change(AddMember(replace(host.member, role=MemberRole.RECOVERY)))
-        invent_rotations(domain, ROTATIONS * (change + 1) // MEMBERSHIP_CHANGES)
+        skip_rotations(domain, ROTATIONS * (change + 1) // MEMBERSHIP_CHANGES)
         domain.remove(host)
     front_end = FrontEnd(domain.rotate(2))
     front_end.records[key] = domain.records[0]

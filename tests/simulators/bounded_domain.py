@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from keystead.core.domain import change_request as changes
 from keystead.core.domain import domain_token, promise, succession
 from keystead.core.domain.changes import apply_change
-from keystead.core.domain.state import DomainSettings, MemberRole
+from keystead.core.domain.lineage import BRANCH_ID_BYTES
+from keystead.core.domain.state import DomainSettings, DroppedDomainKey, MemberRole
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.record import apply_key_change
 from keystead.persistence.domain.domain_directory import DomainDirectory, delete_pruned_files
@@ -35,6 +36,25 @@ def copy_host(host, domain=None):
     other.log = type(host.log)()
     other.start()
     return other
+
+
+def sign_token(body, identity):
+    """Return a token that only its members could tell from a real one."""
+    encoded, mac = domain_token.BODY_CODEC.encode(replace(body, issuer=identity.id)), bytes(32)
+    content = domain_token.build_signed_content(encoded, mac)
+    signature = identity.signing.sign(DomainSeparationLabel.DOMAIN_TOKEN, content)
+    return domain_token.CODEC.encode(domain_token.DomainToken(encoded, mac, signature))
+
+
+def invent_rotations(body, total, randomness):
+    """Return a token's body as if this many domain keys had been dropped. A quorum can vouch for it as a base."""
+    state, random_bytes = body.state, randomness.generate_bytes
+    count = total - len(state.dropped)
+    version = state.version + 3 * count
+    dropped = [DroppedDomainKey(random_bytes(16), added, added + 2) for added in range(state.version + 1, version, 3)]
+    lineage = replace(state.lineage, branch_ids=state.lineage.branch_ids + random_bytes(count * BRANCH_ID_BYTES))
+    state = replace(state, version=version, dropped=(*state.dropped, *dropped), lineage=lineage)
+    return replace(body, predecessor=random_bytes(32), state=state)
 
 
 class BoundedDomain(ModuleDomain):
@@ -162,11 +182,7 @@ class BoundedDomain(ModuleDomain):
         return base, token, tuple(map(promise.PROMISE_CODEC.encode, signed))
 
     def sign_token(self, body):
-        identity = self.hosts[0].module.identity
-        encoded, mac = domain_token.BODY_CODEC.encode(replace(body, issuer=identity.id)), bytes(32)
-        content = domain_token.build_signed_content(encoded, mac)
-        signature = identity.signing.sign(DomainSeparationLabel.DOMAIN_TOKEN, content)
-        return domain_token.CODEC.encode(domain_token.DomainToken(encoded, mac, signature))
+        return sign_token(body, self.hosts[0].module.identity)
 
     def fork(self):
         """Return the domain as it would be restored from a backup of this moment."""

@@ -70,6 +70,8 @@ from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 from keystead.primitives.randomness import SystemRandomness
 
 _MAX_COPY_ATTEMPTS: Final = 5
+_COPY_RETRY_SECONDS: Final = 1.0
+"""A backup follows each drop, just while the domain directory is being pruned."""
 _EXCLUDED_FILE_NAMES: Final = frozenset(
     {
         str(RUN_DIRECTORY),
@@ -454,6 +456,7 @@ def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
         before = _read_files(source)
         if before == _read_files(source):
             break
+        time.sleep(_COPY_RETRY_SECONDS)
     else:
         raise OperatorError(f"{source} changed during every attempt to copy it", "take the backup again")
     for path, content in before.items():

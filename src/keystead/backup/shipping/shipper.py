@@ -473,9 +473,11 @@ class JournalShipper:
         installing = self.files.read_pending_domain_token()
         newest = self.files.read_domain_state().version
         documents = {} if installing is None else self._select_changed_files({PENDING_DOMAIN_TOKEN_FILE: installing})
-        while version < newest and sum(map(len, documents.values())) < TARGET_SEGMENT_BYTES:
-            version += 1
-            documents |= self.files.read_domain_version_files(version)
+        for stored_version, files in self.files.iter_domain_versions(range(version + 1, newest + 1)):
+            if sum(map(len, documents.values())) >= TARGET_SEGMENT_BYTES:
+                break
+            version = stored_version
+            documents |= files
         return version, documents, version >= newest
 
     def _select_changed_files(self, files: Mapping[str, bytes]) -> dict[str, bytes]:

@@ -3,7 +3,7 @@
 The sealed stores are two encrypted files: the identity store (users and roles) and the registry of custom key stores.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -37,7 +37,6 @@ class HostFiles:
     ) -> None:
         """``store_source`` is the shared database, or else a directory with a subdirectory for each service."""
         self._data = data
-        self._documents = documents
         self._document_disk = open_disk(documents)
         self._domain = domain_directory.DomainDirectory(self._document_disk, domain)
         self._store_source = store_source
@@ -48,15 +47,15 @@ class HostFiles:
         self._domain.refresh()
         return self._domain.state
 
-    def read_domain_version_files(self, version: int) -> dict[str, bytes]:
-        """Return the files for one version of the domain's state, by file name.
-
-        They are the domain token, which contains that state, and the security modules' signed promises to install it.
-        """
-        names = [domain_directory.format_token_file_name(version), domain_directory.format_base_file_name(version)]
-        # A partly written file has a temporary suffix. The pattern skips it by requiring a hex digit at the end.
-        names += [path.name for path in self._documents.glob(f"promise-{version:08d}-*[0-9a-f]")]
-        return {name: content for name in names if (content := self._document_disk.read(name)) is not None}
+    def iter_domain_versions(self, versions: range) -> Iterator[tuple[int, dict[str, bytes]]]:
+        """Yield those of these versions that are not pruned, each with its token and promises by file name."""
+        names_by_version: dict[int, list[str]] = {}
+        for name in self._document_disk.list_names() if versions else ():
+            version = domain_directory.parse_file_version(name)
+            if version is not None and version in versions:
+                names_by_version.setdefault(version, []).append(name)
+        for version, names in sorted(names_by_version.items()):
+            yield version, {name: content for name in names if (content := self._document_disk.read(name)) is not None}
 
     def read_pending_domain_token(self) -> bytes | None:
         """Return the last domain token that the coordinator started to send to the security modules, or None."""

@@ -41,7 +41,9 @@ def _has_domain_changes(result: HostSettings, other: HostSettings) -> bool:
         and other.domain_state
         and lineage.is_pruned(result.domain_state, other.domain_state.version)
     ):
-        return lineage.is_on_same_branch(other.domain_state, result.domain_state)
+        # The result was bounded at that version. Without branch IDs, the other one would match every branch.
+        is_bounded = other.domain_state.parameters.has_bounded_history
+        return is_bounded and lineage.is_on_same_branch(other.domain_state, result.domain_state)
     return set(other.domain_digests[-1:]) <= set(result.domain_digests)  # a token's hash covers all earlier ones
 
 

@@ -181,6 +181,9 @@ class DomainTokenFiles:
         failure: Refusal = WrongVersion(f"version {state.version + 1} is missing, and no later token makes up for it")
         for stored in self.iter_next_tokens(state.version, may_skip=may_skip):
             predecessor, successor = checkpoints.verify_later_token(state, state_hash, stored.token, stored.base)
+            # Stops a writer from putting a forgery under a verified version's name, where the cache would look for it.
+            if successor.state.version != stored.version:
+                raise WrongVersion(f"the file of version {stored.version} has version {successor.state.version}")
             members = get_members_needed_to_install_token(predecessor, successor)
             promises = self.read_promises_to_install_token(successor.state.version, members).values()
             try:

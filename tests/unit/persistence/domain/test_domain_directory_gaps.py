@@ -1,11 +1,15 @@
 """Pruning keeps what readers need, and readers never take a gap for the end of the history."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from keystead import errors
 from keystead.admin.backup.restore.contents import read_settings
 from keystead.admin.backup.restore.replay_files import BackupFileUpdater
+from keystead.backup.full import create
 from keystead.backup.state import verification_cache
+from keystead.backup.state.host_files import HostFiles
 from keystead.core.backup.histories import list_missing_settings
 from keystead.core.domain import checkpoints
 from keystead.host.system import HostDisk
@@ -97,6 +101,47 @@ def test_pruning_does_not_make_commands_verify_the_permanent_part_again(domain, 
     disk.unlink("token-00000011")
     with pytest.raises(errors.StateMismatch):
         verification_cache.open_domain(tmp_path, domain.state.domain_id)
+
+
+def test_a_checkpoint_under_another_name_cannot_get_a_forgery_into_the_cache(domain):
+    disk = make_disk(
+        {name: file for name, file in domain.disk.snapshot().items() if (parse_file_version(name) or 0) < 20}
+    )
+    domain.publish(disk, 24)
+    disk.write("token-00000024", b"a forgery, which the reader passes over")
+    disk.write("base-00000025", domain.tokens[22])
+    disk.write("token-00000026", domain.tokens[23])
+    with pytest.raises(errors.WrongVersion, match="the file of version 26 has version 24"):
+        DomainDirectory(disk, domain.state.domain_id)
+
+
+def test_a_new_backup_stream_reads_only_the_versions_that_exist(domain, tmp_path):
+    files = HostFiles(save(domain, tmp_path), tmp_path / "domain", domain.state.domain_id, tmp_path, HostDisk)
+    versions = dict(files.iter_domain_versions(range(5, 10**9)))
+    assert list(versions) == [5, 11, 12, 20, 21, 22, 23, 24]
+    assert versions[20] == {name: file for name, file in domain.disk.snapshot().items() if "-00000020" in name}
+
+
+def test_a_backup_waits_until_the_pruning_has_ended(domain, tmp_path, monkeypatch):
+    disk = publish_everything(domain, HostDisk(tmp_path / "domain"))
+    pruned = list(set(disk.list_names()) - set(domain.disk.list_names()))
+    read_files = create._read_files  # noqa: SLF001
+    monkeypatch.setattr(create, "_read_files", lambda source: disk.unlink(pruned.pop()) or read_files(source))
+    monkeypatch.setattr(create, "time", Mock(sleep=lambda _: delete_pruned_files(disk, domain.state)))
+    create._copy_directory(tmp_path / "domain", tmp_path / "copy", root_slots=False)  # noqa: SLF001
+    assert sorted(HostDisk(tmp_path / "copy").list_names()) == sorted(domain.disk.list_names())
+
+
+def test_a_restore_notices_the_changes_of_a_branch_that_never_switched(tmp_path):
+    unbounded = BoundedDomain(1, switches=False)
+    bounded = unbounded.fork()
+    bounded.change(SWITCH)
+    unbounded.remove(unbounded.add())
+    result, other = (
+        read_settings(save(bounded.rotate(3), tmp_path / "a")),
+        read_settings(save(unbounded, tmp_path / "b")),
+    )
+    assert list_missing_settings(result, other) == ["a change of the domain"]
 
 
 def test_a_restore_fills_no_gap_with_unverified_files(domain, tmp_path):
