@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from keystead.core.domain_key_rotation.repository import RewrapOutcome, RewrappedKeyWriter, RewrapResult
@@ -78,6 +78,7 @@ class RotationResources:
     seen: Callable[[KeyChange], None]
     """Called with each write to the key repository."""
     modules: Sequence[str]
+    limits: RotationLimits = field(default_factory=RotationLimits)
 
 
 def start_rotation(
@@ -106,7 +107,7 @@ def start_rotation(
         AutomaticChangeSubmitter(identity, coordinator, frame_client, clock, randomness),
         clock,
         report,
-        RotationPolicy(limits=RotationLimits(), retirement_delay_ms=SESSION_RENEWAL_MS),
+        RotationPolicy(limits=world.limits, retirement_delay_ms=SESSION_RENEWAL_MS),
     )
     coordinator.check_installable = rotator.check_domain_change_is_safe
     handler = RotationCommandHandler(coordinator.ledger, rotator, rewrapping, slow_rotations, frame_client)

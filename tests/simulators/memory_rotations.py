@@ -1,6 +1,6 @@
 """An in-memory repository of rotations, with the same guarantees as the database except durability."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -57,15 +57,10 @@ class MemoryRotationRepository(RotationRepository):
             if reported.operations >= before.operations and reported.refusals >= before.refusals:
                 self._usages[usage_key] = TotalDomainKeyUsage(reported.operations, reported.refusals)
 
-    async def get_usage_by_domain_key(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
+    async def get_usage(self, domain_key: DomainKeyId) -> TotalDomainKeyUsage:
         """Return the usage counts of all modules."""
-        total: dict[DomainKeyId, TotalDomainKeyUsage] = {}
-        for (_, _, domain_key), usage in self._usages.items():
-            before = total.get(domain_key, TotalDomainKeyUsage())
-            total[domain_key] = TotalDomainKeyUsage(
-                before.operations + usage.operations, before.refusals + usage.refusals
-            )
-        return total
+        usages = [usage for (_, _, key), usage in self._usages.items() if key == domain_key]
+        return TotalDomainKeyUsage(sum(one.operations for one in usages), sum(one.refusals for one in usages))
 
     async def get_domain_key_added_time(self, domain_key: DomainKeyId) -> int:
         """Return when the repository first accepted records under a domain key."""

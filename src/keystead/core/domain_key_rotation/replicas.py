@@ -36,7 +36,7 @@ def describe_lag(replica: Replica, database_user: str) -> str:
     if replica.state == "inactive":
         cause = "is a replication slot that nothing reads"
         removal = f"SELECT pg_drop_replication_slot('{replica.name}')"
-        cure = f"start its standby or archiver, or if that is gone for good, run in PostgreSQL: {removal}"
+        cure = f"start its standby or archiver, or if that will not return, run in PostgreSQL: {removal}"
     elif replica.state is None:
         cause = "has a position that Keystead may not read"
         cure = f"run in PostgreSQL: GRANT pg_monitor TO {database_user}"

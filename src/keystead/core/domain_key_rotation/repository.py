@@ -4,7 +4,7 @@ Reading keys, writing rewrapped keys and storing the rotation's own state are se
 component can do only its own part.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
 import msgspec
@@ -117,8 +117,8 @@ class RotationRepository(Protocol):
         A stored count never decreases.
         """
 
-    async def get_usage_by_domain_key(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
-        """Return the number of operations and rejected requests under each domain key, summed over all modules.
+    async def get_usage(self, domain_key: DomainKeyId) -> TotalDomainKeyUsage:
+        """Return the number of operations and rejected requests under a domain key, summed over all modules.
 
         The totals include counts from before a module restarted.
         """

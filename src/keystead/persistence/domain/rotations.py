@@ -1,6 +1,6 @@
 """Stores rotations of domain keys, the usage of domain keys, and the times of backups."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -35,8 +35,7 @@ DO UPDATE SET operations = excluded.operations, refusals = excluded.refusals
 WHERE excluded.operations >= domain_key_usage.operations AND excluded.refusals >= domain_key_usage.refusals
 """
 SELECT_TOTAL_DOMAIN_KEY_USAGE: Final = """
-SELECT domain_key, CAST(sum(operations) AS BIGINT), CAST(sum(refusals) AS BIGINT)
-FROM domain_key_usage GROUP BY domain_key
+SELECT CAST(sum(operations) AS BIGINT), CAST(sum(refusals) AS BIGINT) FROM domain_key_usage WHERE domain_key = ?
 """
 SELECT_DOMAIN_KEY_ADDED_TIME: Final = "SELECT added FROM domain_keys WHERE id = ?"
 SELECT_DOMAIN_KEYS_NEEDED_BY_BACKUPS: Final = (
@@ -71,10 +70,10 @@ class SqlRotationRepository(RotationRepository):
         with mark_durable_write(DurableWriteKind.USAGE):
             await self._database.write(partial(_save_domain_key_usage, module, incarnation, usages))
 
-    async def get_usage_by_domain_key(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
-        """Return the usage counts of each domain key, summed over all modules."""
-        rows = await self._database.scan(SELECT_TOTAL_DOMAIN_KEY_USAGE)
-        return {DomainKeyId(key): TotalDomainKeyUsage(operations, refusals) for key, operations, refusals in rows}
+    async def get_usage(self, domain_key: DomainKeyId) -> TotalDomainKeyUsage:
+        """Return the usage counts of a domain key, summed over all modules."""
+        ((operations, refusals),) = await self._database.fetch(SELECT_TOTAL_DOMAIN_KEY_USAGE, (domain_key,))
+        return TotalDomainKeyUsage(operations or 0, refusals or 0)
 
     async def get_domain_key_added_time(self, domain_key: DomainKeyId) -> int:
         """Return when the repository started to accept records under a domain key."""

@@ -87,7 +87,7 @@ async def _call_when_ready(module: ModuleControlConnection, request: messages.Re
 
 
 class _ExaminedKey(NamedTuple):
-    """What the module ``witness`` has said about a key. ``statement`` is empty if nothing may be destroyed yet."""
+    """The verdict of the module ``witness`` on a key. ``statement`` is empty if nothing may be destroyed yet."""
 
     witness: ModuleControlConnection
     key_id: KeyId

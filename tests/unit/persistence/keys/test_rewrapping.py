@@ -333,10 +333,9 @@ def test_operations_of_all_modules_and_starts_are_added_up(ports: Any) -> None:
         await count(MODULE, b"a" * 16, [DomainKeyUsage(OLD, 8, 2)])
         await count(MODULE, b"b" * 16, [DomainKeyUsage(OLD, 10, 0)])
         await count(ModuleId(b"m" * 16), b"a" * 16, [DomainKeyUsage(OLD, 100, 1)])
-        assert await ports.rotations.get_usage_by_domain_key() == {
-            OLD: TotalDomainKeyUsage(117, 4),
-            NEW: TotalDomainKeyUsage(1, 0),
-        }
+        assert await ports.rotations.get_usage(OLD) == TotalDomainKeyUsage(117, 4)
+        assert await ports.rotations.get_usage(NEW) == TotalDomainKeyUsage(1, 0)
+        assert await ports.rotations.get_usage(b"unused") == TotalDomainKeyUsage(0, 0)
 
     run(ports, script)
 

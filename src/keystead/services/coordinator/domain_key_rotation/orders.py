@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.domain_key_rotation.repository import RotationRepository, TotalDomainKeyUsage
+from keystead.core.domain_key_rotation.repository import RotationRepository
 from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationEvent, RotationStage
 from keystead.core.protocols import coordination
 from keystead.core.protocols.module_session.rewrapping import (
@@ -60,9 +60,8 @@ class RotationCommandHandler:
         """Return the status of the latest rotation; raises RepositoryError."""
         rotation = await self._rotations.get_latest()
         state, _ = self._ledger.installed
-        counts = await self._rotations.get_usage_by_domain_key()
         listed = [DomainKeyId(entry.id) for entry in state.domain_keys]
-        usages = [(key, counts.get(key, TotalDomainKeyUsage())) for key in listed]
+        usages = [(key, await self._rotations.get_usage(key)) for key in listed]
         pace = self._rewrapper.pace
         return coordination.RotationStatus(
             domain=state.domain_id,
@@ -101,8 +100,12 @@ class RotationCommandHandler:
         response = decode_domain_key_usage_response(
             await self._frame_client.send_to_module(module, encode_domain_key_usage_request())
         )
+        state, _ = self._ledger.newest
+        # A module also reports every domain key that was dropped since its start.
+        present = {entry.id for entry in state.domain_keys}
+        usages = [usage for usage in response.usages if usage.domain_key in present]
         if greeting is not None:
-            await self._rotations.record_usage(ModuleId(greeting.module), greeting.incarnation, response.usages)
+            await self._rotations.record_usage(ModuleId(greeting.module), greeting.incarnation, usages)
 
     def _verify_rotation_command(self, request: coordination.SignedRotationCommand) -> coordination.RotationCommand:
         state, _ = self._ledger.newest

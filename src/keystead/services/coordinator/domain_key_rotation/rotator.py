@@ -46,6 +46,8 @@ _MAX_CONFIRMATION_ATTEMPTS: Final = 3
 """Sessions with modules take a moment to begin, after a start or a jump of the clock."""
 POLL_INTERVAL_SECONDS: Final = 1.0
 """Polling detects changes that nothing signals, such as elapsed time and the number of remaining keys."""
+_RETIRED_KEYS_COUNTED_PER_POLL: Final = 20
+"""On average. Each takes four queries, and automatic rotation can leave hundreds. A drop checks all of them itself."""
 
 
 class RotationRepositories(msgspec.Struct, frozen=True, kw_only=True):
@@ -104,6 +106,8 @@ class Rotator:
         self._lock = asyncio.Lock()
         self._wake = asyncio.Event()
         self._reason = ""
+        self._has_reported_pause = False
+        self._polls_until_recount = 0
         self._handlers: Mapping[RotationStage, Callable[[Rotation, DomainState], Awaitable[bool]]] = {
             RotationStage.PLANNED: self._add_domain_key,
             RotationStage.ADDED: self._block_writes_under_old_keys,
@@ -287,14 +291,24 @@ class Rotator:
         if not state.domain_keys:
             return False
         age = self._clock.now() - await self._rotations.get_domain_key_added_time(state.newest_key_id)
-        usage = (await self._rotations.get_usage_by_domain_key()).get(state.newest_key_id)
-        cause = self._policy.limits.get_reason_to_rotate(age, 0 if usage is None else usage.operations)
+        usage = await self._rotations.get_usage(state.newest_key_id)
+        cause = self._policy.limits.get_reason_to_rotate(age, usage.operations)
+        if cause is not None and self._must_pause_automatic_rotation():
+            cause = None
         if last is not None and self._has_blocking_times(last):
             cause = RotationCause.AGE
         if cause is None:
             return False
         await self.begin(_get_next_rotation_number(last), cause)
         return True
+
+    def _must_pause_automatic_rotation(self) -> bool:
+        """Whether the history is near a limit. This is no ``blocker``, because erasures must go on."""
+        size = self._coordinator.ledger.measure_history()
+        if size.pauses_automatic_rotation and not self._has_reported_pause:
+            self._report("automatic_rotation_paused", history_bytes=size.total_bytes, dropped_keys=size.dropped_keys)
+        self._has_reported_pause = size.pauses_automatic_rotation
+        return size.pauses_automatic_rotation
 
     def _has_blocking_times(self, last: Rotation) -> bool:
         """Whether a clock that was ahead postpones the drop or the next rotation. A new rotation replaces its times."""
@@ -339,11 +353,16 @@ class Rotator:
 
     async def _wait_until_old_keys_dropped(self, rotation: Rotation, state: DomainState) -> bool:
         del state
-        if not await self._rewrapper.is_complete(rotation.old):
+        if self._polls_until_recount > 0:
+            self._polls_until_recount -= 1
+        elif await self._rewrapper.is_complete(rotation.old):
+            await self._count_remaining_keys(rotation)
+            self._polls_until_recount = len(rotation.old) // _RETIRED_KEYS_COUNTED_PER_POLL
+        else:
             # When a shredded key's record changes, it counts as needing a rewrap again, until a module has confirmed
             # that its material may stay under the old domain key.
             await self._rewrap_once(rotation)
-        await self._count_remaining_keys(rotation)
+            await self._count_remaining_keys(rotation)
         return await self._begin_if_due(rotation)
 
     async def _rewrap_once(self, rotation: Rotation) -> bool:

@@ -344,13 +344,16 @@ class Coordinator:
         """Return the entry for a token from the database; None if it can only be the base of a checkpoint."""
         state, _ = self.ledger.newest
         is_installed = stored.stage is installation.TokenInstallationStage.INSTALLED
-        is_next = stored.version == state.version + 1 and (stored.promises or not is_installed)
-        if is_next or not state.parameters.has_bounded_history:
-            return self.ledger.verify(stored.token, None)
+        is_bounded = state.parameters.has_bounded_history
+        if stored.version == state.version + 1 or not is_bounded:
+            entry = self.ledger.verify(stored.token, None)
+            lacks_promises = not entry.members_that_must_promise_to_install <= stored.promises.keys()
+            return None if is_bounded and is_installed and lacks_promises else entry
         if base is None or not is_installed or not checkpoints.can_end_gap(stored.token):
             return None
         entry = self.ledger.verify(stored.token, None, base.token)
-        entry.base_promises = tuple(base.promises.values())
+        if entry.predecessor.active_member_ids <= base.promises.keys():
+            entry.base_promises = tuple(base.promises.values())
         return entry
 
     async def _advance_token_installation(self) -> None:

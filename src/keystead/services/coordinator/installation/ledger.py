@@ -10,6 +10,7 @@ import msgspec
 from keystead.core.domain import checkpoints, lineage, release
 from keystead.core.domain.domain_token import list_recipients
 from keystead.core.domain.genesis import verify_genesis_document
+from keystead.core.domain.history_size import HistorySize, measure_history
 from keystead.core.domain.installation import DomainVersionReference, TokenInstallationEvent, TokenInstallationStage
 from keystead.core.domain.promise import get_members_needed_to_install_token, verify_promise_to_install_domain_token
 from keystead.core.domain.state import DomainState
@@ -305,6 +306,15 @@ class DomainTokenChain:
                 entry.base_promises = tuple(previous.promises.values())
             kept.append(entry)
         self.entries = kept
+
+    def measure_history(self) -> HistorySize:
+        """Return the size of the tokens and promises, which the domain directory holds too."""
+        documents = []
+        for entry in self.entries:
+            token = entry.successor
+            documents.append((entry.predecessor.version, len(token.base) + sum(map(len, entry.base_promises))))
+            documents.append((token.state.version, len(token.encoded) + sum(map(len, entry.promises.values()))))
+        return measure_history(self.installed[0], documents)
 
     def _find_entry_after(self, version: int) -> DomainTokenInstallation | None:
         index = bisect_right(self.entries, version, key=lambda entry: entry.successor.state.version)

@@ -13,6 +13,7 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import Operator, Permission
+from keystead.core.domain_key_rotation.rotation import RotationLimits
 from keystead.core.keys.metadata import decode_metadata, encode_metadata
 from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.coordination import (
@@ -110,14 +111,21 @@ class RotationScenario:
         await self.world.keys.apply(KeyTransaction((change,)))
 
 
-async def start_rotation_scenario(world: CoordinationWorld, *, alone: bool = False) -> RotationScenario:
+async def start_rotation_scenario(
+    world: CoordinationWorld, *, alone: bool = False, max_age_ms: int = 0
+) -> RotationScenario:
     """Start a coordinator with rotations; with ``alone``, it may change the domain without other signatures."""
     kept = MemoryRotationRepository()
     world.keys = MemoryKeyRepository(kept)
     process = await world.start_coordinator()
     names = [host.name for host in world.hosts]
     around = RotationResources(
-        keys=world.keys, rotations=kept, latency=lambda: 0.001, seen=lambda _: None, modules=names
+        keys=world.keys,
+        rotations=kept,
+        latency=lambda: 0.001,
+        seen=lambda _: None,
+        modules=names,
+        limits=RotationLimits(max_age_ms),
     )
     network, clock = world.network.make_node(process), world.domain.clock
     identity = OperatorIdentity(operator=world.domain.operators["carrier"].id, key=world.domain.keys["carrier"])

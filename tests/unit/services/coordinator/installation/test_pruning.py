@@ -6,6 +6,7 @@ import pytest
 
 from keystead import errors
 from keystead.core.domain.change_request import AddDomainKey
+from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.installation import DomainVersionReference
 from keystead.core.protocols.module_session import messages
 from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
@@ -123,6 +124,30 @@ def test_a_rolled_back_database_is_rebuilt_across_gaps(domain, run, version):
         host.check_modules_catch_up()
 
     run(scenario, version)
+
+
+def test_a_base_with_only_some_of_its_promises_is_skipped_to(domain, run):
+    async def scenario(host):
+        DomainTokenFiles(host.disk).write_pending_domain_token(domain.tokens[3])
+        await host.start()
+        member, promise = domain.hosts[0].member.id, domain.promised[3][0]
+        await host.repository.save_promise_to_install_token(hash_token(domain.tokens[3]), member, promise)
+        host.disk.write("base-00000004", domain.tokens[3])
+        domain.publish(host.disk, 5)
+        await host.start()
+        position = DomainVersionReference(3, hash_token(domain.tokens[2]))
+        assert isinstance(host.ledger.choose_next_message_for_module(bytes(16), position), messages.SkipToCheckpoint)
+
+    run(scenario, 3)
+
+
+def test_the_ledger_has_the_size_of_the_domain_directory(domain, run):
+    async def scenario(host):
+        await host.prune()
+        files = [file for name, file in host.disk.snapshot().items() if name != "genesis"]
+        assert host.ledger.measure_history().total_bytes == sum(map(len, files))
+
+    run(scenario)
 
 
 def test_a_gap_in_the_database_is_not_the_end_of_the_history(run):

@@ -1,0 +1,66 @@
+"""Rotations in a domain whose history is near its limit, or that has many old domain keys."""
+
+import asyncio
+from unittest.mock import AsyncMock
+
+from keystead.core.domain import history_size
+from keystead.core.domain.change_request import AddDomainKey
+from keystead.core.protocols.coordination import RotationAction
+from keystead.services.coordinator.domain_key_rotation import rotator
+from tests.simulators.bounded_domain import SWITCH
+from tests.simulators.coordination import run_coordination_scenario
+from tests.unit.services.coordinator.domain_key_rotation.rotation_scenario import start_rotation_scenario
+
+
+async def retire_first_key(rotation):
+    old = await rotation.install(AddDomainKey())
+    await rotation.store_records()
+    await rotation.send_command(RotationAction.BEGIN)
+    await rotation.install(AddDomainKey())
+    await rotation.wait_for_stage("resealed")
+    await rotation.retire(old)
+    await rotation.wait_for_stage("retired")
+    await rotation.send_command(RotationAction.WAIVE_BACKUP)
+    rotation.world.domain.clock.time += rotation.world.state.parameters.retirement_ms
+    return old
+
+
+def test_near_the_limit_only_automatic_rotation_pauses_until_the_history_is_bounded(monkeypatch):
+    monkeypatch.setattr(history_size, "MAX_HISTORY_BYTES", 1_000)
+
+    async def scenario(world):
+        rotation = await start_rotation_scenario(world, max_age_ms=1)
+        old = await retire_first_key(rotation)
+        await asyncio.sleep(10)
+        status = await rotation.handler.read_status()
+        assert (status.number, status.cause, status.trouble, status.obstacles) == (1, "order", "", ())
+        await rotation.drop(old)
+        await rotation.install(SWITCH)
+        status = await rotation.wait_for_stage("planned")
+        assert (status.number, status.cause) == (2, "age")
+
+    run_coordination_scenario(scenario)
+
+
+def test_many_retired_keys_are_not_counted_at_every_poll(monkeypatch):
+    monkeypatch.setattr(rotator, "_RETIRED_KEYS_COUNTED_PER_POLL", 1)
+
+    async def scenario(world):
+        await retire_first_key(await start_rotation_scenario(world))
+        count = world.keys.count_keys_under_domain_key = AsyncMock(wraps=world.keys.count_keys_under_domain_key)
+        await asyncio.sleep(20 * rotator.POLL_INTERVAL_SECONDS)
+        assert 9 <= count.await_count <= 11
+
+    run_coordination_scenario(scenario)
+
+
+def test_the_usage_of_a_dropped_key_is_not_stored_again():
+    async def scenario(world):
+        rotation = await start_rotation_scenario(world)
+        await rotation.drop(await retire_first_key(rotation))
+        record = rotation.kept.record_usage = AsyncMock()
+        await asyncio.sleep(10)
+        stored = {usage.domain_key for call in record.await_args_list for usage in call.args[2]}
+        assert stored == {world.state.newest_key_id}
+
+    run_coordination_scenario(scenario)
