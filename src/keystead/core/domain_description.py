@@ -5,6 +5,7 @@ and describes it with the functions in this file.
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache
 from typing import Final, Protocol
 
 import msgspec
@@ -123,30 +124,34 @@ def describe_domain_version(stored: StoredDomainVersion, state: DomainState) -> 
     ``state`` is the newest installed domain state.
     """
     try:
-        body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(stored.token).body)
-        change, awaited = (
-            format_request_kind(change_request.CODEC.decode(body.approved.request).kind),
-            _list_members_delaying_domain_change(stored, state, body.state),
-        )
+        change, active_members = _summarize_token(stored.token)
     except FormatError:  # a newer version of Keystead may have written it
-        change, awaited = "unknown", []
+        change, active_members = "unknown", {}
     return extension.VersionOfDomain(
         domain_version=stored.version,
         change=change,
         accepted_date=to_api_timestamp(stored.accepted),
         stage=stored.stage.name,
-        awaited_members=awaited,
+        awaited_members=_list_members_delaying_domain_change(stored, state, active_members),
     )
 
 
+@lru_cache(maxsize=16)  # each request lists the same tokens, and those of an old domain take 10 ms each
+def _summarize_token(token: bytes) -> tuple[str, Mapping[ModuleId, str]]:
+    """Return the kind of a token's change, and the names of its active members; raises FormatError."""
+    body = domain_token.decode_body(token)
+    names = {member: body.state.members_by_id[member].name for member in body.state.active_member_ids}
+    return format_request_kind(change_request.CODEC.decode(body.approved.request).kind), names
+
+
 def _list_members_delaying_domain_change(
-    stored: StoredDomainVersion, before: DomainState, after: DomainState
+    stored: StoredDomainVersion, before: DomainState, active_members: Mapping[ModuleId, str]
 ) -> list[str]:
     awaited = {
-        TokenInstallationStage.ACCEPTED: (after.active_member_ids & before.active_member_ids) - stored.promised,
-        TokenInstallationStage.SPREADING: after.active_member_ids - stored.installed,
+        TokenInstallationStage.ACCEPTED: (active_members.keys() & before.active_member_ids) - stored.promised,
+        TokenInstallationStage.SPREADING: active_members.keys() - stored.installed,
     }
-    return sorted(after.members_by_id[member].name for member in awaited.get(stored.stage, ()))
+    return sorted(active_members[member] for member in awaited.get(stored.stage, ()))
 
 
 def estimate_rewrap_rate(before: Rotation, after: Rotation, elapsed: float, now: int) -> int:

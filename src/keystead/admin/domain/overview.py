@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -71,6 +71,9 @@ def show_history(source: DomainDocumentLocation, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
+_MAX_PRINTED_DROPPED_KEYS: Final = 20
+
+
 class DomainStateReport(msgspec.Struct, frozen=True):
     """The output of ``keystead domain show --json``."""
 
@@ -111,7 +114,10 @@ def print_state(report: DomainStateReport) -> None:
         if lines:
             console.print()
             console.print(title, style="bold")
-            for line in lines:
+            omitted = lines[:-_MAX_PRINTED_DROPPED_KEYS] if title == change_preview.DROPPED_KEYS_TITLE else ()
+            if omitted:
+                console.print(f"  {len(omitted)} earlier ones, which --json lists")
+            for line in lines[len(omitted) :]:
                 console.print(f"  {line}")
     if report.warnings:
         console.print()

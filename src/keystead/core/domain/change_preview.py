@@ -32,6 +32,7 @@ from keystead.core.domain.state import (
 from keystead.core.domain.succession import apply_change_request
 from keystead.identifiers import ModuleId
 
+DROPPED_KEYS_TITLE: Final = "dropped domain keys"
 _SHORT_ID_DIGITS: Final = 16
 _PLACEHOLDER_KEY_COMMITMENT: Final = bytes(32)
 _LONG_HISTORY_VERSIONS: Final = 600
@@ -174,7 +175,7 @@ def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
         "domain keys": tuple(describe_domain_key(entry, state) for entry in state.domain_keys),
         "parameters": tuple(_describe_settings(state)),
         "placement": tuple(_describe_domain_attributes(state)),
-        "dropped domain keys": tuple(
+        DROPPED_KEYS_TITLE: tuple(
             f"{format_short_id(key.id)}  of versions {key.added_version} to {key.dropped_version - 1}"
             for key in state.dropped
         ),

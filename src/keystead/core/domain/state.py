@@ -226,7 +226,7 @@ class DomainSettings(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Lineage(msgspec.Struct, frozen=True, array_like=True):
-    """What a state records about earlier versions, so that their tokens can be pruned."""
+    """A state's record of earlier versions, so that their tokens can be pruned."""
 
     authority_changes: tuple[Version, ...] = ()
     """The first version with a bounded history, and each later one that changed more than a rotation does."""

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from keystead.admin.domain.overview import build_status_report, print_status
+from keystead.admin.domain.overview import DomainStateReport, build_status_report, print_state, print_status
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.identifiers import DomainId, ModuleId
 
@@ -66,3 +66,10 @@ def test_an_outdated_member_is_reported_even_without_a_pending_installation() ->
         ).waiting_for
         == []
     )
+
+
+def test_only_the_newest_dropped_keys_are_printed(capsys):
+    lines = tuple(f"key {number}" for number in range(3_650))
+    print_state(DomainStateReport("00", 1, "00", {"dropped domain keys": lines}, ()))
+    printed = [line.strip() for line in capsys.readouterr().out.splitlines()]
+    assert printed[3:] == ["3630 earlier ones, which --json lists", *lines[-20:]]

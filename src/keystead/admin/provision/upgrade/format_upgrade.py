@@ -90,7 +90,7 @@ def _advise_bounded_history(data: Path) -> None:
         if not read_domain(DomainDocumentLocation(data=Path())).state.parameters.has_bounded_history:
             command = format_command("domain", "request", "change-parameters", "--bounded-history", data=data)
             print_message(
-                "until the domain's history is bounded, each rotation enlarges it for good",
+                "until the domain's history is bounded, each rotation enlarges it permanently",
                 f"once partner regions and recovery computers are upgraded, have a quorum approve: {command}",
             )
 

@@ -1,6 +1,6 @@
 """Serves CopyObject.
 
-The service decrypts the source, and encrypts the copy under a new data key. With a shared data key, whoever controls
+The service decrypts the source, and encrypts the copy under a new data key. With a shared data key, anyone who controls
 the copy's KMS key could read and forge the source.
 """
 
