@@ -180,7 +180,8 @@ class DomainOperator:
             return await client.send_admin_request(request)
 
 
-def remove_delay_before_retirement(data):
+def remove_delay_before_retirement(data, remaining_seconds=0):
     """Let the next start of a stopped installation retire domain keys without the usual minute."""
     configuration = data / "run" / "coordinator.toml"
-    configuration.write_text("rotation_settle = 0\n" + re.sub(r"rotation_settle.*\n", "", configuration.read_text()))
+    other_settings = re.sub(r"rotation_settle.*\n", "", configuration.read_text())
+    configuration.write_text(f"rotation_settle = {remaining_seconds}\n{other_settings}")

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.acceptance.aging import StoppedDomain
 from tests.cluster import operating
 from tests.cluster.cluster import Cluster
 from tests.cluster.operating import BUCKET_PORT, PLAINTEXT, decrypt, encrypt, list_image_tags
@@ -14,7 +15,8 @@ from tests.life.story import retry_slowly
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(3_600)]
 
-STATUS_COMMAND = "keystead --namespace kms status --check"
+KEYSTEAD = "keystead --namespace kms"
+STATUS_COMMAND = f"{KEYSTEAD} status --check"
 ENTER_OLD_CHECKOUT = ("export PYTHONPATH=$PWD/program", "mount --bind chart deploy/helm")
 """Each shell of the cluster has its own mounts."""
 
@@ -88,10 +90,55 @@ def test_lost_changes_a_lost_volume_and_lost_root_secrets_are_recovered(cluster:
 
     follow_procedure(cluster, read_commands("Replace a lost volume"))
 
-    (cluster.desk / "passphrase").write_text("six words that dice have chosen\n")
-    cluster.type(*read_commands("Make a recovery member"), "keystead --namespace kms backup now")
+    recover_without_root_secrets(cluster)
+
+
+def lose_namespace_and_database(cluster: Cluster) -> None:
     save_values = pages.find_inline_code(pages.KUBERNETES, "Restore on Kubernetes", "helm get values")
-    cluster.type(f"{save_values} > values.yaml", "kubectl delete namespace kms")
-    database.reset_database("keystead")
-    cluster.type(*read_commands("Restore with a recovery member"))
+    cluster.type(f"{KEYSTEAD} backup now", f"{save_values} > values.yaml", "kubectl delete namespace kms")
+    cluster.database.reset_database("keystead")
+
+
+def recover_without_root_secrets(cluster: Cluster) -> None:
+    (cluster.desk / "passphrase").write_text("six words that dice have chosen\n")
+    cluster.type(*read_commands("Make a recovery member"))
+    lose_namespace_and_database(cluster)
+    type_restore(cluster, read_commands("Restore with a recovery member"))
+
+
+def type_restore(cluster: Cluster, commands: list[str]) -> None:
+    """Type the commands, and give Helm the options that the restore prints."""
+    options = []
+    for command in commands:
+        line = " ".join((command, *options)) if command.startswith("helm install") else command
+        options += re.findall(r"--set \S+", cluster.type("exec 2>&1", line))
     follow_procedure(cluster, read_commands("Finish the restore"))
+
+
+def test_a_domain_of_ten_years_works_with_the_charts_defaults(cluster: Cluster) -> None:
+    install(cluster, "TAG")
+    cluster.type(
+        f"{KEYSTEAD} domain request --sign-with operator_key change-parameters --retirement 1s",
+        f"{KEYSTEAD} access grant app --job admin",
+        "keystead access import app.profile",
+        "keystead key create tenant --profile app",
+        "keystead key allow tenant shred --profile app",
+    )
+    assert "5Gi" in cluster.type("kubectl --namespace kms get pvc/domain-keystead-coordinator-0 --output yaml")
+    lose_namespace_and_database(cluster)
+    unpack, *commands = read_commands("Restore with a recovery member")
+    cluster.type(unpack)
+    # Two modules need more changes to reach the size that six have.
+    StoppedDomain(cluster.desk / "restored", str(cluster.desk / "operator_key")).age_ten_years(membership_changes=66)
+    type_restore(cluster, [line for line in commands if not re.search(r"\brecover\b", line)])
+
+    cluster.type(
+        "keystead key shred tenant --yes --profile app",
+        f"{KEYSTEAD} shred finish --key operator_key --yes",
+        f"{KEYSTEAD} shred verify receipts/*.receipt",
+    )
+    drill, _ = read_commands("Back up")
+    retry_slowly(lambda: cluster.type(drill))
+    follow_procedure(cluster, read_commands("Replace a lost volume"))
+    assert "OOMKilled" not in cluster.type("kubectl --namespace kms get pods --output json")
+    recover_without_root_secrets(cluster)

@@ -41,6 +41,7 @@ CASE_PARTS = {
 }
 """Files and tests whose test cases are distributed over several units. With 1, a test only gets a unit of its own."""
 ONE_UNIT_PER_TEST = (
+    "acceptance/domain/test_old_domains.py",
     "hosts/",
     "cluster/test_page.py",
     "cluster/test_life_of_pods.py",
@@ -49,6 +50,7 @@ ONE_UNIT_PER_TEST = (
     "cluster/test_emergencies.py",
 )
 LONG_STORIES = (
+    "acceptance/domain/test_old_domains.py",
     "containers/",
     "cluster/test_emergencies.py",
     "cluster/test_life_of_pods.py",

@@ -16,6 +16,9 @@ RESTRICTIONS = {"required", "enum", "pattern", *LOWER_BOUNDS, *UPPER_BOUNDS}
 """Facts that reject input. They may disappear but not appear. For all other facts, it is the other way round."""
 GROWING_LISTS = {"type", "enum", "errors", "parameters"}
 ACCEPTED_CHANGES = {
+    ("chart/coordinator/resources/limits/memory", "default"): {2, 3, 4, 5, 6, 7},
+    ("chart/coordinator/storage/size", "default"): {2, 3, 4, 5, 6, 7},
+    ("chart/coordinator/storage/size", "pattern"): {2, 3, 4, 5, 6, 7},
     ("chart/networkPolicy/archive/cidr", "default"): {2, 3},
     ("chart/networkPolicy/archive/port", "required"): {2, 3},
     ("chart/networkPolicy/database/cidr", "default"): {2, 3},

@@ -17,11 +17,7 @@ See src/keystead/admin/backup/pods.
     - {{ toJson . }}
     {{- end }}
   {{- end }}
-  {{- if ne .component "module" }}{{/* the part of a full identity store needs more memory than a link has */}}
   resources: {{- toYaml .root.Values.backup.resources | nindent 4 }}
-  {{- else }}
-  resources: {{- toYaml .root.Values.link.resources | nindent 4 }}
-  {{- end }}
   volumeMounts:
     - {name: configuration, mountPath: /var/lib/keystead/installation.toml, subPath: installation.toml, readOnly: true}
     - {name: domain, mountPath: /var/lib/keystead/domain, readOnly: true}
@@ -68,7 +64,7 @@ See src/keystead/admin/backup/pods.
 {{- if and .root.Values.backup.target .claim }}
 # For a backup and its tested copy. Each has the identity store four times, and the domain's history.
 - name: backup-memory
-  emptyDir: {medium: Memory, sizeLimit: 320Mi}
+  emptyDir: {medium: Memory, sizeLimit: 768Mi}
 {{- if eq .component "coordinator" }}
 - name: backup-scratch
   emptyDir: {}

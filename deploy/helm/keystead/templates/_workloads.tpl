@@ -71,6 +71,17 @@ Sizes such as 1024Mi are not compared, because the API server rewrites them.
 {{- end }}
 {{- end }}
 
+{{/* The default, which must not change for an existing StatefulSet; call with the root. */}}
+{{- define "keystead.coordinatorVolumeSize" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace "keystead-coordinator" }}
+{{- $seesCluster := lookup "v1" "ConfigMap" .Release.Namespace "keystead-configuration" }}
+{{- if $installed }}
+{{- (first $installed.spec.volumeClaimTemplates).spec.resources.requests.storage }}
+{{- else }}
+{{- empty $seesCluster | ternary "1Gi" "5Gi" }}
+{{- end }}
+{{- end }}
+
 {{- define "keystead.budget" -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

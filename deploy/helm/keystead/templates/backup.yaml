@@ -160,7 +160,7 @@ spec:
             - name: keys
               secret: {secretName: {{ . | quote }}}
             - name: scratch
-              emptyDir: {medium: Memory, sizeLimit: 128Mi}
+              emptyDir: {medium: Memory, sizeLimit: 768Mi}
             {{- end }}
             - name: backups
               persistentVolumeClaim: {claimName: {{ .Values.backup.claim | default "keystead-backups" }}}

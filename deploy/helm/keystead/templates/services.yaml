@@ -1,6 +1,8 @@
 {{- include "keystead.defaults" . -}}
 {{- $coordinator := dict "root" $ "component" "coordinator" "user" 7602 "group" 7612 "claim" "domain" "start" 0 "partition" 0 }}
 {{- $coordinator = merge $coordinator (dict "hosts" (list "keystead-coordinator")) .Values.coordinator }}
+{{- $size := .Values.coordinator.storage.size | default (include "keystead.coordinatorVolumeSize" .) }}
+{{- $_ := set $coordinator "storage" (merge (dict "size" $size) .Values.coordinator.storage) }}
 {{ include "keystead.stateful" $coordinator }}
 ---
 {{- $hosts := list "keystead-authentication" }}

@@ -10,6 +10,7 @@ import msgspec
 
 from keystead.admin.backup.proof import ProofResult
 from keystead.admin.cluster.pipe import Pipe
+from keystead.core.domain.history_size import MAX_HISTORY_BYTES
 from keystead.errors import FormatError
 from keystead.primitives import sealing
 from keystead.primitives.labels import DomainSeparationLabel
@@ -21,7 +22,8 @@ _LABEL: Final = DomainSeparationLabel.BACKUP_CHANNEL
 _GREETING_TIMEOUT_SECONDS: Final = 10
 _TIMEOUT_SECONDS: Final = 300
 _MAX_GREETING_BYTES: Final = 256
-_MAX_MESSAGE_BYTES: Final = 64 * 1024 * 1024
+_MAX_MESSAGE_BYTES: Final = 2 * MAX_HISTORY_BYTES
+"""A request has the domain's history. The pod's memory is the first limit, because operators can raise it."""
 
 
 class PartRequest(msgspec.Struct, frozen=True):
