@@ -38,7 +38,8 @@ def _render(dialect: str, before: object, revision: str, change: Callable[..., N
     configuration = _make_configuration(dialect)
     configuration.output_buffer = StringIO()
     change(configuration, f"{before}:{revision}", sql=True)
-    return configuration.output_buffer.getvalue()
+    # Alembic adds this clause for SQLite, which knows it only from version 3.35. Nothing reads its result.
+    return configuration.output_buffer.getvalue().replace(" RETURNING version_num;", ";")
 
 
 def _make_configuration(dialect: str) -> Config:

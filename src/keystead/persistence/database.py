@@ -40,6 +40,10 @@ class Transaction(Protocol):
     async def fetch_and_lock_rows(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Return the rows of a query on one table, and lock them against changes until this transaction ends."""
 
+    def has_returning_clause(self) -> bool:
+        """Whether statements may end with RETURNING."""
+        return True
+
     def has_waiting_writers(self) -> bool:
         """Whether other processes may be waiting until this transaction ends."""
 

@@ -39,6 +39,7 @@ from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSett
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
 from keystead.host.terminal import print_message
+from keystead.persistence.engines import sqlite
 
 SUPERVISE_COMMAND: Final = "supervise"
 _PORT_RELEASE_TIMEOUT_SECONDS: Final = 10.0
@@ -78,6 +79,7 @@ class UpOptions(HostSettings, frozen=True, kw_only=True):
 
 def run_all_services(options: UpOptions) -> int:
     """Run all services until a signal stops them."""
+    sqlite.require_supported_version()
     require_tls_unless_loopback(options.host, tls=options.tls_cert is not None)
     directory = DataDirectory(options.data.resolve())
     endpoint.reject_production_data_directory(directory.path)

@@ -83,12 +83,25 @@ MAX_WAL_BYTES: Final = 4 * 1024 * 1024
 
 SQLite truncates the log's file to this size when the log restarts, so the file is larger only if the log is.
 """
+_MIN_VERSION: Final = (3, 34)
+"""The version of RHEL 9."""
+_MIN_VERSION_FOR_RETURNING: Final = (3, 35)
+_MIN_VERSION_FOR_DROP_COLUMN: Final = (3, 35)
 _ENGINE_NAME: Final = "sqlite"
 _SELECT_NORMALIZED_SCHEMA: Final = """
     SELECT type, name, tbl_name, replace(replace(replace(sql, char(10), ''), ' ', ''), '"', '')
     FROM sqlite_master WHERE name NOT LIKE 'sqlite_stat%' ORDER BY name
 """
 """Selects the schema in a form that is the same in all SQLite versions, and omits the statistics of ANALYZE."""
+
+
+def require_supported_version(minimum: tuple[int, int] = _MIN_VERSION, needed_by: str = "Keystead") -> None:
+    """Raise OperatorError if Python's SQLite library is too old."""
+    if sqlite3.sqlite_version_info < minimum:
+        raise OperatorError(
+            f"{needed_by} needs SQLite {minimum[0]}.{minimum[1]} or newer, but Python uses {sqlite3.sqlite_version}",
+            "upgrade the operating system, or install Keystead with a Python that includes a newer SQLite",
+        )
 
 
 def connect_to_read(path: Path) -> Connection:
@@ -162,7 +175,7 @@ def upgrade(path: Path) -> None:
 def undo_upgrade(path: Path) -> bool:
     """Downgrade the schema to the oldest supported revision, and return whether anything changed.
 
-    Raises RepositoryUnavailable.
+    Raises RepositoryUnavailable, and OperatorError if SQLite is too old.
     """
     return _change_schema(
         path,
@@ -176,11 +189,14 @@ def _change_schema(path: Path, mode: str, scripts_after: Callable[[list[str]], l
 
     ``scripts_after`` receives the database's current schema revisions, and returns the SQL scripts to run.
     """
+    require_supported_version()
     connection = _configure_durability(_connect(path, mode, WRITE_TIMEOUT_SECONDS))
     try:
         connection.execute("BEGIN IMMEDIATE")
         scripts = scripts_after(_read_installed_revisions(connection))
         for statement in chain.from_iterable(map(_split_statements, scripts)):
+            if "DROP COLUMN" in statement:
+                require_supported_version(_MIN_VERSION_FOR_DROP_COLUMN, "undoing this upgrade")
             connection.execute(statement)
         connection.execute("COMMIT")
     except sqlite3.Error as error:
@@ -201,6 +217,7 @@ def require_unmodified_schema(connection: Connection) -> None:
     A database file from an untrusted source could have a view or constraint that runs forever, and nothing would
     interrupt it.
     """
+    require_supported_version()
     found = connection.execute(_SELECT_NORMALIZED_SCHEMA).fetchall()
     with closing(sqlite3.connect(":memory:")) as own:
         for revision in schema.load_revisions(_ENGINE_NAME):
@@ -291,6 +308,10 @@ class _Transaction(database.Transaction):
         return self._connection.execute(statement, values).fetchall()
 
     fetch_and_lock_rows = fetch  # there is one writer at a time
+
+    def has_returning_clause(self) -> bool:
+        """Whether statements may end with RETURNING."""
+        return sqlite3.sqlite_version_info >= _MIN_VERSION_FOR_RETURNING
 
     def has_waiting_writers(self) -> bool:
         """Whether another process is waiting to write."""

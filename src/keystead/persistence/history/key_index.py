@@ -38,7 +38,7 @@ SELECT json_group_object(key_id, hex(fingerprints)) FROM records WHERE key_id IN
 _ADD_KEY: Final = "INSERT INTO records (key_id, fingerprints) VALUES (?, ?) ON CONFLICT DO NOTHING"
 _SAVE_KEYS: Final = """
 INSERT INTO records (key_id, fingerprints) VALUES {rows}
-ON CONFLICT DO UPDATE SET fingerprints = excluded.fingerprints
+ON CONFLICT (key_id) DO UPDATE SET fingerprints = excluded.fingerprints
 """
 _KEYS_PER_STATEMENT: Final = 128
 _SET_REPORTED: Final = "UPDATE records SET is_reported = ? WHERE key_id = ?"

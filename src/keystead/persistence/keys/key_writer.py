@@ -225,6 +225,10 @@ async def _is_domain_key_writable(domain_key: DomainKeyId, transaction: Transact
 
 async def _update_last_uses(uses: Sequence[KeyChange], transaction: Transaction) -> list[KeyChange]:
     """Write the metadata of the keys that have not changed since they were read, and return their changes."""
+    if not transaction.has_returning_clause():
+        updates = [(UPDATE_KEY_METADATA_SQL, _build_metadata_update_values(use)) for use in uses]
+        counts = await transaction.execute_all(updates)
+        return [use for use, count in zip(uses, counts, strict=True) if count]
     remaining = {use.key_id: use for use in uses}
     written = []
     for may_change_indexes in (False, True):

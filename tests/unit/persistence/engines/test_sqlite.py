@@ -62,7 +62,8 @@ def test_keys_with_pending_replication_are_found_without_a_full_scan(database: P
     plan = connection.execute(
         f"EXPLAIN QUERY PLAN {sqlite_reading.SELECT_KEYS_AWAITING_REPLICATION}", ("", 1)
     ).fetchall()
-    assert [step for *_, step in plan] == ["SEARCH keys USING INDEX unsettled_keys (key_id>?)"]
+    steps = [step.replace(" TABLE ", " ") for *_, step in plan]  # as old versions write it
+    assert steps == ["SEARCH keys USING INDEX unsettled_keys (key_id>?)"]
 
 
 def test_reads_cannot_write(database: Path) -> None:

@@ -82,5 +82,5 @@ CREATE TABLE grant_retirers (
 
 CREATE INDEX grant_retirers_by_key ON grant_retirers (key_id);
 
-INSERT INTO alembic_version (version_num) VALUES ('0001') RETURNING version_num;
+INSERT INTO alembic_version (version_num) VALUES ('0001');
 

@@ -1,6 +1,7 @@
 """Reading many records and recording many uses at once, on each engine."""
 
 import asyncio
+import sqlite3
 
 import pytest
 
@@ -110,7 +111,10 @@ def test_a_malformed_record_affects_no_other(database, tmp_path):
     asyncio.run(script())
 
 
-def test_only_uses_that_were_written_are_journaled(repository, tmp_path):
+@pytest.mark.parametrize("sqlite_version", [(3, 34, 1), sqlite3.sqlite_version_info], ids=["oldest", "installed"])
+def test_only_uses_that_were_written_are_journaled(repository, tmp_path, monkeypatch, sqlite_version):
+    monkeypatch.setattr(sqlite3, "sqlite_version_info", sqlite_version)
+
     async def script():
         async with open_cluster(repository, tmp_path) as cluster:
             used = [f"key {number}" for number in range(MAX_USES_PER_STATEMENT + 3)]
