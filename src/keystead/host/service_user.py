@@ -28,6 +28,20 @@ def act_as_user(name: str) -> Iterator[None]:
         yield
 
 
+def list_closed_directories(path: Path, user_id: int, group_id: int) -> list[str]:
+    """Return the directories that a user cannot enter, from the root down to this one."""
+    closed = []
+    for directory in (*reversed(path.parents), path):
+        # A share may keep root out, and a container may not change its user. Neither says anything about the user.
+        with suppress(OSError), ExitStack() as stack:
+            descriptor = os.open(directory, os.O_PATH)
+            stack.callback(os.close, descriptor)
+            stack.enter_context(_act_as(user_id, group_id))
+            if not os.access(".", os.X_OK, dir_fd=descriptor, effective_ids=True):
+                closed.append(str(directory))
+    return closed
+
+
 @contextmanager
 def _act_as(user_id: int, group_id: int) -> Iterator[None]:
     if os.geteuid() != 0 or user_id == 0:

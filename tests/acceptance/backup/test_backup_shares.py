@@ -23,13 +23,15 @@ def mounted_share(directory, *options):
         subprocess.run(["umount", "--lazy", directory], check=True)
 
 
-def test_without_chown_the_coordinator_gets_a_directory_that_a_squashed_root_can_read(tmp_path):
+def test_without_chown_the_coordinator_gets_a_directory_that_a_squashed_root_can_read(tmp_path, monkeypatch):
+    tmp_path.chmod(0o755)
+    monkeypatch.chdir(tmp_path)  # the coordinator's user cannot enter its parents
     coordinator = tmp_path / "coordinator"
     coordinator.mkdir()
     os.chown(coordinator, COORDINATOR_USER, COORDINATOR_USER)
     with mounted_share(tmp_path / "share") as share:
         share.chmod(0o777)
-        create_stream_directory(share, "stream", coordinator)
+        create_stream_directory(share.relative_to(tmp_path), "stream", coordinator)
         status = (share / "stream").stat()
     assert (status.st_uid, status.st_mode & 0o777) == (COORDINATOR_USER, 0o755)
 

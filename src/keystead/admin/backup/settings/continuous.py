@@ -232,7 +232,7 @@ def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, *
     except (OSError, PeerUnavailable) as error:
         step = "check the target and its permissions"
         if isinstance(error, PermissionError):
-            step += f"; {suggest_permissions(data / service_names.COORDINATOR_SERVICE)}"
+            step += f"; {suggest_permissions(Path(settings.target), data / service_names.COORDINATOR_SERVICE)}"
         raise UnreachableError(f"cannot use {settings.target}: {error}", step) from None
 
 

@@ -148,7 +148,7 @@ def _prepare_target(data: Path, settings: BackupSettings, known_streams: Collect
         if settings.s3 is None:
             create_stream_directory(Path(settings.target), settings.place.stream_id, coordinator)
     except PermissionError as error:
-        return f"{error}; {suggest_permissions(coordinator)}"
+        return f"{error}; {suggest_permissions(Path(settings.target), coordinator)}"
     except (OSError, PeerUnavailable) as error:
         return str(error)
     return ""

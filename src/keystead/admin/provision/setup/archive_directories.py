@@ -13,6 +13,7 @@ from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import UsageError
 from keystead.host import safe_paths, service_names, volumes
 from keystead.host.config import production
+from keystead.host.service_user import list_closed_directories
 from keystead.host.terminal import print_message
 from keystead.services.archiver.archives import filter_valid_trail_names
 
@@ -45,6 +46,11 @@ def prepare_directories(destinations: Iterable[str], root: Path) -> None:
             with suppress(OSError):  # a share may refuse each step; the message below says what to do
                 directory.mkdir(mode=0o750, exist_ok=True)
                 _grant_access(directory, user, group, shared_group)
+        if root == Path("/") and (closed := list_closed_directories(directory.parent, user, shared_group)):
+            print_message(
+                f"the audit trails stay on this disk until {archiver.user} can reach {directory}",
+                f"let that user in with: chmod go+x {shlex.join(closed)}",
+            )
         if not directory.is_dir() or not _is_writable(directory.stat(), user, {group, shared_group}):
             quoted = shlex.quote(str(directory))
             print_message(
