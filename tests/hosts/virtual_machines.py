@@ -47,6 +47,8 @@ def build_root_disk(folder: Path, preparation: str) -> None:
         {images.CHECKOUT}/deploy/systemd/install
         echo {shlex.quote(_AGENT)} > /agent.py
         echo {shlex.quote(_AGENT_UNIT)} > /etc/systemd/system/agent.service
+        truncate --size=0 /etc/machine-id
+        systemctl mask apt-daily.timer apt-daily-upgrade.timer
         systemctl add-wants multi-user.target agent.service
         """,
     )
@@ -57,15 +59,17 @@ def build_root_disk(folder: Path, preparation: str) -> None:
 class VirtualMachine:
     """Boots the disk of ``build_root_disk``, with an empty second disk as ``/dev/vdb``."""
 
-    def __init__(self, folder: Path, system: Path) -> None:
+    def __init__(self, folder: Path, system: Path, data_bytes: int = 1 << 29) -> None:
         """Copy the files of ``build_root_disk`` from ``system`` into ``folder``. The machine is off until ``boot``."""
         subprocess.run(["cp", "--sparse=always", "root.img", "vmlinuz", "initrd.img", folder], cwd=system, check=True)
         self._folder, self._running = folder, ExitStack()
         self.data_disk = folder / "data.img"
         with self.data_disk.open("wb") as disk:
-            disk.truncate(1 << 29)
+            disk.truncate(data_bytes)
+        self.further_disks: list[Path] = []
+        """The images that it gets as ``/dev/vdc`` and so on when it boots."""
 
-    def boot(self, tpm: str) -> None:
+    def boot(self, tpm: str, kernel_options: str = "root=/dev/vda") -> None:
         """Start the machine with the TPM of this name, which is new if the name is, and wait until it has booted."""
         folder = self._folder
         (folder / tpm).mkdir(exist_ok=True)
@@ -80,19 +84,19 @@ class VirtualMachine:
         # An emulated processor is so slow that services miss their time limits, more so on a busy host. With -icount,
         # each instruction takes one nanosecond on the guest's clock, however long the host needs for it.
         accelerator = "-accel kvm -cpu host" if has_kvm else "-accel tcg -cpu Nehalem -icount shift=0"
-        # Emulation makes the kernel's mitigations of CPU flaws very slow. The disks need no syncs, because
-        # ``lose_power`` only kills QEMU.
+        # The disks need no syncs, because ``lose_power`` only kills QEMU.
+        disks = ("root.img", "data.img", *self.further_disks)
+        drives = " ".join(f"-drive file={disk},format=raw,if=virtio,cache=unsafe" for disk in disks)
+        # Emulation makes the kernel's mitigations of CPU flaws very slow.
         self._start(
             f"qemu-system-x86_64 {accelerator} -m 2G -nodefaults -display none -serial file:console.log"
-            " -kernel vmlinuz -initrd initrd.img -append 'root=/dev/vda rw console=ttyS0 quiet mitigations=off'"
-            " -drive file=root.img,format=raw,if=virtio,cache=unsafe"
-            " -drive file=data.img,format=raw,if=virtio,cache=unsafe"
+            f" -kernel vmlinuz -initrd initrd.img -append '{kernel_options} rw console=ttyS0 quiet mitigations=off'"
+            f" {drives}"
             " -chardev socket,id=tpm,path=tpm.sock -tpmdev emulator,id=tpm,chardev=tpm -device tpm-tis,tpmdev=tpm"
             " -chardev socket,id=agent,path=agent.sock -device virtio-serial -device virtio-rng-pci"
             " -device virtserialport,chardev=agent,name=agent"
         )
         connection = self._running.enter_context(listener.accept()[0])
-        connection.settimeout(_TIMEOUT_SECONDS)
         self._agent = self._running.enter_context(connection.makefile("rw"))
         assert self._agent.readline(), (folder / "console.log").read_text()
 

@@ -54,6 +54,8 @@ LONG_STORIES = (
     "containers/",
     "cluster/test_emergencies.py",
     "cluster/test_life_of_pods.py",
+    "hosts/test_arm.py",
+    "hosts/test_debian_kernel.py",
     "hosts/test_whole_life.py",
     "hosts/test_upgrades.py",
     "acceptance/faults/test_year.py",

@@ -268,6 +268,7 @@ RELEASE_KINDS = {
     "the life of upgraded pods": "cluster/test_life_of_pods.py::test_an_upgraded",
     "the upgrade of hosts": "hosts/test_upgrades.py::test_hosts_are_upgraded",
     "the upgrade of the chart": "cluster/test_page.py::test_the_last_release_is_upgraded",
+    "the production guide on Debian's kernel": "hosts/test_debian_kernel.py",
     "released data": "acceptance/releases/",
     "random faults on Debian 12": "hosts/test_random_faults.py::test_no_acknowledged.*[13579]of",
     "random faults on Debian 13": "hosts/test_random_faults.py::test_no_acknowledged.*[02468]of",

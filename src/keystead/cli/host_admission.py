@@ -64,7 +64,7 @@ def add_hosts(  # noqa: PLR0913, options of a command
     remote_command: RemoteCommandOption = "keystead",
     as_json: JsonOption = False,
 ) -> None:
-    """From your own computer, set up and admit hosts with the installation's settings. Repeat it to resume."""
+    """From your Linux computer, set up and admit hosts with the installation's settings. Repeat it to resume."""
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.admission import commands
     from keystead.admin.provision.admission.remote_host import RemoteHost
@@ -130,7 +130,7 @@ def remove_hosts(  # noqa: PLR0913, options of a command
     remote_command: RemoteCommandOption = "keystead",
     as_json: JsonOption = False,
 ) -> None:
-    """From your own computer, permanently remove hosts from the domain. Repeat it to resume."""
+    """From your Linux computer, permanently remove hosts from the domain. Repeat it to resume."""
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.admission import commands
     from keystead.admin.provision.admission.remote_host import RemoteHost

@@ -6,6 +6,7 @@ Only ``memfd_secret`` helps against root on the host. ``docs/threat-model.md`` l
 import ctypes
 import os
 import resource
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -30,6 +31,15 @@ _REQUIREMENT_BY_PROTECTION: Final = {
     "secret_memory": " (needs memfd_secret)",
     "confined": " (needs seccomp filters)",
 }
+_CURE_BY_PROTECTION: Final = {
+    "locked": "lift the limit of locked memory, from outside if this is a container",
+    "secret_memory": (
+        "boot Linux 5.14 to 6.4 with secretmem.enable=1 (docs/how-to/production.md#on-debian-12) "
+        "or use a newer kernel, and let a container call memfd_secret"
+    ),
+    "confined": "use a 64-bit Python with glibc, on x86-64 or Arm",
+}
+_DEFAULT_CURE: Final = "run the module as the units in deploy/systemd do"
 
 
 class HardeningStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,12 +101,18 @@ def harden_process(*, strict: bool, confined: bool = False) -> HardeningStatus:
         no_superuser=os.geteuid() != 0,
     )
     if strict and achieved.list_missing():
-        missing = (f"{name}{_REQUIREMENT_BY_PROTECTION.get(name, '')}" for name in achieved.list_missing())
-        raise OperatorError(
-            f"strict = true requires protections that this host does not allow: {', '.join(missing)}",
-            "enable them (see strict in docs/reference/configuration.md), or set strict = false",
-        )
+        raise build_strict_error(achieved.list_missing(), "set strict = false")
     return achieved
+
+
+def build_strict_error(missing: Sequence[str], way_to_waive: str) -> OperatorError:
+    """Return an error that names these fields of ``HardeningStatus``, and how to get each protection."""
+    names = ", ".join(f"{name}{_REQUIREMENT_BY_PROTECTION.get(name, '')}" for name in missing)
+    cures = "; ".join(f"for {name}, {_CURE_BY_PROTECTION.get(name, _DEFAULT_CURE)}" for name in missing)
+    return OperatorError(
+        f"strict = true requires protections that this host does not allow: {names}",
+        f"{cures}; or, to accept weaker protection of the keys in memory, {way_to_waive}",
+    )
 
 
 def _can_lock_unlimited_memory(status: dict[str, str]) -> bool:

@@ -127,16 +127,19 @@ class _ArgumentRule(NamedTuple):
     mask: int = 0xFFFFFFFF
 
 
+def is_filter_supported() -> bool:
+    """Whether this is a 64-bit program with glibc on x86-64 or AArch64. Other platforms need different system calls."""
+    return platform.machine() in _KERNEL_ARCHITECTURE_IDS and sys.maxsize > 2**32 and platform.libc_ver()[0] == "glibc"
+
+
 def install_filter() -> bool:
     """Install the seccomp filter for this thread and all threads that it starts; return whether it is active.
 
-    The process must have set ``no_new_privs``. The filter is installed only in 64-bit programs that use glibc on x86-64
-    or AArch64, because other platforms need different system calls.
+    The process must have set ``no_new_privs``.
     """
-    machine = platform.machine()
-    if machine not in _KERNEL_ARCHITECTURE_IDS or sys.maxsize < 2**32 or platform.libc_ver()[0] != "glibc":
+    if not is_filter_supported():
         return False
-    code = _build_filter(machine)
+    code = _build_filter(platform.machine())
     buffer = ctypes.create_string_buffer(code, len(code))
     program = _SOCK_FPROG.pack(len(code) // _SOCK_FILTER.size, ctypes.addressof(buffer))
     status: int = ctypes.CDLL(None).prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, program, 0, 0)

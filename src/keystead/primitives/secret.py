@@ -36,6 +36,13 @@ if sys.platform == "linux":
     )
     """explicit_bzero(3), called without releasing the GIL, which would take longer."""
 
+    def has_secret_memory() -> bool:
+        """Whether the kernel offers ``memfd_secret``, whatever this process's limit of locked memory is."""
+        descriptor: int = _libc.syscall(_SYS_MEMFD_SECRET, os.O_CLOEXEC)
+        if descriptor >= 0:
+            os.close(descriptor)
+        return descriptor >= 0
+
     def _map_secret_memory(size: int) -> mmap.mmap | None:
         descriptor = _libc.syscall(_SYS_MEMFD_SECRET, os.O_CLOEXEC)
         if descriptor < 0:

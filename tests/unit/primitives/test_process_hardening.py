@@ -101,6 +101,7 @@ def test_strict_refuses_to_start_without_secret_memory() -> None:
     """The error names the missing protection."""
     done = subprocess.run([sys.executable, "-c", STRICT_MODE_PROGRAM], capture_output=True, text=True, check=True)
     assert "secret_memory (needs memfd_secret)" in done.stdout
+    assert "secretmem.enable=1" in done.stdout
 
 
 MEMORY_LOCK_PROGRAM = """

@@ -52,14 +52,25 @@ def is_hidden_from_units(path: Path) -> bool:
     return any(path.is_relative_to(directory) for directory in _SANDBOX_HIDDEN_DIRECTORIES)
 
 
-def install_units() -> None:
-    """Write this version's units, and create the users and directories that they need; raises OperatorError."""
+def require_running_systemd() -> None:
+    """Raise OperatorError unless systemd can start units."""
+    if not _SYSTEMD_RUNTIME_DIRECTORY.is_dir():
+        raise OperatorError("systemd is not running", "boot the host with systemd, or choose another --layout")
+
+
+def require_visible_program() -> None:
+    """Raise ForbiddenError if the units could not run this installation of Keystead."""
     program = Path(sys.prefix)
     if is_hidden_from_units(program):
         raise ForbiddenError(
             f"Keystead is installed in {program}, which sandboxed systemd units cannot access",
             "install Keystead with deploy/systemd/install, and repeat the command with the installed copy",
         )
+
+
+def install_units() -> None:
+    """Write this version's units, and create the users and directories that they need; raises OperatorError."""
+    require_visible_program()
     create_users()
     for name, text in render_units().items():
         write_public_file(UNIT_DIRECTORY / name, text)

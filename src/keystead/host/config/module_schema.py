@@ -31,7 +31,7 @@ class ModuleConfiguration(AuditTrailConfiguration, frozen=True, forbid_unknown_f
     pin: str
     """File with the hexadecimal ID of the only domain that the module may join; read until it is a member."""
     strict: bool = False
-    """Refuse to start as root, or without ``memfd_secret`` (Linux 5.14), unlimited RLIMIT_MEMLOCK, syscall filters."""
+    """Refuse to start as root, or without ``memfd_secret``, an unlimited RLIMIT_MEMLOCK or syscall filters."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket; otherwise only its user may."""
     root_slot: SetByUp[Literal["file", "memory", "pkcs11"]] = "file"

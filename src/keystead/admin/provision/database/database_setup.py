@@ -70,8 +70,8 @@ def select_database_url(url: str | None, *, is_own: bool) -> str | None:
     return builtin_database.DATABASE_URL if is_own else url
 
 
-def check_prerequisites(options: HostOptions) -> None:
-    """Raise OperatorError unless this host can run a database server."""
+def check_options(options: HostOptions) -> None:
+    """Raise OperatorError unless the options suit a host with a database server."""
     if options.layout != production.DeploymentLayout.SYSTEMD or options.root != Path("/"):
         raise UsageError(
             "--own-database works only with the systemd layout and the default --root",
@@ -84,7 +84,6 @@ def check_prerequisites(options: HostOptions) -> None:
             "--own-database needs an address at which other hosts reach this one", "give --name and --address"
         )
     _parse_server_address(options)
-    _find_postgresql_programs()
 
 
 def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first: bool) -> None:
@@ -187,7 +186,7 @@ def _build_agent_configuration() -> schema.DatabaseConfiguration:
     return schema.DatabaseConfiguration(
         directory=str(builtin_database.STATE_DIRECTORY),
         public_directory=str(builtin_database.PUBLIC_DIRECTORY),
-        programs=str(_find_postgresql_programs()),
+        programs=str(find_postgresql_programs()),
         sockets=str(builtin_database.SOCKET_DIRECTORY),
         domain_directory=str(production.DOMAIN_DIRECTORY),
         hosts=str(production.HOSTS_FILE),
@@ -217,17 +216,13 @@ def require_patroni() -> None:
         )
 
 
-def _find_postgresql_programs() -> Path:
-    """Return the ``bin`` directory of the newest PostgreSQL.
-
-    Raises NotFoundError if PostgreSQL, etcd or Patroni is not installed.
-    """
+def find_postgresql_programs() -> Path:
+    """Return the ``bin`` directory of the newest PostgreSQL; raises NotFoundError if it or etcd is not installed."""
     found = [
         path.parent for path in _POSTGRESQL_VERSIONS_DIRECTORY.glob("*/bin/postgres") if path.parts[-3].isdecimal()
     ]
     if not (found and Path(etcd.ETCD_EXECUTABLE).exists()):
         raise NotFoundError("etcd or PostgreSQL is not installed on this host", INSTALL_PACKAGES_COMMAND)
-    require_patroni()
     return max(found, key=lambda path: int(path.parent.name))
 
 

@@ -23,7 +23,7 @@ from keystead.admin.domain import files
 from keystead.admin.provision import up
 from keystead.admin.provision.changes import disk_encryption
 from keystead.admin.provision.database import database_setup
-from keystead.admin.provision.setup import certificate_checks, install_files, storage_setup
+from keystead.admin.provision.setup import certificate_checks, host_check, install_files, storage_setup
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.upgrade import manual_install
@@ -38,7 +38,6 @@ from keystead.host.endpoint import warn_of_uncertain_name
 from keystead.host.plan import StartupPlan
 from keystead.host.restore_marker import remove_restore_marker
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
-from keystead.host.state_volume import require_state_volume
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_command
@@ -64,13 +63,12 @@ def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
     """Take the lock that lets only one setup command run on a host at a time.
 
     Yields the staging directory, in which the caller prepares the files to install. Raises OperatorError for invalid
-    options before anything is created.
+    options or an unsuitable host before anything is created.
     """
     _check_options(options)
     for name, server in select_tls_servers(options).items():
         _check_tls_server(name, server, options)
-    if not DEPLOYMENT_TARGETS[options.layout].has_pods:
-        require_state_volume(options.root)
+    host_check.require_suitable_host(options)
     DEPLOYMENT_TARGETS[options.layout].install_prerequisites(options.root)
     accounts = DEPLOYMENT_TARGETS[options.layout].read_accounts(options.root)
     for directory in (
@@ -262,7 +260,7 @@ def _delete_used_staging_directory(finished: Path) -> None:
 def _check_options(options: HostOptions) -> None:
     """Raise OperatorError for invalid options, before anything is created."""
     if options.has_own_database:
-        database_setup.check_prerequisites(options)
+        database_setup.check_options(options)
     elif options.database is not None:
         check_database_url(options.database)
     elif options.database_password is not None:
