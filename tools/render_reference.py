@@ -22,6 +22,7 @@ from keystead.core.protocols.aws_json.shapes import ERRORS
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
 from keystead.host.config import common_schema, module_schema, schema
 from keystead.transport.http.parsing import REJECTION_RESPONSES as HTTP_REFUSALS
+from tools import render_findings
 from tools.markdown import GENERATED_NOTICE, render_table
 from tools.render_command_line import render_page as render_command_line_page
 from tools.render_life_cycles import render_page as life_cycles_page
@@ -273,6 +274,7 @@ PAGES: Final[Mapping[Path, Callable[[], str]]] = {
     REFERENCE / "life-cycles.md": life_cycles_page,
     REFERENCE / "metrics.md": render_metrics_page,
     REFERENCE / "object-storage.md": render_object_storage_page,
+    render_findings.PAGE: render_findings.render_page,
 }
 """Each page's file, and the function that renders it."""
 

@@ -6,17 +6,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import typer
-from typer.core import TyperGroup
 
-from keystead.cli.app import build_cli
 from keystead.host.endpoint import format_hint_to_add_identity_service
 from keystead.output.formatting import format_command as printed_command
+from tests.unit.interfaces.commands import find_usage_error
 
 ROOT = Path(__file__).parents[2]
 DIRECTORIES = [ROOT / "docs" / name for name in ("how-to", "tutorial")]
 PAGES = [ROOT / "README.md", *sorted(path for folder in DIRECTORIES for path in folder.glob("*.md"))]
-PROGRAM = build_cli()
 COMMAND_PATTERN = re.compile(r"^(?: {4,}|\$ )(?:runuser .* -- |\S*/)?keystead ((?!= )(?:.*\\\n)*.+)$", re.MULTILINE)
 SUBSTITUTION_PATTERN = re.compile(r"\$\([^)]*\)")
 COMMAND_TERMINATORS = frozenset({"&&", "|", ";", "&", ">", "2>&1", "<", "#", "...", "||"})
@@ -27,24 +24,6 @@ def extract_commands(page: Path) -> Iterator[list[str]]:
     for found in COMMAND_PATTERN.finditer(page.read_text()):
         words = shlex.split(SUBSTITUTION_PATTERN.sub("X", found[1].replace("\\\n", " ")))
         yield words[: next((place for place, word in enumerate(words) if word in COMMAND_TERMINATORS), len(words))]
-
-
-def find_usage_error(arguments: list[str]) -> str:
-    """Return why the program would not take these arguments; nothing is run."""
-    command, context = PROGRAM, None
-    try:
-        while True:
-            context = command.make_context(command.name or "", list(arguments), parent=context)
-            rest = [*context._protected_args, *context.args]  # noqa: SLF001 - what is left for the next command
-            if not isinstance(command, TyperGroup) or not rest:
-                return ""
-            _, found, arguments = command.resolve_command(context, rest)
-            assert found is not None
-            command = found
-    except typer.Exit:
-        return ""
-    except Exception as error:  # noqa: BLE001 - typer has its own kinds
-        return str(getattr(error, "message", "")) or type(error).__name__
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)

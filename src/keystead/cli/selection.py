@@ -9,10 +9,12 @@ from typing import Any, Final
 from keystead.cli import shell_selection
 from keystead.cli.ignored_options import parse_levels
 from keystead.host.advice import Selection
+from keystead.host.config import production
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
 from keystead.host.data_directory import CREDENTIALS_FILE, REGIONS_DIRECTORY, find_main_data_directory
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.directory_stamp import has_valid_stamp
+from keystead.host.layout import ComposeLayout, KubernetesLayout, Layout, SystemdLayout
 
 _STATE_BELOW_ROOT: Final = Path(*STATE_DIRECTORY.parts[1:])
 
@@ -83,7 +85,29 @@ def _build_selection(options: Mapping[str, str], data: Path | None) -> Selection
         root=_find_root(data),
         client_options=_list_options(client, "--profile", "--region", "--data"),
         document_options=documents if "--domain-directory" in documents else (),
+        layout=detect_layout(main or _find_default_directory()),
     )
+
+
+def _find_default_directory() -> Path:
+    return DEFAULT_DATA_DIRECTORY if os.path.lexists(DEFAULT_DATA_DIRECTORY) else STATE_DIRECTORY
+
+
+def detect_layout(data: Path) -> Layout | None:
+    """Return the layout of a production installation; None if ``keystead up`` runs the directory, or nothing does."""
+    if os.path.lexists(production.CONFIGURATION_DIRECTORY / "role.toml"):
+        return KubernetesLayout()
+    try:  # the state directory may itself be a link
+        resolved = data if data == STATE_DIRECTORY else Path(os.path.realpath(data))
+    except (OSError, ValueError):  # the command reports an unusable path
+        return None
+    root = _find_root(resolved)
+    front_end = root / production.CONFIGURATION_DIRECTORY.relative_to("/") / "cryptography.toml"
+    if resolved != root / _STATE_BELOW_ROOT or not os.path.lexists(front_end):
+        return None
+    from keystead.admin.common.systemd_units import are_units_installed
+
+    return ComposeLayout() if root == Path("/") and not are_units_installed() else SystemdLayout()
 
 
 def _find_region_directory(main: Path | None, region: str | None) -> Path | None:

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
+from keystead.host.layout import KubernetesLayout, Layout, UpLayout
 
 LOST_HOSTS_DOCS_PATH: Final = "docs/how-to/lost-hosts.md"
 SHARING_WITHOUT_SSH: Final = "without SSH, see docs/how-to/join-hosts.md#share-the-settings"
@@ -45,6 +46,7 @@ _COMMAND_WITH_LEADING_OPTIONS: Final = ("domain", "request")
 _QUOTED_COMMAND_PATTERN: Final = re.compile(
     r"""
     (?<!--[ ])  # after "kubectl exec --", the container selects the installation
+    (?<!exec[ ]authentication[ ])  # the same under Compose
     (?<!there:[ ])  # for another host
     (?<![\w/-])keystead[ ]
     (status|signer|(?:audit|domain|kmip|principal(?:[ ]issuer)?+|repository|rotation|upgrade)[ ][a-z][a-z-]*+)
@@ -66,6 +68,8 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
     client_options: tuple[str, ...] = ()
     document_options: tuple[str, ...] = ()
     """The options that name a copy of the domain's documents."""
+    layout: Layout | None = None
+    """None for ``keystead up``."""
 
 
 _SELECTION: Final[ContextVar[Selection]] = ContextVar("selection")
@@ -85,6 +89,14 @@ def select_cluster(options: tuple[str, ...]) -> Iterator[None]:
 def is_cluster_selected() -> bool:
     """Return whether the running command has the option ``--namespace``."""
     return bool(_CLUSTER_OPTIONS.get())
+
+
+def get_layout() -> Layout:
+    """Return the layout of the selected installation."""
+    if cluster := _CLUSTER_OPTIONS.get():
+        return KubernetesLayout(cluster)
+    selection = _SELECTION.get(Selection())
+    return selection.layout or UpLayout(selection.data, selection.main_data)
 
 
 def format_kubectl_command(*words: str) -> str:
@@ -116,16 +128,18 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
     It acts on the selected installation, unless ``data`` or ``root`` names another one.
     """
     command = " ".join(map(str, words))
-    if cluster := _CLUSTER_OPTIONS.get():
-        if is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS)):
-            return format_remote_command(*words)
-        key = ("--key", "FILE") if is_among(command, _COMMANDS_THAT_SIGN) else ()
-        return format_remote_command(*cluster, *words, *key)
-    options = _choose_options(command, _SELECTION.get(Selection()), data, root)
+    options: Sequence[object]
+    if is_cluster_selected():
+        options = ("--key", "FILE") if is_among(command, _COMMANDS_THAT_SIGN) else ()
+    else:
+        options = _choose_options(command, _SELECTION.get(Selection()), data, root)
     index = len(_COMMAND_WITH_LEADING_OPTIONS)
     if words[:index] != _COMMAND_WITH_LEADING_OPTIONS:
         index = len(words)
-    return format_remote_command(*words[:index], *options, *words[index:])
+    arguments = (*words[:index], *options, *words[index:])
+    if is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS, "init", "up")):
+        return format_remote_command(*arguments)
+    return f"{get_layout().format_program(words)} {shlex.join(map(str, arguments))}"
 
 
 def format_remote_command(*words: object) -> str:

@@ -20,7 +20,6 @@ PROGRAM = build_cli()
 EVERYTHING = Selection(data=Path("d"), main_data=Path("d"), root=Path("r"), client_options=("--profile", "p"))
 COMMAND_LINE_PACKAGES = ("admin", "bootstrap", "cli", "client", "host", "output")
 MENTIONS = (
-    '_SETUP_COMMAND: Final = "keystead backup setup"',
     "# Written by keystead backup",
     "-- keystead upgrade finish --yes",
     '"keystead domain request --sign-with /dev/stdin',  # also after kubectl exec

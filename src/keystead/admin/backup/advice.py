@@ -6,7 +6,7 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.common import systemd_units
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
@@ -22,16 +22,16 @@ from keystead.core.domain.backup_secrets import (
 from keystead.core.domain.state import DomainState, RootSlotKind
 from keystead.errors import OperatorError
 from keystead.host import service_names
-from keystead.host.advice import is_cluster_selected
-from keystead.host.config import production
+from keystead.host.advice import get_layout, is_cluster_selected
 from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.layout import LayoutName
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 from keystead.persistence.domain.domain_directory import read_data_format_level
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
-_SETUP_COMMAND: Final = "keystead backup setup"
+COMPOSE_BACKUP_ADVICE: Final = "see 'Back up' in docs/how-to/containers.md"
 _FINISH_IN_POD_COMMAND: Final = "keystead --namespace NAMESPACE upgrade finish --yes"
 _RECOVERY_MEMBER_ADVICE: Final = "Add a recovery member (docs/how-to/disaster-recovery.md), and take another backup"
 
@@ -70,8 +70,8 @@ def _has_local_modules(data: Path) -> bool:
 
 def _is_backed_up_by_job(data: Path) -> bool:
     """Whether the installation runs in containers or on Kubernetes, where no coordinator takes backups."""
-    if production.find_configuration_directory(data) is not None:
-        return not systemd_units.are_units_installed()
+    if (layout := get_layout().name) is not LayoutName.UP:
+        return layout is not LayoutName.SYSTEMD
     with suppress(OSError, OperatorError):
         return not _has_local_modules(data)  # the chart's job assembles a data directory without them
     return False
@@ -79,7 +79,7 @@ def _is_backed_up_by_job(data: Path) -> bool:
 
 def suggest_finishing_upgrade(data: Path) -> str:
     """Return the command that finishes the upgrade. The chart's job has no coordinator, so it names the namespace."""
-    if production.find_configuration_directory(data) is None and _is_backed_up_by_job(data):
+    if get_layout().name is not LayoutName.COMPOSE and not is_cluster_selected() and _is_backed_up_by_job(data):
         return _FINISH_IN_POD_COMMAND
     return format_command("upgrade", "finish", data=data)
 
@@ -88,6 +88,8 @@ def format_setup_command(data: Path) -> str:
     """Return the command that sets up automatic backups, to the target of the continuous backup if there is one."""
     if is_cluster_selected():  # the target is a value of the chart
         return format_command("backup", "setup", "--recovery-key", "recovery.key")
+    if get_layout().name is LayoutName.COMPOSE:  # which has no automatic backups
+        return COMPOSE_BACKUP_ADVICE
     target = ["TARGET"]
     with suppress(OSError):
         settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
@@ -112,8 +114,8 @@ def suggest_proved_backup(data: Path) -> str:
     with suppress(OSError):
         if read_policy(data) is not None and read_newer_notice(data) is None:
             return format_command("backup", "now", data=data)
-    if _is_backed_up_by_job(data):
-        return "see 'Back up' in docs/how-to/containers.md or docs/how-to/kubernetes-backup.md"
+    if _is_backed_up_by_job(data) and get_layout().name is not LayoutName.COMPOSE:
+        return "see 'Back up' in docs/how-to/kubernetes-backup.md"
     return format_setup_command(data)
 
 
@@ -127,12 +129,17 @@ def describe_missing_root_secrets(state: DomainState, backup_version: int) -> st
     needs = describe_needed_secrets(state, backup_version)
     if has_secret_outside_hosts(state, backup_version):
         return f"the backup has no root secrets, so a restore also needs {needs}"
+    return report_unopenable_backup(state, backup_version).format_line()
+
+
+def report_unopenable_backup(state: DomainState, backup_version: int) -> Finding:
+    """Describe an encrypted backup that has no root secrets, and that neither a recovery member nor an HSM opens."""
+    needs = describe_needed_secrets(state, backup_version)
     step = "Add a recovery member (docs/how-to/disaster-recovery.md)"
-    if list_modules(state, RootSlotKind.FILE, backup_version):
+    if list_modules(state, RootSlotKind.FILE, backup_version) and get_layout().name is not LayoutName.KUBERNETES:
         step += ", or set up backups with --with-root-slots"
-    return (
-        f"the backup has no root secrets and the domain has no recovery member, so no key opens without {needs}. {step}"
-    )
+    what = f"the backup has no root secrets and the domain has no recovery member, so no key opens without {needs}"
+    return Finding("backup-needs-recovery-member", Severity.NOTE, what, step, separator=". ")
 
 
 def describe_needed_secrets(state: DomainState, backup_version: int) -> str:
@@ -150,7 +157,7 @@ def suggest_safer_backup(state: DomainState, backup_version: int, backup_command
     if has_secret_outside_hosts(state, backup_version):
         return None
     has_secret_files = bool(list_modules(state, RootSlotKind.FILE, state.version))
-    includes_secret_files = _ROOT_SECRETS_OPTION in backup_command or backup_command.startswith(_SETUP_COMMAND)
+    includes_secret_files = _ROOT_SECRETS_OPTION in backup_command or " backup setup " in backup_command
     if has_secret_outside_hosts(state, state.version) or (has_secret_files and includes_secret_files):
         return f"Take another: {backup_command}"
     return _RECOVERY_MEMBER_ADVICE

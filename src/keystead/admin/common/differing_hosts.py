@@ -1,11 +1,16 @@
 """Compares the installation's settings on this host with those on the other hosts."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from keystead.admin.common.finding import Finding, Severity
 from keystead.core.protocols.links import SETTINGS_SERVICE_NAME
 from keystead.errors import OperatorError
-from keystead.host.advice import SHARING_WITHOUT_SSH, format_command, format_remote_command
+from keystead.host.advice import (
+    SHARING_WITHOUT_SSH,
+    format_command,
+    format_remote_command,
+)
 from keystead.host.config import other_hosts, production, shared_fields
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.transport.monitoring import read_reports_from_processes
@@ -40,17 +45,15 @@ async def compare_with_hosts(data: Path, connected: list[str] | None) -> dict[st
     return differing
 
 
-def describe_differences(differing: Mapping[str, list[str]]) -> list[str]:
-    """Return a warning for each host that differs."""
+def describe_differences(differing: Mapping[str, list[str]]) -> Iterator[Finding]:
+    """Yield a warning for each host that differs."""
     copying = format_command("host", "add", "--via", "root@RIGHT-HOST", "--key", "FILE", "root@OTHER-HOST")
     sharing = format_remote_command("host", "trust", "share", "HOST...")
-    warnings = []
     for host, differences in differing.items():
         command = sharing if all(map(is_about_trust, differences)) else copying
-        listed = ", ".join(differences)
-        advice = f"next, on your computer ({SHARING_WITHOUT_SSH}): {command}"
-        warnings.append(f"the settings of {host} differ from this host's: {listed}; {advice}")
-    return warnings
+        what = f"the settings of {host} differ from this host's: {', '.join(differences)}"
+        step = f"on your computer ({SHARING_WITHOUT_SSH}): {command}"
+        yield Finding("host-settings-differ", Severity.WARNING, what, step, separator="; next, ")
 
 
 def is_about_trust(difference: str) -> bool:

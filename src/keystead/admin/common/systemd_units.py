@@ -14,6 +14,7 @@ from typing import Final
 import keystead
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host import service_names
+from keystead.host.layout import format_unit_name as format_unit_name  # noqa: PLC0414 - exported with the units
 from keystead.host.system import HostDisk
 
 UNIT_DIRECTORY: Final = Path("/etc/systemd/system")
@@ -105,11 +106,6 @@ def reload_systemd() -> None:
     """Run ``systemctl daemon-reload``, unless systemd is not running."""
     if _SYSTEMD_RUNTIME_DIRECTORY.is_dir():
         run_command("systemctl", "daemon-reload")
-
-
-def format_unit_name(service: str) -> str:
-    """Return the unit name of a service, such as ``keystead-module@1`` for ``module-1``."""
-    return f"keystead-{service.replace('-', '@')}"
 
 
 def list_host_units(modules: Iterable[str], *, devices: bool) -> list[str]:

@@ -14,17 +14,19 @@ import msgspec
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.advice import format_backup_command
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError
+from keystead.host.advice import get_layout
 from keystead.host.data_directory import (
     DataDirectory,
     find_shared_services_directory,
     locate_repository,
 )
+from keystead.host.layout import LayoutName
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
@@ -62,7 +64,7 @@ class LossReport(msgspec.Struct, frozen=True):
     """Single keys whose rows were replaced by older ones or deleted."""
 
 
-async def _check_for_rolled_back_keys(data: Path, database: Database) -> Problem | None:
+async def _check_for_rolled_back_keys(data: Path, database: Database) -> Finding | None:
     keys = await rolled_back_keys.list_keys(database)
     if not keys:
         return None
@@ -70,13 +72,13 @@ async def _check_for_rolled_back_keys(data: Path, database: Database) -> Problem
     subject, pronoun = ("These keys", "their") if others else ("This key", "its")
     repair = f"restore a backup that has {pronoun} newest rows"
     if await read_last_test(database):  # only encrypted backups are tested
-        command = format_command("backup", "fetch", "--recovery-key", "recovery.key", data=data)
+        source = ("--from", "DIRECTORY") if get_layout().name is LayoutName.COMPOSE else ()  # which has no target
+        command = format_command("backup", "fetch", *source, "--recovery-key", "recovery.key", data=data)
         repair = f"fetch {pronoun} newest rows with {command}"
-    return Problem(
-        f"the rows of key {keys[0]}{others} were rolled back or deleted. {subject} cannot be used",
-        f"{repair}, or give up {pronoun} later changes with "
-        f"{format_command('repository', 'accept-loss', data=data)}; see {LOST_CHANGES_DOCS_PATH}",
-    )
+    what = f"the rows of key {keys[0]}{others} were rolled back or deleted. {subject} cannot be used"
+    accept = format_command("repository", "accept-loss", data=data)
+    step = f"{repair}, or give up {pronoun} later changes with {accept}; see {LOST_CHANGES_DOCS_PATH}"
+    return Finding("keys-rolled-back", Severity.PROBLEM, what, step)
 
 
 def describe_losses(losses: DataLossSummary) -> str:
@@ -89,8 +91,8 @@ def describe_losses(losses: DataLossSummary) -> str:
     return text if losses.is_complete else f"{text}. Earlier changes, to unknown keys, are missing too"
 
 
-async def check_for_lost_changes(database: Database, data: Path) -> list[Problem]:
-    """Return a ``Problem`` for ``keystead status`` to show if the database has lost committed changes to keys.
+async def check_for_lost_changes(database: Database, data: Path) -> list[Finding]:
+    """Return a ``Finding`` for ``keystead status`` to show if the database has lost committed changes to keys.
 
     The working directory must be the data directory; ``data`` is its name in commands. Raises RepositoryError.
     """
@@ -102,12 +104,8 @@ async def check_for_lost_changes(database: Database, data: Path) -> list[Problem
     # Unreadable domain documents are reported among the warnings.
     with suppress(OperatorError):
         next_step = await _suggest_alternative_to_recovery(Path(), database) or next_step
-    return [
-        Problem(
-            f"{describe_losses(losses)}. The affected keys cannot be used, and most changes are stopped",
-            f"{next_step}; see {LOST_CHANGES_DOCS_PATH}",
-        )
-    ]
+    what = f"{describe_losses(losses)}. The affected keys cannot be used, and most changes are stopped"
+    return [Finding("changes-lost", Severity.PROBLEM, what, f"{next_step}; see {LOST_CHANGES_DOCS_PATH}")]
 
 
 async def _suggest_alternative_to_recovery(data: Path, database: Database) -> str | None:
@@ -215,7 +213,7 @@ async def _build_safe_plan(data: Path, copy: Path | None, database: Database) ->
     if copy is not None:
         await _compare_with_file(database, copy, preview=plan.add_change)
     if obstacle := recovery_safeguards.find_obstacle(plan, data):
-        raise ForbiddenError(obstacle.what, f"{obstacle.next_step}; see {LOST_CHANGES_DOCS_PATH}")
+        raise ForbiddenError(obstacle.problem, f"{obstacle.next_step}; see {LOST_CHANGES_DOCS_PATH}")
     return plan
 
 

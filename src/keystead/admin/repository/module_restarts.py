@@ -5,9 +5,8 @@ from pathlib import Path
 
 from keystead.admin.common import systemd_units
 from keystead.host import service_names
-from keystead.host.advice import format_kubectl_command, is_cluster_selected
-from keystead.host.config import pods
-from keystead.host.endpoint import is_production_directory
+from keystead.host.advice import format_kubectl_command, get_layout
+from keystead.host.layout import LayoutName
 from keystead.output.formatting import format_command
 from keystead.transport.unix import find_listening_process
 
@@ -15,11 +14,12 @@ from keystead.transport.unix import find_listening_process
 def describe_module_restarts(data: Path) -> list[str]:
     """Return lines with a command for each module. Stopping all at once would lose root secrets that are in memory."""
     modules = service_names.read_module_list(data)
-    if is_cluster_selected() or data == pods.COMMAND_DATA_DIRECTORY:
+    layout = get_layout().name
+    if layout is LayoutName.KUBERNETES:
         return [format_kubectl_command("rollout", "restart", "statefulset/keystead-module")]
-    if not is_production_directory(data):
+    if layout is LayoutName.UP:
         commands = _list_kill_commands(data, modules)
-    elif systemd_units.are_units_installed():
+    elif layout is LayoutName.SYSTEMD:
         commands = [f"systemctl restart {systemd_units.format_unit_name(module)}" for module in modules]
     else:
         commands = [f"docker compose restart {module}" for module in modules]

@@ -5,7 +5,6 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from keystead.admin.common.problem import Problem
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full.create import copy_repository, list_held_domain_keys
 from keystead.backup.state import state_files
@@ -34,12 +33,12 @@ async def build_plan(data: Path, database: Queries) -> RecoveryPlan:
     return plan
 
 
-def find_obstacle(plan: RecoveryPlan, data: Path) -> Problem | None:
+def find_obstacle(plan: RecoveryPlan, data: Path) -> ForbiddenError | None:
     """Return why the plan must not be carried out on this host, and what to do instead; None if it is safe."""
     missing = ", ".join(key.hex()[:16] for key in plan.find_missing_domain_keys())
     if not missing:
         return None
-    return Problem(
+    return ForbiddenError(
         f"recovering the lost changes would make keys unreadable, because this host lacks their domain keys: {missing}",
         _suggest_restore(data),
     )
@@ -48,7 +47,7 @@ def find_obstacle(plan: RecoveryPlan, data: Path) -> Problem | None:
 def suggest_alternative(plan: RecoveryPlan, data: Path) -> str | None:
     """Return an alternative to a recovery that would be refused, or that would restore less than a backup."""
     if obstacle := find_obstacle(plan, data):
-        return f"{obstacle.what}; {obstacle.next_step}"
+        return str(obstacle)
     if plan.is_complete or not _has_backup_target(data):
         return None
     return f"a recovery cannot put all of them back; {_suggest_restore(data)}"

@@ -14,16 +14,17 @@ from keystead.admin.cluster.endpoints import Server, build_endpoint, read_server
 from keystead.admin.cluster.kubectl import Cluster, Pod
 from keystead.admin.cluster.pipe import Message
 from keystead.admin.cluster.pod_facts import FactsRequest, PodFacts
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.status import facts, judging, volumes
-from keystead.admin.status.report import StatusReport
+from keystead.admin.status.report import FindingReport, StatusReport
 from keystead.backup.full.create import require_installation
 from keystead.core import metrics
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable, UnreachableError
 from keystead.host import service_names
-from keystead.host.advice import format_command, format_remote_command, select_cluster
+from keystead.host.advice import complete_commands, format_command, format_remote_command, select_cluster
 from keystead.host.config import production
+from keystead.host.layout import LayoutName
 from keystead.host.system import HostClock
 
 _ROLES_WITH_FIRST_FILES: Final = frozenset({service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE})
@@ -55,7 +56,7 @@ def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
     try:
         coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
         with cluster.connect(coordinator.name, coordinator.role) as pipe:
-            return pipe.call(request, StatusReport)
+            return _add_missing_findings(pipe.call(request, StatusReport))
     except UnreachableError as error:
         if not any(found.reports for _, found in answers) and any(pod.is_ready for pod in pods):
             raise  # the fault is with kubectl, so nothing is known
@@ -68,6 +69,12 @@ def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
             backups=facts.BackupFacts(),
         )
         return _judge(known, request)
+
+
+def _add_missing_findings(report: StatusReport) -> StatusReport:
+    """Complete the report of a pod of version 0.7, whose problems would otherwise not be printed."""
+    warnings = [FindingReport(line, "", severity=Severity.WARNING) for line in report.warnings]
+    return replace(report, layout=LayoutName.KUBERNETES, findings=report.findings or [*report.problems, *warnings])
 
 
 def complete_status(data: Path, request: StatusRequest) -> StatusReport:
@@ -128,29 +135,32 @@ def _find_broken_trails(request: StatusRequest) -> Iterator[tuple[str, str]]:
 def _judge(known: facts.HostFacts, request: StatusRequest) -> StatusReport:
     front_ends = len(known.services.list_reports(service_names.FRONT_END_SERVICE))
     # The number of front ends says nothing about cores here, so it must not cause advice to add modules.
-    known = replace(known, unit_problems=list(_find_pod_problems(request)), module_count=front_ends)
-    if not any("archiver" in pod.containers for pod, _ in request.pods):
-        warning = "no archiver runs, so the audit trails fill their volumes and are lost with them"
-        known = replace(known, unit_warnings=[f"{warning} (docs/how-to/kubernetes-audit.md#archive-the-audit-trails)"])
-    report = judging.build_report(known)
-    return replace(report, failed_checks=judging.list_failed_checks(known)) if request.check else report
+    known = replace(known, unit_findings=list(_find_pod_problems(request)), module_count=front_ends)
+    return judging.build_checked_report(known) if request.check else judging.build_report(known)
 
 
-def _find_pod_problems(request: StatusRequest) -> Iterator[Problem]:
+def _find_pod_problems(request: StatusRequest) -> Iterator[Finding]:
     for pod, found in request.pods:
         problems = {name: report.problem if report else "does not answer" for name, report in found.reports.items()}
         if reasons := "; ".join(f"{name}: {problem}" for name, problem in problems.items() if problem):
             advice = request.cluster.format_command("logs", pod.name, "--all-containers")
             if pod.role in _ROLES_WITH_FIRST_FILES:
                 advice += f"; if its volume is new: {format_command('host', 'admit', '--key', 'FILE')}"
-            yield Problem(f"in {pod.name}, {reasons}", advice)
+            yield Finding("pod-failing", Severity.PROBLEM, f"in {pod.name}, {complete_commands(reasons)}", advice)
         elif not pod.is_ready or not found.reports:
             what = "does not answer" if pod.is_ready else "is not ready"
-            yield Problem(f"{pod.name} {what}", request.cluster.format_command("describe", "pod", pod.name))
+            step = request.cluster.format_command("describe", "pod", pod.name)
+            yield Finding("pod-not-ready", Severity.PROBLEM, f"{pod.name} {what}", step)
     for service in sorted(request.servers.keys() - {pod.role for pod, _ in request.pods}):
-        yield Problem(f"the {service} service has no pod", request.cluster.format_command("describe", "deployments"))
+        step = request.cluster.format_command("describe", "deployments")
+        yield Finding("pod-missing", Severity.PROBLEM, f"the {service} service has no pod", step)
     # Until a pod exists and is ready, its Secret may be the only copy of its keys.
     has_holders = _ROLES_WITH_FIRST_FILES.issubset(pod.role for pod, _ in request.pods)
     if request.has_first_files and has_holders and all(pod.is_ready for pod, _ in request.pods):
         delete = request.cluster.format_command("delete", "secret", "--selector", _FIRST_FILES_SELECTOR)
-        yield Problem("the Secrets with the first files still exist, and a copy of them decrypts keys", delete)
+        what = "the Secrets with the first files still exist, and a copy of them decrypts keys"
+        yield Finding("first-files-remain", Severity.PROBLEM, what, delete)
+    if not any("archiver" in pod.containers for pod, _ in request.pods):
+        page = "docs/how-to/kubernetes-audit.md#archive-the-audit-trails"
+        what = f"no archiver runs, so the audit trails fill their volumes and are lost with them ({page})"
+        yield Finding("no-archiver", Severity.NOTE, what, "configure an archive in the chart's values")

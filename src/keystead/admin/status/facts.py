@@ -13,12 +13,11 @@ from keystead.admin.backup.advice import format_backup_command, suggest_proved_b
 from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.common.differing_hosts import compare_with_hosts
+from keystead.admin.common.finding import Finding
 from keystead.admin.common.monitoring import find_monitoring_address, query_first_process
-from keystead.admin.common.problem import Problem
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.host_removal import read_host_history
 from keystead.admin.kmip import status as kmip_status
-from keystead.admin.provision.existing_host import is_in_containers
 from keystead.admin.repository.clock import ClockReport, read_clock_report
 from keystead.admin.repository.endings import read_endings
 from keystead.admin.repository.lost_changes import check_for_lost_changes
@@ -31,13 +30,12 @@ from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC, Sample
 from keystead.core.domain.hosts import group_services_by_host
 from keystead.core.domain.state import DomainState
-from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.core.keys.endings import Endings
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names
-from keystead.host.config import production
+from keystead.host.advice import get_layout
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     SHARED_USER_ISOLATION,
@@ -45,6 +43,7 @@ from keystead.host.endpoint import (
     fetch_component_health,
     read_endpoint_file,
 )
+from keystead.host.layout import LayoutName
 from keystead.host.setup_record import read_setup_record
 from keystead.host.system import HostClock
 from keystead.host.volume_monitor import VolumeMonitor
@@ -125,11 +124,11 @@ class DatabaseFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     error: RepositoryError | None = None
     keys: int | None = None
-    key_problems: list[Problem] = []
+    key_problems: list[Finding] = []
     rolled_back_keys: list[KeyId] = []
     journal: journal_reach.JournalReport | None = None
     last_backup: BackupReport | None = None
-    backup_warnings: list[str] = []
+    backup_warnings: list[Finding] = []
     stream_reports: list[StreamReport] | None = None
     kmip_deletions: list[PendingObject] = []
 
@@ -139,9 +138,9 @@ class BackupFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     continuous: continuous_status.ContinuousBackupReport | None = None
     automatic: automatic_status.AutomaticBackupReport | None = None
-    problems: list[Problem] = []
-    warnings: list[str] = []
-    restore_warnings: list[str] = []
+    problems: list[Finding] = []
+    warnings: list[Finding] = []
+    restore_warnings: list[Finding] = []
     uncovered: list[str] = []
     next_step: str = ""
     """How to get a backup that is encrypted and tested."""
@@ -159,7 +158,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     backups: BackupFacts
     repository: str = ""
     domain_state: DomainState | None = None
-    domain_error: str = ""
+    domain_error: OperatorError | None = None
     disconnected_services: list[str] = []
     """The names of the modules and other services on hosts that are not connected."""
     further_regions: list[str] = []
@@ -167,14 +166,13 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     module_count: int = 0
     emergency_mode_until: str = ""
     has_units: bool = False
-    unit_problems: list[Problem] = []
-    unit_warnings: list[str] = []
-    missing_kmip_warnings: list[str] = []
+    unit_findings: list[Finding] = []
+    missing_kmip_warnings: list[Finding] = []
     differing_hosts: Mapping[str, list[str]] = {}
-    recovery_key_warnings: list[str] = []
+    recovery_key_warnings: list[Finding] = []
     full_object_store: Path | None = None
     is_growing: bool = False
-    missing: list[readiness.MissingItem] = []
+    missing: list[Finding] = []
     declared_disk_encryption: str = ""
     erasures: ErasuresReport | None = None
     clock: ClockReport | None = None
@@ -189,12 +187,12 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
     endpoint = endpoint or read_endpoint_file(data)
     backup_command = format_backup_command(data)
     verify_command = format_command("audit", "verify", data=data)
-    recovery_key_warnings = coverage.find_recovery_key_warnings(data)
+    recovery_key_warnings = list(coverage.find_recovery_key_warnings(data))
     with chdir(data):  # the addresses of sockets are relative
         directory = Path.cwd()
         services = await (_query_services(endpoint, verify_command) if pods is None else _add_coordinator(pods))
         is_running = services.components or services.domain
-        unit_problems, unit_warnings = await service_checks.check_systemd_services() if is_running else ([], [])
+        unit_findings = await service_checks.check_systemd_services() if is_running else []
         repository = data_directory.locate_repository(Path())
         state, domain_error = _read_domain_state()
         clock = None
@@ -225,8 +223,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             module_count=len(service_names.read_module_list(directory)),
             emergency_mode_until=_read_emergency_mode_expiry(repository),
             has_units=service_checks.is_systemd_host(),
-            unit_problems=unit_problems,
-            unit_warnings=unit_warnings,
+            unit_findings=unit_findings,
             missing_kmip_warnings=kmip_status.find_missing_service_warnings(
                 services.get_report(service_names.AUTHENTICATION_SERVICE),
                 services.get_report(service_names.KMIP_SERVICE),
@@ -239,7 +236,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             recovery_key_warnings=recovery_key_warnings,
             is_growing=(directory / data_directory.GROWTH_DIRECTORY).exists(),
             full_object_store=_find_full_object_store(directory),
-            missing=readiness.list_missing_items(directory, endpoint, has_proved_backup=has_proved_backup),
+            missing=list(readiness.find_missing_items(directory, endpoint, has_proved_backup=has_proved_backup)),
             declared_disk_encryption=read_setup_record(directory).disk_encryption,
             clock=clock,
             ending_keys=await _read_ending_keys() if services.domain is not None and database.error is None else {},
@@ -318,8 +315,7 @@ async def _query_components(endpoint: Endpoint, service_url: str, service: str) 
     if components := await fetch_component_health(host, url.port or 0, tls=url.scheme == "https"):
         return components
     # The container of the operator's commands has no network, but shares the services' sockets.
-    configuration = production.find_configuration_directory(Path.cwd())
-    if configuration and is_in_containers(configuration.parents[1]) and (report := await query_first_process(service)):
+    if get_layout().name is LayoutName.COMPOSE and (report := await query_first_process(service)):
         failing = report.problem.removeprefix("not working: ").split(", ")
         return dict.fromkeys(failing, False) if report.problem else {"ready": True}
     return {}
@@ -394,11 +390,11 @@ def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], h
     )
 
 
-def _read_domain_state() -> tuple[DomainState | None, str]:
+def _read_domain_state() -> tuple[DomainState | None, OperatorError | None]:
     try:
-        return read_domain(DomainDocumentLocation(data=Path())).state, ""
+        return read_domain(DomainDocumentLocation(data=Path())).state, None
     except OperatorError as error:
-        return None, str(error)
+        return None, error
 
 
 def _list_disconnected_services(hosts: list[HostReport]) -> list[str]:
@@ -415,11 +411,11 @@ async def _read_database(repository: str, data: Path, backup_command: str) -> Da
     async with open_database_context(repository) as database:
         key_problems = list(await check_for_lost_changes(database, data))
         last_backup = None
-        backup_warnings: list[str] = []
+        backup_warnings: list[Finding] = []
         used = await list_domain_keys_used_by_metadata(database)
         state, _ = _read_domain_state()  # after the keys, so that it has a domain key that was just added
         if state is not None:
-            key_problems += [Problem(*description) for description in report_unreadable_keys(used, state)]
+            key_problems += next_steps.find_unreadable_keys(used, state)
             last_backup, backup_warnings = await full_status.check_last_backup(database, state, backup_command)
         kmip_deletions: list[PendingObject] = []
         with suppress(RepositoryError):  # must not hide the problems of the keys

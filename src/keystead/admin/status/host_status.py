@@ -1,21 +1,14 @@
 """``keystead status``: collects the facts of a host, judges them, and prints the result."""
 
 import asyncio
-from collections.abc import Iterator
 from pathlib import Path
 
-import msgspec
-
 from keystead.admin.cluster.kubectl import get_selected_cluster
-from keystead.admin.status import (
-    judging,
-    printing,
-)
+from keystead.admin.status import judging, printing
 from keystead.admin.status.cluster_status import fetch_status
 from keystead.admin.status.facts import HostFacts, collect_facts
 from keystead.admin.status.report import StatusReport
 from keystead.host import data_directory, terminal
-from keystead.output.formatting import format_command
 
 
 def show_status(data: Path, *, check: bool = False, as_json: bool) -> int:
@@ -38,15 +31,9 @@ def show_status(data: Path, *, check: bool = False, as_json: bool) -> int:
 
 def _examine_host(data: Path, *, check: bool) -> StatusReport:
     facts = asyncio.run(collect_facts(data))
-    report = judging.build_report(facts)
-    if not check:
-        return report
-    failures = [*judging.list_failed_checks(facts), *_check_further_regions(facts)]
-    return msgspec.structs.replace(report, failed_checks=failures)
+    return judging.build_checked_report(facts, _list_failing_regions(facts)) if check else judging.build_report(facts)
 
 
-def _check_further_regions(facts: HostFacts) -> Iterator[str]:
-    for region in facts.further_regions:
-        data = facts.data / data_directory.REGIONS_DIRECTORY / region
-        if judging.list_failed_checks(asyncio.run(collect_facts(data))):
-            yield f"the region {region} fails its check; next: {format_command('status', '--check', data=data)}"
+def _list_failing_regions(facts: HostFacts) -> list[Path]:
+    directories = [facts.data / data_directory.REGIONS_DIRECTORY / region for region in facts.further_regions]
+    return [data for data in directories if judging.list_failed_checks(asyncio.run(collect_facts(data)))]

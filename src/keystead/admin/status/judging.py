@@ -1,10 +1,13 @@
 """Decides from the facts of a host what is wrong with it, and whether ``keystead status --check`` fails."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from msgspec.structs import replace
 
 from keystead.admin.backup.status import automatic_status, other_hosts
 from keystead.admin.common import differing_hosts
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.provision.database import database_servers
 from keystead.admin.provision.database.database_servers import ServerReport
@@ -12,11 +15,11 @@ from keystead.admin.repository import clock
 from keystead.admin.status import next_steps, service_warnings, volumes
 from keystead.admin.status.event_reach import find_start_of_events
 from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
-from keystead.admin.status.report import DomainReport, ModuleReport, StatusReport
-from keystead.core.domain.change_preview import list_state_warnings
+from keystead.admin.status.report import DomainReport, FindingReport, MissingItem, ModuleReport, StatusReport
+from keystead.core.domain.change_preview import describe_state_risks
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.host import builtin_database, service_names
-from keystead.host.advice import complete_commands
+from keystead.host.advice import format_command, get_layout
 from keystead.persistence.engines.engine import format_display_name, is_postgresql_url
 
 
@@ -25,7 +28,7 @@ def build_report(facts: HostFacts) -> StatusReport:
     services, database, endpoint = facts.services, facts.database, facts.endpoint
     domain = services.domain
     are_other_keys_usable = services.is_serving and len(database.key_problems) == 1
-    warnings = dict.fromkeys([*_find_faults(facts), *_find_recommendations(facts)])
+    findings = list_findings(facts)
     return StatusReport(
         healthy=_is_healthy(facts),
         serving=services.is_serving,
@@ -37,11 +40,10 @@ def build_report(facts: HostFacts) -> StatusReport:
         domain=None if domain is None else _build_domain_report(domain),
         modules=[] if domain is None else [_build_module_report(module, domain) for module in domain.modules],
         keys=database.keys,
-        problems=[
-            Problem(complete_commands(problem.what), complete_commands(problem.next_step))
-            for problem in _find_problems(facts)
-        ],
-        warnings=list(map(complete_commands, warnings)),
+        layout=get_layout().name,
+        findings=list(map(_summarize_finding, findings)),
+        problems=[_summarize_finding(finding) for finding in findings if finding.severity is Severity.PROBLEM],
+        warnings=[finding.format_line() for finding in findings if finding.is_among_warnings],
         identity=endpoint.identity,
         hosts=services.hosts,
         database=format_display_name(facts.repository) if is_postgresql_url(facts.repository) else "",
@@ -49,7 +51,9 @@ def build_report(facts: HostFacts) -> StatusReport:
         database_servers=_list_database_servers(facts),
         continuous_backup=facts.backups.continuous,
         automatic_backup=facts.backups.automatic,
-        missing=facts.missing,
+        missing=[
+            MissingItem(item.code.removeprefix("production-"), item.what, item.next_step) for item in facts.missing
+        ],
         declared_disk_encryption=facts.declared_disk_encryption,
         emergency_mode_until=facts.emergency_mode_until,
         journal=database.journal,
@@ -62,19 +66,42 @@ def build_report(facts: HostFacts) -> StatusReport:
     )
 
 
-def list_failed_checks(facts: HostFacts) -> list[str]:
-    """Return all that needs an operator. Recommendations and erasures that are not final are no failures."""
+def build_checked_report(facts: HostFacts, failing_regions: Iterable[Path] = ()) -> StatusReport:
+    """Return the status with the result of ``--check``, given the directories of the other regions that fail it."""
+    findings = [*list_findings(facts), *_find_check_failures(facts, failing_regions)]
     failures = [] if _is_healthy(facts) else ["some or all keys cannot be used"]
-    failures += [f"{problem.what}; next: {problem.next_step}" for problem in _find_problems(facts)]
-    failures += _find_faults(facts)
-    failures += [f"{item.what}; next: {item.next_step}" for item in facts.missing]
+    failures += [finding.format_line() for finding in findings if finding.severity is not Severity.NOTE]
+    return replace(build_report(facts), findings=list(map(_summarize_finding, findings)), failed_checks=failures)
+
+
+def list_failed_checks(facts: HostFacts) -> list[str]:
+    """Return all that needs an operator."""
+    return build_checked_report(facts).failed_checks or []
+
+
+def list_findings(facts: HostFacts) -> list[Finding]:
+    """Return each finding once, although several processes may report it, with the most urgent first."""
+    found = [*_find_problems(facts), *_find_faults(facts), *facts.missing, *_find_recommendations(facts)]
+    return sorted(dict.fromkeys(found), key=lambda finding: list(Severity).index(finding.severity))
+
+
+def _summarize_finding(finding: Finding) -> FindingReport:
+    return FindingReport(finding.what, finding.next_step, finding.code, finding.severity)
+
+
+def _find_check_failures(facts: HostFacts, failing_regions: Iterable[Path]) -> Iterator[Finding]:
+    """Yield what only ``--check`` reports, because it must not pass for lack of a backup or of an answer."""
     if facts.database.error is not None:
-        failures.append(f"the keys and backups could not be checked: {facts.database.error}")
+        what = f"the keys and backups could not be checked: {facts.database.error}"
+        step = "check that the database works, and that this user may read it"
+        yield Finding("database-not-checked", Severity.MISSING, what, step)
     elif gap := _describe_backup_gap(facts):
-        failures.append(f"{gap}; next: {facts.backups.next_step}")
+        yield Finding("no-current-backup", Severity.MISSING, gap, facts.backups.next_step)
     if facts.services.is_serving:
-        failures += service_warnings.find_blind_spots(facts)
-    return list(map(complete_commands, dict.fromkeys(failures)))
+        yield from service_warnings.find_blind_spots(facts)
+    for data in failing_regions:
+        step = format_command("status", "--check", data=data)
+        yield Finding("region-check-failed", Severity.PROBLEM, f"the region {data.name} fails its check", step)
 
 
 def _is_healthy(facts: HostFacts) -> bool:
@@ -85,7 +112,7 @@ def _lacks_own_backups(facts: HostFacts) -> bool:
     return is_left_out_of_backups(facts.services, facts.database, facts.backups, has_units=facts.has_units)
 
 
-def _find_hosts_without_backups(facts: HostFacts) -> Iterator[str]:
+def _find_hosts_without_backups(facts: HostFacts) -> Iterator[Finding]:
     if _lacks_own_backups(facts) and not facts.backups.restore_warnings:
         yield other_hosts.NO_BACKUPS_WARNING
     if facts.has_units:
@@ -111,7 +138,7 @@ def _describe_backup_gap(facts: HostFacts) -> str | None:
     return None
 
 
-def _find_problems(facts: HostFacts) -> Iterator[Problem]:
+def _find_problems(facts: HostFacts) -> Iterator[Finding]:
     services = facts.services
     components = dict(services.components)
     if facts.emergency_mode_until:  # the missing primary is reported with the mode
@@ -120,15 +147,9 @@ def _find_problems(facts: HostFacts) -> Iterator[Problem]:
     yield from volumes.find_space_problems(services.volumes)
     if any(volume.is_full and volume.name != volumes.ARCHIVE_VOLUME_NAME for volume in services.volumes):
         components.pop("modules", None)  # they answer, but cannot write their audit trails
-    yield from facts.unit_problems
+    yield from facts.unit_findings
     yield from next_steps.find_problems(
-        components,
-        services.domain,
-        facts.data,
-        facts.endpoint.isolation,
-        disconnected,
-        services.slow,
-        facts.disconnected_services,
+        components, services.domain, facts.data, disconnected, services.slow, facts.disconnected_services
     )
     is_front_end_connected = components.get("repository") and components.get("primary", not facts.emergency_mode_until)
     if facts.database.error is not None and is_postgresql_url(facts.repository) and is_front_end_connected:
@@ -138,36 +159,40 @@ def _find_problems(facts: HostFacts) -> Iterator[Problem]:
         yield from database_servers.find_problems(agent, facts.emergency_mode_until)
     yield from facts.database.key_problems
     if facts.clock and facts.clock.held_count:
-        yield Problem(facts.clock.describe(), clock.suggest_next_step(facts.clock, facts.data))
+        step = clock.suggest_next_step(facts.clock, facts.data)
+        yield Finding("keys-held", Severity.PROBLEM, facts.clock.describe(), step)
     yield from next_steps.find_rotation_problems(services.rotation, facts.data)
     yield from facts.backups.problems
 
 
-def _find_faults(facts: HostFacts) -> Iterator[str]:
+def _find_faults(facts: HostFacts) -> Iterator[Finding]:
     """Yield the warnings that fail the check: something has stopped working, or soon will."""
-    if facts.domain_error:
-        yield facts.domain_error
+    if error := facts.domain_error:
+        yield Finding("domain-unreadable", Severity.WARNING, error.problem, error.next_step, separator="; ")
     if facts.backups.automatic is None:
         yield from facts.database.backup_warnings
     yield from facts.backups.restore_warnings
     yield from _find_hosts_without_backups(facts)
     if facts.full_object_store is not None:
-        yield f"the disk of {facts.full_object_store} is too full for new objects: free space, or enlarge it"
+        what = f"the disk of {facts.full_object_store} is too full for new objects"
+        yield Finding("object-store-full", Severity.WARNING, what, "free space, or enlarge it")
     if facts.is_growing:
-        yield "the move of this host to PostgreSQL is unfinished: unless it still runs, repeat your host grow command"
+        step = "unless it still runs, repeat your host grow command"
+        yield Finding("growth-unfinished", Severity.WARNING, "the move of this host to PostgreSQL is unfinished", step)
     yield from service_warnings.find_faults(facts)
     yield from facts.missing_kmip_warnings
     yield from differing_hosts.describe_differences(facts.differing_hosts)
 
 
-def _find_recommendations(facts: HostFacts) -> Iterator[str]:
+def _find_recommendations(facts: HostFacts) -> Iterator[Finding]:
     """Yield the warnings that pass the check, because an operator may have chosen this state."""
     if facts.domain_state is not None:
-        yield from list_state_warnings(facts.domain_state)
-    yield from facts.unit_warnings
+        for risk in describe_state_risks(facts.domain_state):
+            yield Finding(risk.code, Severity.NOTE, risk.what, risk.next_step, risk.separator)
     if facts.clock and not facts.clock.held_count and any(gap.is_long for gap in facts.clock.gaps):
-        yield f"{facts.clock.describe()}: {clock.suggest_next_step(facts.clock, facts.data)}"
-    yield from database_servers.list_warnings(_list_database_servers(facts))
+        step = clock.suggest_next_step(facts.clock, facts.data)
+        yield Finding("clock-unconfirmed", Severity.NOTE, facts.clock.describe(), step)
+    yield from database_servers.find_warnings(_list_database_servers(facts))
     yield from facts.backups.warnings
     yield from facts.recovery_key_warnings
     yield from kmip_status.find_deletion_warnings(facts.database.kmip_deletions, facts.now / 1000)

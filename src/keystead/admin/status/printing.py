@@ -141,13 +141,9 @@ def _print_advice(report: StatusReport) -> None:
     console = create_console()
     if report.declared_disk_encryption:
         console.print(f"disks      declared encrypted, not verified: {report.declared_disk_encryption}")
-    for problem in report.problems:
-        console.print(problem.what, style="yellow")
-        console.print(f"  next: {problem.next_step}", style="yellow")
-    for warning in report.warnings:
-        console.print(warning, style="yellow")
-    for item in report.missing:
-        console.print(f"missing: {item.what}", style="yellow")
-        console.print(f"  to do: {item.next_step}", style="yellow")
+    for finding in report.findings:
+        console.print(f"{finding.severity}: {finding.what}", style="yellow")
+        if finding.next_step:
+            console.print(f"  next: {finding.next_step}", style="yellow")
     for hint in manual.list_reading_hints(msgspec.json.encode(report).decode()):
         console.print(hint)

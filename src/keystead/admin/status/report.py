@@ -4,12 +4,13 @@ import msgspec
 
 from keystead.admin.backup.status import automatic_status, continuous_status
 from keystead.admin.backup.status.full_status import BackupReport
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Severity
 from keystead.admin.provision.database.database_servers import ServerReport
-from keystead.admin.status import journal_reach, readiness
+from keystead.admin.status import journal_reach
 from keystead.admin.status.erasures import ErasuresReport
 from keystead.admin.status.volumes import VolumeReport
 from keystead.core.keys.endings import Endings
+from keystead.host.layout import LayoutName
 
 
 class DomainReport(msgspec.Struct, frozen=True):
@@ -38,6 +39,24 @@ class HostReport(msgspec.Struct, frozen=True):
     connected: bool
 
 
+class FindingReport(msgspec.Struct, frozen=True):
+    """A finding in the JSON output. A pod of version 0.7 sends neither code nor severity."""
+
+    what: str
+    next_step: str
+    code: str = ""
+    severity: Severity = Severity.PROBLEM
+
+
+class MissingItem(msgspec.Struct, frozen=True):
+    """Something that a production host lacks, in the JSON output."""
+
+    name: str
+    """``tls``, ``disk-encryption``, ``backup``, ``audit-archive`` or ``operator-key``."""
+    what: str
+    next_step: str
+
+
 class StatusReport(msgspec.Struct, frozen=True):
     """The JSON output of ``keystead status``."""
 
@@ -50,7 +69,7 @@ class StatusReport(msgspec.Struct, frozen=True):
     domain: DomainReport | None
     modules: list[ModuleReport]
     keys: int | None
-    problems: list[Problem]
+    problems: list[FindingReport]
     warnings: list[str]
     """Risks that do not yet prevent the use of keys, such as clock skew or an unfinished upgrade.
 
@@ -70,7 +89,7 @@ class StatusReport(msgspec.Struct, frozen=True):
     """None if this host takes no backups by itself, or if this user may not read their state."""
     emergency_mode_until: str = ""
     """When this host's emergency mode expires; empty if it is off."""
-    missing: list[readiness.MissingItem] = []
+    missing: list[MissingItem] = []
     """What a production host still lacks."""
     declared_disk_encryption: str = ""
     """The encryption that the operator has declared, and that the host cannot see."""
@@ -93,3 +112,6 @@ class StatusReport(msgspec.Struct, frozen=True):
     """Unix milliseconds from which lookups find all events; 0 if they find the first; None without an event reader."""
     failed_checks: list[str] | None = None
     """Every reason why ``--check`` fails; None without that option."""
+    layout: LayoutName | None = None
+    findings: list[FindingReport] = []
+    """All that needs attention, most urgent first. ``--check`` adds the findings that only it looks for."""

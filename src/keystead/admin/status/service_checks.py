@@ -1,20 +1,22 @@
 """Finds the services of a host that are stopped, slow, or not monitored by the metrics exporter."""
 
 import socket
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
 from keystead.admin.common import systemd_units
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.common.health import read_monitoring_address
-from keystead.admin.common.problem import Problem
 from keystead.admin.status import next_steps
 from keystead.errors import OperatorError
 from keystead.host import service_names
+from keystead.host.advice import get_layout
 from keystead.host.config import production
 from keystead.host.config.schema import MetricsConfiguration
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import load
+from keystead.host.layout import LayoutName
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, is_listening
 
@@ -25,49 +27,46 @@ _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 
 def is_systemd_host() -> bool:
     """Return whether the working directory is the data directory of a systemd installation."""
-    return Path.cwd() == production.STATE_DIRECTORY and systemd_units.are_units_installed()
+    return Path.cwd() == production.STATE_DIRECTORY and get_layout().name is LayoutName.SYSTEMD
 
 
-async def check_systemd_services() -> tuple[list[Problem], list[str]]:
+async def check_systemd_services() -> list[Finding]:
     """Return problems and warnings for the optional services of a systemd installation.
 
     Other installations are skipped: containers have configuration files for services that were never meant to run.
     """
     if not is_systemd_host():
-        return [], []
+        return []
     return await check_configured_services(production.CONFIGURATION_DIRECTORY)
 
 
-async def check_configured_services(directory: Path) -> tuple[list[Problem], list[str]]:
+async def check_configured_services(directory: Path) -> list[Finding]:
     """Return problems and warnings for each optional service that has a configuration file, and so should run."""
     addresses: dict[str, str] = {}
-    problems: list[Problem] = []
+    problems: list[Finding] = []
     for path in [directory / f"{service}.toml" for service in _OPTIONAL_SERVICES]:
         try:
             if path.exists() and (address := read_monitoring_address(path)) is not None:
                 addresses[path.stem] = address
         except OperatorError as error:
-            problems.append(Problem(error.problem, error.next_step))
+            problems.append(Finding("configuration-invalid", Severity.PROBLEM, error.problem, error.next_step))
     reports = await read_reports_from_processes(UnixNetwork(), addresses)
     slow = [service for service, report in reports.items() if report is None and is_listening(addresses[service])]
-    return [
-        *problems,
-        *next_steps.find_systemd_service_problems(reports, slow),
-    ], _build_warnings_for_unmonitored_services(directory, addresses)
+    problems += next_steps.find_systemd_service_problems(reports, slow)
+    return [*problems, *_find_unmonitored_services(directory, addresses)]
 
 
-def _build_warnings_for_unmonitored_services(directory: Path, addresses: dict[str, str]) -> list[str]:
+def _find_unmonitored_services(directory: Path, addresses: dict[str, str]) -> Iterator[Finding]:
     path = directory / f"{service_names.METRICS_SERVICE}.toml"
     try:
         watched = load(path, MetricsConfiguration).processes.values()
     except OperatorError:  # the host has no exporter, or one that reports this error itself
-        return []
-    return [
-        f"no alert tells when {systemd_units.format_unit_name(service)} fails: "
-        f'add {service} = "{address}" to [processes] in {path}'
-        for service, address in addresses.items()
-        if address not in watched and service != service_names.METRICS_SERVICE
-    ]
+        return
+    for service, address in addresses.items():
+        if address not in watched and service != service_names.METRICS_SERVICE:
+            what = f"no alert tells when {systemd_units.format_unit_name(service)} fails"
+            step = f'add {service} = "{address}" to [processes] in {path}'
+            yield Finding("unit-not-monitored", Severity.NOTE, what, step)
 
 
 def is_keystead_running(host: str, port: int) -> bool:

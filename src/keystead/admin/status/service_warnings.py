@@ -4,23 +4,25 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from keystead.admin.backup.status.automatic_status import MAX_BACKUP_AGE_MS
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.status.facts import HostFacts, read_values
+from keystead.admin.status.next_steps import suggest_log_or_start
 from keystead.core import metrics
 from keystead.core.clocks import MAX_HOST_SKEW_MS
-from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC
+from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, Metric
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.fetch_report import list_issuer_key_download_failures
 from keystead.core.identities.size_quotas import MAX_STORE_BYTES_FOR_OPERATORS, STORE_WARNING_BYTES
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import service_names
-from keystead.host.advice import format_remote_command
+from keystead.host.advice import complete_commands, format_remote_command, get_layout
 from keystead.host.endpoint import (
     DOMAIN_MEMBERSHIP_HEALTH_COMPONENT,
-    SEPARATE_USERS_ISOLATION,
     format_hint_to_add_identity_service,
 )
+from keystead.host.layout import LayoutName
 from keystead.output.formatting import format_command
 
 _SECONDS_PER_DAY: Final = 86_400
@@ -30,7 +32,7 @@ _MAX_EVENT_LAG_SECONDS: Final = 600
 _TAMPER_ALARM_SECONDS: Final = 600
 
 
-def find_faults(facts: HostFacts) -> Iterator[str]:
+def find_faults(facts: HostFacts) -> Iterator[Finding]:
     """Yield the warnings about something that has stopped working, or soon will. Processes may repeat each other."""
     services, now = facts.services, facts.now / 1000
     for report in services.list_reports(service_names.FRONT_END_SERVICE):
@@ -41,19 +43,21 @@ def find_faults(facts: HostFacts) -> Iterator[str]:
         yield from _find_authentication_warnings(report, now)
     for report in services.list_reports(service_names.KMIP_SERVICE):
         if report.problem and not facts.has_units:  # with units, it is among the problems
-            yield f"the KMIP service is not ready: {report.problem}"
+            what = f"the KMIP service is not ready: {complete_commands(report.problem)}"
+            step = get_layout().advise_log(service_names.KMIP_SERVICE)
+            yield Finding("kmip-not-ready", Severity.WARNING, what, step, separator="; ")
         yield from kmip_status.find_service_warnings(report, now)
     for report in services.list_reports(service_names.STORAGE_SERVICE):
         yield from _find_storage_warnings(report)
     yield from _find_coordinator_warnings(facts)
-    for reports in services.processes.values():
+    for service, reports in services.processes.items():
         if any(reports.values()):  # there is none if this user may not connect
-            yield from find_process_warnings(reports)
+            yield from find_process_warnings(service, reports)
     yield from _find_identity_service_warnings(facts)
     yield from _find_audit_warnings(facts)
 
 
-def find_recommendations(facts: HostFacts) -> Iterator[str]:
+def find_recommendations(facts: HostFacts) -> Iterator[Finding]:
     """Yield the warnings about past events, and about a setup that works but could be safer or faster."""
     services = facts.services
     front_ends = services.processes.get(service_names.FRONT_END_SERVICE, {})
@@ -61,137 +65,137 @@ def find_recommendations(facts: HostFacts) -> Iterator[str]:
     for report in services.list_reports(service_names.AUTHENTICATION_SERVICE):
         yield from find_identity_store_warnings(report)
     yield from find_upgrade_warnings(services.format_levels)
-    yield from find_host_name_warnings(services.get_report(service_names.IDENTITY_SERVICE), facts.endpoint.isolation)
+    yield from find_host_name_warnings(services.get_report(service_names.IDENTITY_SERVICE))
 
 
-def find_blind_spots(facts: HostFacts) -> Iterator[str]:
+def find_blind_spots(facts: HostFacts) -> Iterator[Finding]:
     """Yield what could not be examined, because a check must not pass for lack of an answer."""
     expected = [service_names.COORDINATOR_SERVICE]
     if not facts.is_further_region:
         expected += [service_names.FRONT_END_SERVICE, service_names.AUTHENTICATION_SERVICE]
     for service in dict.fromkeys([*expected, *facts.services.silent]):
         if not facts.services.list_reports(service):
-            yield f"the {service} service sent no report: read its log, or run this command as root"
-    failing = {metrics.JOURNAL_COPY_FAILING_METRIC.name, metrics.KEY_INDEX_FAILING_METRIC.name}
-    for report in facts.services.list_reports(service_names.COORDINATOR_SERVICE):
-        if any(sample.metric in failing and sample.value for sample in report.samples):
-            yield (
-                "this host may not notice lost changes: "
-                "look for journal_not_copied or keys_not_compared in the coordinator's log"
-            )
+            step = f"read its log, or run this command as root ({get_layout().locate_log(service)})"
+            yield Finding("no-report", Severity.WARNING, f"the {service} service sent no report", step)
 
 
-def _find_coordinator_warnings(facts: HostFacts) -> Iterator[str]:
+def _find_coordinator_warnings(facts: HostFacts) -> Iterator[Finding]:
     """Yield the critical alerts that only the coordinator's metrics show."""
     report = facts.services.get_report(service_names.COORDINATOR_SERVICE)
     if report is None:
         return
+    log = f"the coordinator's log ({get_layout().locate_log(service_names.COORDINATOR_SERVICE)})"
     for member, age in read_values(report, metrics.TAMPER_ALARM_AGE_METRIC.name).items():
         if age < _TAMPER_ALARM_SECONDS:
-            yield (
-                f"{member} has refused an altered or rolled-back key record within the last ten minutes: "
-                "find out who wrote to the database (docs/how-to/health-and-metrics.md)"
-            )
+            what = f"{member} has refused an altered or rolled-back key record within the last ten minutes"
+            step = "find out who wrote to the database (docs/how-to/health-and-metrics.md)"
+            yield Finding("records-altered", Severity.WARNING, what, step)
+    is_blind = _read_maximum(report, metrics.JOURNAL_COPY_FAILING_METRIC, metrics.KEY_INDEX_FAILING_METRIC)
+    if is_blind and facts.services.is_serving:
+        step = f"look for journal_not_copied or keys_not_compared in {log}"
+        yield Finding("loss-detection-failing", Severity.WARNING, "this host may not notice lost changes", step)
     if facts.backups.problems:  # these are more specific
         return
     tested = report.get_timestamp(metrics.BACKUP_TEST_TIME_METRIC)
-    if metrics.FULL_BACKUP_FAILING_METRIC.sample(1) in report.samples:
-        yield "automatic full backups are failing: read the coordinator's log"
+    if _read_maximum(report, metrics.FULL_BACKUP_FAILING_METRIC):
+        yield Finding("full-backup-alert", Severity.WARNING, "automatic full backups are failing", f"read {log}")
     elif tested is not None and facts.now - tested * 1000 > MAX_BACKUP_AGE_MS:
-        yield f"no backup has passed its test within two days; next: {facts.backups.next_step}"
+        what = "no backup has passed its test within two days"
+        yield Finding("backup-test-overdue", Severity.WARNING, what, facts.backups.next_step, separator="; next: ")
 
 
-def _find_audit_warnings(facts: HostFacts) -> Iterator[str]:
+def _read_maximum(report: MonitoringReport, *wanted: Metric) -> float:
+    names = {metric.name for metric in wanted}
+    return max((sample.value for sample in report.samples if sample.metric in names), default=0)
+
+
+def _find_audit_warnings(facts: HostFacts) -> Iterator[Finding]:
     for name, command in facts.services.broken_trails.items():
-        yield (
-            f"audit files of {name} were removed, truncated or replaced: "
-            f"find out why (docs/how-to/audit-trail.md), and then run {command} --acknowledge"
-        )
+        what = f"audit files of {name} were removed, truncated or replaced"
+        step = f"find out why (docs/how-to/audit-trail.md), and then run {command} --acknowledge"
+        yield Finding("audit-trail-broken", Severity.WARNING, what, step)
+    log = get_layout().locate_log(service_names.AUDIT_ARCHIVER_SERVICE)
     for report in facts.services.list_reports(service_names.AUDIT_ARCHIVER_SERVICE):
-        if any(sample.value for sample in report.samples if sample.metric == BLOCKED_AUDIT_CLEANUPS_METRIC.name):
-            yield (
-                "expired audit files stay on disk, because an archive lacks one or has a different copy: "
-                "look for part_not_removed in the archiver's log (docs/how-to/audit-trail.md)"
-            )
+        if _read_maximum(report, BLOCKED_AUDIT_CLEANUPS_METRIC):
+            what = "expired audit files stay on disk, because an archive lacks one or has a different copy"
+            step = f"look for part_not_removed in the archiver's log (docs/how-to/audit-trail.md): {log}"
+            yield Finding("audit-cleanup-blocked", Severity.WARNING, what, step)
     for destination, count in facts.services.unarchived_files.items():
-        yield (
-            f"{destination} lacks {count} of the finished audit files: "
-            "the archiver's log says why (docs/how-to/audit-trail.md)"
-        )
+        what = f"{destination} lacks {count} of the finished audit files"
+        step = f"the archiver's log says why (docs/how-to/audit-trail.md): {log}"
+        yield Finding("audit-archive-behind", Severity.WARNING, what, step)
     for report in facts.services.list_reports(service_names.EVENT_READER_SERVICE):
-        lags = [sample.value for sample in report.samples if sample.metric == metrics.EVENT_INDEX_LAG_METRIC.name]
-        if max(lags, default=0) > _MAX_EVENT_LAG_SECONDS:
-            yield "accounts cannot look up their newest events: read the event reader's log"
+        if _read_maximum(report, metrics.EVENT_INDEX_LAG_METRIC) > _MAX_EVENT_LAG_SECONDS:
+            step = f"read the event reader's log: {get_layout().locate_log(service_names.EVENT_READER_SERVICE)}"
+            yield Finding("event-lookup-behind", Severity.WARNING, "accounts cannot look up their newest events", step)
 
 
-def _find_identity_service_warnings(facts: HostFacts) -> Iterator[str]:
+def _find_identity_service_warnings(facts: HostFacts) -> Iterator[Finding]:
     if not facts.endpoint.identity:
         return
     components = facts.services.identity_components
     if not components.get(DOMAIN_MEMBERSHIP_HEALTH_COMPONENT, True):
-        yield f"the domain does not list the identity service: {format_hint_to_add_identity_service(facts.data)}"
+        step = format_hint_to_add_identity_service(facts.data)
+        if get_layout().name is LayoutName.KUBERNETES:
+            step = f"have a quorum add its key: {format_command('host', 'admit', '--key', 'FILE')}"
+        what = "the domain does not list the identity service"
+        yield Finding("identity-service-not-listed", Severity.WARNING, what, step)
     elif not components or not all(components.values()):
-        yield "the identity service does not work: read its log"
+        step = suggest_log_or_start(service_names.IDENTITY_SERVICE)
+        yield Finding("identity-service-failing", Severity.WARNING, "the identity service does not work", step)
     for report in facts.services.list_reports(service_names.IDENTITY_SERVICE):
         yield from find_certificate_warnings(report, facts.now / 1000, "the identity service")
 
 
-def _find_storage_warnings(report: MonitoringReport) -> list[str]:
-    return [
-        f"invalid lifecycle rules can delete too much in {sample.value:.0f} of the buckets, which the storage service "
-        "logs as lifecycle_rules_invalid: put the lifecycle configuration of each again, and correct what is rejected"
-        for sample in report.samples
-        if sample.metric == metrics.INVALID_LIFECYCLE_RULES_METRIC.name and sample.value
-    ]
+def _find_storage_warnings(report: MonitoringReport) -> Iterator[Finding]:
+    if count := _read_maximum(report, metrics.INVALID_LIFECYCLE_RULES_METRIC):
+        buckets = f"{count:.0f} of the buckets, which the storage service logs as lifecycle_rules_invalid"
+        what = f"invalid lifecycle rules can delete too much in {buckets}"
+        step = "put the lifecycle configuration of each again, and correct what is rejected"
+        yield Finding("lifecycle-rules-invalid", Severity.WARNING, what, step)
 
 
-def _find_authentication_warnings(report: MonitoringReport, now: float) -> list[str]:
-    failures = list_issuer_key_download_failures(report.samples)
-    return [
-        *find_identity_key_warnings(report),
-        *_find_identity_size_warnings(report),
-        *_find_identity_trail_warnings(report),
-        *kmip_status.find_client_warnings(report, now),
-        *kmip_status.find_permission_warnings(report),
-        *[f"cannot fetch the keys of the issuer {url}: {cause}" for url, cause in failures.items()],
-    ]
+def _find_authentication_warnings(report: MonitoringReport, now: float) -> Iterator[Finding]:
+    if _read_maximum(report, metrics.IDENTITY_STORE_KEY_MISSING_METRIC):
+        what = "the database has newer users under a key that no host gives, so they cannot be changed"
+        step = "If a removed host may still write there, change that password. Then see docs/how-to/users-and-roles.md"
+        yield Finding("identity-store-key-missing", Severity.WARNING, what, step, separator=". ")
+    if (size := _read_maximum(report, metrics.IDENTITY_STORE_BYTES_METRIC)) > STORE_WARNING_BYTES:
+        limit_mib = MAX_STORE_BYTES_FOR_OPERATORS >> 20
+        what = f"the identity store has {size / 2**20:.1f} MiB, and nothing can be added beyond {limit_mib} MiB"
+        step = "remove users, roles or policies that are no longer needed"
+        yield Finding("identity-store-nearly-full", Severity.WARNING, what, step)
+    if _read_maximum(report, metrics.IDENTITY_TRAIL_FAILING_METRIC):
+        what = "the authentication service cannot open its audit trail, so it refuses new sessions and changes of users"
+        step = "check that its disk is writable, and that its user owns all files in its directory"
+        yield Finding("identity-trail-failing", Severity.WARNING, what, step)
+    yield from kmip_status.find_client_warnings(report, now)
+    yield from kmip_status.find_permission_warnings(report)
+    for url, cause in list_issuer_key_download_failures(report.samples).items():
+        what = f"cannot fetch the keys of the issuer {url}: {cause}"
+        step = "see docs/how-to/web-identity.md#fetch-a-providers-keys-automatically"
+        yield Finding("issuer-keys-not-fetched", Severity.WARNING, what, step, separator="; ")
 
 
-def _find_identity_size_warnings(report: MonitoringReport) -> list[str]:
-    return [
-        f"the identity store has {sample.value / 2**20:.1f} MiB, and nothing can be added beyond "
-        f"{MAX_STORE_BYTES_FOR_OPERATORS >> 20} MiB: remove users, roles or policies that are no longer needed"
-        for sample in report.samples
-        if sample.metric == metrics.IDENTITY_STORE_BYTES_METRIC.name and sample.value > STORE_WARNING_BYTES
-    ]
+def find_module_count_warnings(front_ends: int, modules: int) -> Iterator[Finding]:
+    """Yield a note if a host has fewer security modules than front end processes, which limits throughput."""
+    if front_ends > max(modules, 1):
+        what = f"this host has cores for {front_ends} security modules and has {modules}, which limits its speed"
+        yield Finding("few-modules", Severity.NOTE, what, "see docs/how-to/add-and-remove-modules.md")
 
 
-def _find_identity_trail_warnings(report: MonitoringReport) -> Iterator[str]:
-    if metrics.IDENTITY_TRAIL_FAILING_METRIC.sample(1) in report.samples:
-        yield (
-            "the authentication service cannot open its audit trail, so it refuses new sessions and changes of users: "
-            "check that its disk is writable, and that its user owns all files in its directory"
-        )
-
-
-def find_module_count_warnings(front_ends: int, modules: int) -> list[str]:
-    """Return a warning if a host has fewer security modules than front end processes, which limits throughput."""
-    if front_ends <= max(modules, 1):
-        return []
-    what = f"this host has cores for {front_ends} security modules and has {modules}, which limits its speed"
-    return [f"{what}: see docs/how-to/add-and-remove-modules.md"]
-
-
-def find_process_warnings(reports: Mapping[str, MonitoringReport | None]) -> list[str]:
-    """Return a warning for each process of a multi-process service that is not doing its share of the work."""
+def find_process_warnings(service: str, reports: Mapping[str, MonitoringReport | None]) -> Iterator[Finding]:
+    """Yield a warning for each process of a multi-process service that is not doing its share of the work."""
     if len(reports) == 1:  # a single process's failure is reported among the problems
-        return []
-    problems = {name: "does not answer" if report is None else report.problem for name, report in reports.items()}
-    return [f"{name} leaves its work to others: {problem}" for name, problem in problems.items() if problem]
+        return
+    for name, report in reports.items():
+        if report is None or report.problem:
+            what = f"{name} leaves its work to others: {report.problem if report else 'does not answer'}"
+            yield Finding("process-failing", Severity.WARNING, what, get_layout().advise_log(service), separator="; ")
 
 
-def find_clock_warnings(front_end: MonitoringReport) -> list[str]:
-    """Return a warning if clocks differ enough for another host's modules to reject this host's requests."""
+def find_clock_warnings(front_end: MonitoringReport) -> Iterator[Finding]:
+    """Yield a warning if clocks differ enough for another host's modules to reject this host's requests."""
     names = {
         metrics.HOST_CLOCK_OFFSET_METRIC.name: "that of {}",
         metrics.DATABASE_CLOCK_OFFSET_METRIC.name: "that of the database",
@@ -202,84 +206,59 @@ def find_clock_warnings(front_end: MonitoringReport) -> list[str]:
         for sample in front_end.samples
         if sample.metric in names and abs(sample.value) * 1000 >= MAX_HOST_SKEW_MS
     ]
-    if not differing:
-        return []
-    return [
-        f"clocks differ, so that requests can fail. Compared with this host's, {', '.join(differing)}: synchronize them"
-    ]
+    if differing:
+        what = f"clocks differ, so that requests can fail. Compared with this host's, {', '.join(differing)}"
+        yield Finding("clocks-differ", Severity.WARNING, what, "synchronize them")
 
 
-def find_certificate_warnings(report: MonitoringReport, now: float, owner: str = "this host") -> list[str]:
-    """Return a warning for each host whose TLS certificate expires within two weeks."""
+def find_certificate_warnings(report: MonitoringReport, now: float, owner: str = "this host") -> Iterator[Finding]:
+    """Yield a warning for each host whose TLS certificate expires within two weeks."""
     names = {metrics.CERTIFICATE_EXPIRY_METRIC.name: owner, metrics.HOST_CERTIFICATE_EXPIRY_METRIC.name: "{}"}
     seconds_left = {
         names[sample.metric].format(*sample.labels): sample.value - now
         for sample in report.samples
         if sample.metric in names
     }
-    return [
-        f"the certificate of {host} "
-        f"{f'ends in {seconds / _SECONDS_PER_DAY:.0f} days' if seconds > 0 else 'has ended'}: "
-        "replace it (docs/how-to/tls.md)"
-        for host, seconds in seconds_left.items()
-        if seconds <= _CERTIFICATE_WARNING_SECONDS
-    ]
+    for host, seconds in seconds_left.items():
+        if seconds <= _CERTIFICATE_WARNING_SECONDS:
+            expiry = f"ends in {seconds / _SECONDS_PER_DAY:.0f} days" if seconds > 0 else "has ended"
+            what = f"the certificate of {host} {expiry}"
+            yield Finding("certificate-expiring", Severity.WARNING, what, "replace it (docs/how-to/tls.md)")
 
 
-def find_host_warnings(front_end: MonitoringReport) -> list[str]:
-    """Return a warning for each other host that is connected, but serves no clients."""
-    idle = [
-        sample.labels[0]
-        for sample in front_end.samples
-        if sample.metric == metrics.HOST_READY_METRIC.name and not sample.value
-    ]
-    return [f"{host} serves no clients: {format_remote_command('status')} there says why" for host in idle]
+def find_host_warnings(front_end: MonitoringReport) -> Iterator[Finding]:
+    """Yield a warning for each other host that is connected, but serves no clients."""
+    step = f"{format_remote_command('status')} there says why"
+    if get_layout().name is LayoutName.KUBERNETES:
+        step = get_layout().advise_log(service_names.FRONT_END_SERVICE)
+    for host, is_ready in read_values(front_end, metrics.HOST_READY_METRIC.name).items():
+        if not is_ready:
+            yield Finding("host-not-serving", Severity.WARNING, f"{host} serves no clients", step)
 
 
-def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
-    """Return a warning for each of these problems with the identity store.
-
-    - It was rolled back.
-    - Users, sessions and buckets are still encrypted with one shared key instead of separate keys.
-    """
-    values = {sample.metric: sample.value for sample in authentication.samples}
-    warnings = []
-    if values.get(metrics.IDENTITY_STORE_ROLLBACKS_METRIC.name):
-        warnings.append(
-            "the database had older users and access keys than this host, which stored the newest again: was it "
-            "restored? See docs/how-to/users-and-roles.md"
-        )
-    if values.get(metrics.IDENTITY_STORE_UPGRADED_METRIC.name) == 0:
-        warnings.append(
-            "one key encrypts users, sessions and buckets, and never ends. Once no upgrade is unfinished, run "
-            f"{format_command('principal', 'replace-keys')}"
-        )
-    return warnings
+def find_identity_store_warnings(authentication: MonitoringReport) -> Iterator[Finding]:
+    """Yield a note if the identity store was rolled back, or if it still has one key instead of separate ones."""
+    if _read_maximum(authentication, metrics.IDENTITY_STORE_ROLLBACKS_METRIC):
+        what = "the database had older users and access keys than this host, which stored the newest again"
+        step = "was it restored? See docs/how-to/users-and-roles.md"
+        yield Finding("identity-store-rolled-back", Severity.NOTE, what, step)
+    if metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(0) in authentication.samples:
+        what = "one key encrypts users, sessions and buckets, and never ends"
+        step = f"Once no upgrade is unfinished, run {format_command('principal', 'replace-keys')}"
+        yield Finding("identity-store-single-key", Severity.NOTE, what, step, separator=". ")
 
 
-def find_identity_key_warnings(authentication: MonitoringReport) -> list[str]:
-    """Return a warning if no host has the key to decrypt the newest version of the identity store."""
-    if metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(1) not in authentication.samples:
-        return []
-    what = "the database has newer users under a key that no host gives, so they cannot be changed"
-    step = "If a removed host may still write there, change that password. Then see docs/how-to/users-and-roles.md"
-    return [f"{what}. {step}"]
+def find_upgrade_warnings(levels: FormatLevelStatus | None) -> Iterator[Finding]:
+    """Yield a reminder if an upgrade is unfinished."""
+    if levels is not None and levels.level < max(levels.newest, MAX_SUPPORTED_FORMAT_LEVEL):
+        step = f"see {format_command('upgrade', 'status')}"
+        yield Finding("upgrade-unfinished", Severity.NOTE, "an upgrade is not finished", step)
 
 
-def find_upgrade_warnings(levels: FormatLevelStatus | None) -> list[str]:
-    """Return a reminder if an upgrade is unfinished."""
-    if levels is None or levels.level >= max(levels.newest, MAX_SUPPORTED_FORMAT_LEVEL):
-        return []
-    return [f"an upgrade is not finished: see {format_command('upgrade', 'status')}"]
-
-
-def find_host_name_warnings(identity: MonitoringReport | None, isolation: str) -> list[str]:
-    """Return a warning if the identity service of a production host accepts requests signed for any host name."""
-    if (
-        identity is None
-        or isolation != SEPARATE_USERS_ISOLATION
-        or metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(0) not in identity.samples
-    ):
-        return []
-    risk = "the identity service accepts requests signed for any host, so a front end could forward them"
-    return [f"{risk}. Set names in identity.toml: see docs/how-to/identity-service.md"]
+def find_host_name_warnings(identity: MonitoringReport | None) -> Iterator[Finding]:
+    """Yield a note if the identity service of a production host accepts requests signed for any host name."""
+    is_production_host = get_layout().name in {LayoutName.SYSTEMD, LayoutName.COMPOSE}
+    if is_production_host and identity and metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(0) in identity.samples:
+        what = "the identity service accepts requests signed for any host, so a front end could forward them"
+        step = "Set names in identity.toml: see docs/how-to/identity-service.md"
+        yield Finding("identity-service-any-host", Severity.NOTE, what, step, separator=". ")

@@ -7,11 +7,12 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Finding, Severity
 from keystead.core import disk_growth
 from keystead.core.audit.archiving import is_disk_space_low
 from keystead.core.common_metrics import Sample
-from keystead.host.advice import is_cluster_selected
+from keystead.host.advice import get_layout
+from keystead.host.layout import LayoutName
 
 ARCHIVE_VOLUME_NAME: Final = "the audit archive"
 _SECONDS_PER_DAY: Final = 86_400
@@ -78,7 +79,7 @@ def _combine_readings(name: str, readings: Sequence[Mapping[str, float]]) -> Vol
     )
 
 
-def find_space_problems(volumes: Iterable[VolumeReport]) -> Iterator[Problem]:
+def find_space_problems(volumes: Iterable[VolumeReport]) -> Iterator[Finding]:
     """Yield a problem for each volume whose space is low, or will be within a week."""
     for volume in volumes:
         daily = volume.unbounded_growth_bytes_per_day or 0
@@ -91,12 +92,14 @@ def find_space_problems(volumes: Iterable[VolumeReport]) -> Iterator[Problem]:
             state = f"is low on space ({describe_space(volume)})"
         else:
             state = f"will be full in about {volume.usable_bytes / daily:.1f} days ({describe_space(volume)})"
-        yield Problem(f"the disk of {volume.name} {state}", _suggest_cure(volume))
+        yield Finding("disk-space-low", Severity.PROBLEM, f"the disk of {volume.name} {state}", _suggest_cure(volume))
 
 
 def _suggest_cure(volume: VolumeReport) -> str:
-    if is_cluster_selected():
+    if get_layout().name is LayoutName.KUBERNETES:
         return "archive the audit trails, or enlarge the volume (docs/how-to/kubernetes-audit.md#enlarge-a-volume)"
+    if get_layout().name is LayoutName.COMPOSE:  # which has no archiver
+        return "enlarge the disk, or move audit files away (docs/how-to/audit-trail.md#copy-the-audit-files-yourself)"
     if volume.name == ARCHIVE_VOLUME_NAME:
         return "prune the audit archive, or enlarge its disk (docs/how-to/audit-trail.md)"
     return (

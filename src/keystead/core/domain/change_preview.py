@@ -37,14 +37,6 @@ _SHORT_ID_DIGITS: Final = 16
 _PLACEHOLDER_KEY_COMMITMENT: Final = bytes(32)
 _LONG_HISTORY_VERSIONS: Final = 600
 """About 200 rotations. The size of the domain's documents grows with the square of this number."""
-_LONG_HISTORY_WARNING: Final = (
-    "the domain has {versions} versions, and each further one slows starts and enlarges backups: "
-    "rotate domain keys less often (docs/explanation/scale.md#age)"
-)
-_ROOT_SECRETS_IN_MEMORY_WARNING: Final = (
-    "all members keep their root secret in memory only: if all modules stop at the same time, every key is lost for "
-    "good; add a recovery member, or one with another slot"
-)
 _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.AddMember: (
         "the module will have every domain key: compare its fingerprint with the one in the log on its host"
@@ -128,17 +120,35 @@ def preview_change(
     )
 
 
-def list_state_warnings(state: DomainState) -> tuple[str, ...]:
-    """Return warnings about a domain's configuration, such as having only one security module."""
-    warnings: tuple[str, ...] = (_ROOT_SECRETS_IN_MEMORY_WARNING,) if state.is_memory_only else ()
+class StateRisk(msgspec.Struct, frozen=True):
+    """A risk in a domain's configuration, with the code under which ``keystead status`` reports it."""
+
+    code: str
+    what: str
+    next_step: str
+    separator: str = "; "
+
+
+def describe_state_risks(state: DomainState) -> Iterator[StateRisk]:
+    """Yield the risks in a domain's configuration, such as having only one security module."""
+    if state.is_memory_only:
+        danger = "if all modules stop at the same time, every key is lost for good"
+        what = f"all members keep their root secret in memory only: {danger}"
+        yield StateRisk("root-secrets-only-in-memory", what, "add a recovery member, or one with another slot")
     is_bounded = state.parameters.has_bounded_history
     last_drop = state.dropped[-1].dropped_version if is_bounded and state.dropped else 0
     if state.version - last_drop >= _LONG_HISTORY_VERSIONS:
-        warnings += (_LONG_HISTORY_WARNING.format(versions=state.version),)
-    if len(state.members) > 1:
-        return warnings
-    only = state.members[0].name
-    return (*warnings, f"{only} is the only member: if it is lost, so is every key; add a module or a recovery member")
+        what = f"the domain has {state.version} versions, and each further one slows starts and enlarges backups"
+        step = "rotate domain keys less often (docs/explanation/scale.md#age)"
+        yield StateRisk("domain-history-long", what, step, separator=": ")
+    if len(state.members) == 1:
+        what = f"{state.members[0].name} is the only member: if it is lost, so is every key"
+        yield StateRisk("single-member", what, "add a module or a recovery member")
+
+
+def list_state_warnings(state: DomainState) -> tuple[str, ...]:
+    """Return one line for each risk in a domain's configuration."""
+    return tuple(f"{risk.what}{risk.separator}{risk.next_step}" for risk in describe_state_risks(state))
 
 
 def list_lockout_warnings(state: DomainState) -> tuple[str, ...]:

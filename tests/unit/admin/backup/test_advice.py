@@ -45,7 +45,7 @@ def read_status(host):
 
     command = advice.format_backup_command(host.data)
     report, warnings = asyncio.run(check())
-    return full_status.describe_backup(report, HostClock().now()), warnings
+    return full_status.describe_backup(report, HostClock().now()), [warning.format_line() for warning in warnings]
 
 
 def modify_database(host, statement, *values):

@@ -43,4 +43,4 @@ def test_shared_settings_are_compared_and_those_of_one_host_are_not(tmp_path, mo
 def test_every_warning_names_the_way_without_ssh():
     trust, other = describe_differences({"b": ["certificates in trust.pem"], "c": ["most_keys in cryptography.toml"]})
     for warning in (trust, other):
-        assert "without SSH, see docs/how-to/join-hosts.md#share-the-settings" in warning
+        assert "without SSH, see docs/how-to/join-hosts.md#share-the-settings" in warning.next_step

@@ -283,7 +283,7 @@ def test_status_warns_thirty_days_before_a_certificate_expires(days, words):
     )
     for find_warnings in (status.find_client_warnings, status.find_service_warnings):
         warnings = find_warnings(MonitoringReport("", samples), 0)
-        assert [words in warning for warning in warnings] == ([] if words is None else [True])
+        assert [words in warning.what for warning in warnings] == ([] if words is None else [True])
 
 
 def test_a_role_gets_no_certificate():

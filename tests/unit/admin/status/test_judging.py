@@ -8,11 +8,10 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.status.automatic_status import AutomaticBackupReport, RecipientReport
 from keystead.admin.backup.status.full_status import BackupReport
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.status.erasures import ErasuresReport, PendingErasure
 from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
 from keystead.admin.status.judging import build_report, list_failed_checks
-from keystead.admin.status.readiness import MissingItem
 from keystead.admin.status.report import HostReport
 from keystead.admin.status.volumes import VolumeReport
 from keystead.core import metrics
@@ -24,6 +23,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable
 from keystead.host.endpoint import Endpoint
 from keystead.identifiers import DomainId, ModuleId
+from tests.unit.admin.status.examples import SYSTEMD, select_layout
 
 SOUND = HostFacts(
     data=Path("data"),
@@ -57,10 +57,14 @@ DECAYED = {
     "without the coordinator's report": replace(
         SOUND, backups=BackupFacts(automatic=AutomaticBackupReport(target="", recipients=[], proof=Proof.PROVED))
     ),
-    "backups fail": replace(SOUND, backups=BackupFacts(problems=[Problem("backups fail", "")])),
-    "backups are off": replace(SOUND, backups=BackupFacts(restore_warnings=["backups are off"])),
+    "backups fail": replace(
+        SOUND, backups=BackupFacts(problems=[Finding("code", Severity.PROBLEM, "backups fail", "")])
+    ),
+    "backups are off": replace(
+        SOUND, backups=BackupFacts(restore_warnings=[Finding("code", Severity.WARNING, "backups are off", "")])
+    ),
     "could not be checked": replace(SOUND, database=DatabaseFacts(error=RepositoryUnavailable("locked"))),
-    "no archive": replace(SOUND, missing=[MissingItem("audit-archive", "no archive", "")]),
+    "no archive": replace(SOUND, missing=[Finding("code", Severity.MISSING, "no archive", "")]),
     "/archive lacks 1": replace(SOUND, services=replace(SOUND.services, unarchived_files={"/archive": 1})),
     "audit service sent no report": replace(SOUND, services=replace(SOUND.services, silent=["audit"])),
     "cryptography service sent no report": with_report("cryptography", None),
@@ -106,8 +110,10 @@ def test_the_reference_says_how_the_check_covers_each_critical_alert():
 
 def test_recommendations_and_pending_erasures_pass_the_check() -> None:
     erasures = ErasuresReport([PendingErasure("key", "not final")], unchecked=1)
-    facts = replace(SOUND, erasures=erasures, recovery_key_warnings=["move the key"])
-    assert build_report(facts).warnings == ["move the key"]
+    facts = replace(
+        SOUND, erasures=erasures, recovery_key_warnings=[Finding("code", Severity.NOTE, "a key", "move it")]
+    )
+    assert build_report(facts).warnings == ["a key: move it"]
     assert list_failed_checks(facts) == []
 
 
@@ -160,5 +166,6 @@ def test_a_lost_host_that_had_grown_is_not_removed_module_by_module() -> None:
     domain = replace(SOUND.services.domain, modules=(ModuleStatus(ModuleId(bytes(16)), "module-1", reachable=False),))
     facts = replace(SOUND, services=replace(SOUND.services, domain=domain, hosts=[HostReport("a", connected=False)]))
     assert "remove-module" in str(build_report(facts).problems)
-    (problem,) = build_report(replace(facts, disconnected_services=["module-1"])).problems
+    with select_layout(SYSTEMD):
+        (problem,) = build_report(replace(facts, disconnected_services=["module-1"])).problems
     assert "host remove --lost a" in problem.next_step

@@ -9,13 +9,19 @@ from msgspec.structs import replace
 from keystead.admin.status.next_steps import find_problems, find_systemd_service_problems
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.host.advice import select_cluster
-from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION
+from keystead.host.advice import Selection, select_cluster, select_installation
 from keystead.identifiers import DomainId, ModuleId
 from keystead.services.frontend.health import FrontEndHealth
+from tests.unit.admin.status.examples import SYSTEMD, select_layout
 
 HEALTHY_FRONT_END = dict.fromkeys(FrontEndHealth.__struct_fields__, True)
 DATA = Path("data")
+
+
+@pytest.fixture(autouse=True)
+def systemd_layout():
+    with select_layout(SYSTEMD):
+        yield
 
 
 def make_domain_status(*modules: ModuleStatus, in_flight: int | None = None) -> DomainStatus:
@@ -68,7 +74,8 @@ PROBLEM_CASES: dict[str, tuple[dict[str, bool], DomainStatus | None, list[str]]]
 @pytest.mark.parametrize(("parts", "found", "expected"), PROBLEM_CASES.values(), ids=PROBLEM_CASES)
 def test_each_problem_has_a_next_step(parts: dict[str, bool], found: DomainStatus | None, expected: list[str]) -> None:
     """A command where there is one."""
-    told = list(find_problems(parts, found, DATA, SHARED_USER_ISOLATION))
+    with select_installation(Selection(data=DATA)):
+        told = list(find_problems(parts, found, DATA))
     assert len(told) == len(expected)
     assert all(words in one.next_step for one, words in zip(told, expected, strict=True))
 
@@ -77,7 +84,7 @@ def test_next_steps_use_the_service_manager_if_it_runs_the_services() -> None:
     """``keystead up`` would refuse its data directory, which has no logs."""
 
     def steps(parts: dict[str, bool], found: Any) -> str:
-        return " ".join(one.next_step for one in find_problems(parts, found, DATA, SEPARATE_USERS_ISOLATION))
+        return " ".join(one.next_step for one in find_problems(parts, found, DATA))
 
     assert "systemctl start keystead.target" in steps({}, None)
     assert "journalctl -u keystead-cryptography" in steps({}, make_domain_status())
@@ -89,7 +96,6 @@ def test_removing_a_running_module_is_never_advised() -> None:
         HEALTHY_FRONT_END,
         make_domain_status(make_module_status(reachable=False)),
         DATA,
-        SEPARATE_USERS_ISOLATION,
         running=["module-1"],
     )
     assert "although it runs" in told.what
@@ -103,7 +109,6 @@ def test_a_lost_host_is_one_problem() -> None:
         HEALTHY_FRONT_END,
         make_domain_status(make_module_status("host-a-module-1"), lost),
         DATA,
-        SEPARATE_USERS_ISOLATION,
         ["host-b"],
     )
     assert "keystead domain request --data data remove-host --lost host-b" in told.next_step
@@ -115,7 +120,6 @@ def test_several_lost_hosts_are_removed_by_one_request() -> None:
         HEALTHY_FRONT_END,
         make_domain_status(make_module_status("host-a-module-1")),
         DATA,
-        SEPARATE_USERS_ISOLATION,
         ["host-c", "host-b"],
     )
     assert told.next_step.endswith("remove-host --lost host-b host-c")
@@ -130,7 +134,7 @@ def test_abandoning_names_the_lost_modules_that_the_change_does_not_wait_for() -
         make_module_status("host-c-module-1", reachable=False),
         in_flight=3,
     )
-    _, told = find_problems(HEALTHY_FRONT_END, waiting, DATA, SEPARATE_USERS_ISOLATION, ["host-b", "host-c"])
+    _, told = find_problems(HEALTHY_FRONT_END, waiting, DATA, ["host-b", "host-c"])
     assert told.next_step.endswith("abandon --lost host-b-module-1 --lost host-c-module-1")
 
 
@@ -138,7 +142,7 @@ def test_abandoning_is_not_advised_once_all_have_promised() -> None:
     """The coordinator would deny it."""
     awaited = ModuleStatus(ModuleId(bytes(16)), "host-b-module-1", reachable=False, waited_for=True)
     spreading = replace(make_domain_status(awaited, in_flight=3), stage="spreading")
-    _, told = find_problems(HEALTHY_FRONT_END, spreading, DATA, SEPARATE_USERS_ISOLATION, ["host-b"])
+    _, told = find_problems(HEALTHY_FRONT_END, spreading, DATA, ["host-b"])
     assert "abandon" not in told.next_step
 
 
@@ -149,7 +153,6 @@ def test_a_pending_change_is_reported_with_the_modules_it_waits_for() -> None:
         HEALTHY_FRONT_END,
         make_domain_status(make_module_status("host-a-module-1"), lost, in_flight=3),
         DATA,
-        SEPARATE_USERS_ISOLATION,
         ["host-b"],
     )
     assert told.what == "a change of the domain waits for host-b-module-1"
@@ -173,14 +176,14 @@ def test_failing_services_are_reported_with_their_units() -> None:
 def test_the_pod_of_a_removed_module_is_not_only_told_to_be_admitted() -> None:
     domain = make_domain_status(make_module_status(), make_module_status(""))
     with select_cluster(("--namespace", "kms")):
-        (problem,) = find_problems(HEALTHY_FRONT_END, domain, DATA, SEPARATE_USERS_ISOLATION)
+        (problem,) = find_problems(HEALTHY_FRONT_END, domain, DATA)
     assert "if you have removed the module, lower modules.count" in problem.next_step
 
 
 @pytest.mark.parametrize("component", ["primary", "repository"])
 def test_a_removal_is_not_advised_without_the_database(component: str) -> None:
     components, domain = HEALTHY_FRONT_END | {component: False}, make_domain_status(make_module_status())
-    _, problem = find_problems(components, domain, DATA, SEPARATE_USERS_ISOLATION, ["host-b"])
+    _, problem = find_problems(components, domain, DATA, ["host-b"])
     assert "--lost" not in problem.next_step
     assert "lost-hosts.md" in problem.next_step
 
@@ -189,5 +192,5 @@ def test_a_removal_is_not_advised_without_the_database(component: str) -> None:
 def test_abandoning_is_left_to_the_removal_of_a_host(hosts: list[str]) -> None:
     awaited = replace(make_module_status("host-b-module-1", reachable=False), waited_for=True)
     domain = make_domain_status(make_module_status(), awaited, in_flight=3)
-    problems = find_problems(HEALTHY_FRONT_END, domain, DATA, SEPARATE_USERS_ISOLATION, hosts)
+    problems = find_problems(HEALTHY_FRONT_END, domain, DATA, hosts)
     assert any("abandons a rotation's change by itself" in problem.next_step for problem in problems) == bool(hosts)

@@ -13,6 +13,7 @@ from keystead.admin.status import facts, judging, service_checks
 from keystead.host import endpoint
 from keystead.transport import monitoring
 from keystead.transport.clients import coordinator_client
+from tests.unit.admin.status.examples import SYSTEMD, select_layout
 
 
 @pytest.fixture(autouse=True)
@@ -44,8 +45,8 @@ def test_manually_added_services_are_checked() -> None:
     configure("identity", "events", "storage", "cryptography")
     Path("metrics.toml").write_text('port = 1\n[processes]\nstorage = "unix:storage.sock"\n')
     Path("fetcher.toml").write_text("no TOML")
-    with listen_silently("storage.sock"):
-        (damaged, *problems), warnings = asyncio.run(service_checks.check_configured_services(Path()))
+    with listen_silently("storage.sock"), select_layout(SYSTEMD):
+        damaged, *problems, unmonitored, _ = asyncio.run(service_checks.check_configured_services(Path()))
     assert "fetcher.toml is not TOML" in damaged.what
     assert [problem.what for problem in problems] == [
         "keystead-events does not answer",
@@ -53,8 +54,7 @@ def test_manually_added_services_are_checked() -> None:
         "keystead-identity does not answer",
     ]
     assert "systemctl start keystead-events" in problems[0].next_step
-    assert len(warnings) == 2
-    assert 'add events = "unix:events.sock" to [processes]' in warnings[0]
+    assert 'add events = "unix:events.sock" to [processes]' in unmonitored.next_step
 
 
 @pytest.mark.parametrize("listening", ["cryptography.monitoring", "coordinator", "nothing"])

@@ -81,8 +81,8 @@ def test_status_names_each_server_and_what_is_wrong() -> None:
     well = make_agent_report(a="standby", b="primary", c="synchronous")
     servers = database_servers.list_servers(well)
     assert database_servers.format_summary(servers) == "primary on b, synchronous standby on c, standby on a"
-    assert [*database_servers.find_problems(well), *database_servers.list_warnings(servers)] == []
-    assert database_servers.list_warnings(servers[:2])
+    assert [*database_servers.find_problems(well), *database_servers.find_warnings(servers)] == []
+    assert list(database_servers.find_warnings(servers[:2]))
     assert [
         one.what for one in database_servers.find_problems(make_agent_report(a="away", b="primary", c="behind"))
     ] == [
@@ -124,5 +124,5 @@ def test_status_warns_of_data_that_was_set_aside() -> None:
     agent = make_agent_report(
         metrics.OLD_DATA_DIRECTORIES_METRIC.sample(1, "c"), a="primary", b="synchronous", c="standby"
     )
-    (warning,) = database_servers.list_warnings(database_servers.list_servers(agent))
-    assert "on c was copied anew" in warning
+    (warning,) = database_servers.find_warnings(database_servers.list_servers(agent))
+    assert "on c was copied anew" in warning.what

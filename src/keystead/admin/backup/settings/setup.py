@@ -437,5 +437,5 @@ def _print_result(data: Path, entry: BackupEntry, *, as_json: bool) -> StoredBac
     if not entry.has_root_secrets:
         print_message(advice.describe_missing_root_secrets(state, entry.domain_version))
     if entry.is_on_host:
-        print_message(automatic_status.ON_HOST_WARNING)
+        print_message(automatic_status.ON_HOST_WARNING.format_line())
     return automatic_status.summarize_entry(entry, location)

@@ -8,7 +8,7 @@ import msgspec
 
 from keystead.admin.backup import advice, bucket_advice
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
@@ -17,14 +17,18 @@ from keystead.core.backup.catalog import DAY_MS, BackupEntry, Proof, count_overd
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.domain.backup_secrets import has_secret_outside_hosts
 from keystead.errors import OperatorError
+from keystead.host.advice import complete_commands, get_layout
+from keystead.host.layout import LayoutName
 from keystead.host.system import HostClock
 from keystead.output.formatting import format_command, format_elapsed
 
 MAX_BACKUP_AGE_MS: Final = 2 * DAY_MS
 FAILED_TEST_ADVICE: Final = "keep the earlier backups, and see docs/how-to/back-up-and-restore.md#if-a-test-fails"
-ON_HOST_WARNING: Final = (
-    "the backup target is on the same file system as the data, so one failure can destroy both: "
-    "set up backups to another disk or host"
+ON_HOST_WARNING: Final = Finding(
+    "backup-target-on-host",
+    Severity.NOTE,
+    "the backup target is on the same file system as the data, so one failure can destroy both",
+    "set up backups to another disk or host",
 )
 
 
@@ -83,7 +87,7 @@ def summarize_entry(entry: BackupEntry, file: str) -> StoredBackupReport:
 
 def check_automatic_backups(
     data: Path, continuous: ContinuousBackupReport | None
-) -> tuple[AutomaticBackupReport | None, list[Problem], list[str]]:
+) -> tuple[AutomaticBackupReport | None, list[Finding], list[Finding]]:
     """Return the report, problems and warnings. There are none if backups are off, or this user cannot read them."""
     try:
         report, warnings = _build_report(data, continuous)
@@ -94,7 +98,7 @@ def check_automatic_backups(
 
 def _build_report(
     data: Path, continuous: ContinuousBackupReport | None
-) -> tuple[AutomaticBackupReport | None, list[str]]:
+) -> tuple[AutomaticBackupReport | None, list[Finding]]:
     policy = continuous_files.read_policy(data)
     settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
     if policy is None or settings is None:
@@ -135,25 +139,37 @@ def _build_report(
     )
     warnings = [ON_HOST_WARNING] if last.is_on_host else []
     if not can_be_opened:
-        warnings.append(advice.describe_missing_root_secrets(state, last.domain_version))
+        warnings.append(advice.report_unopenable_backup(state, last.domain_version))
     if catalog.retention_failure:
-        warnings.append(bucket_advice.describe_retention_failure(catalog.retention_failure))
+        warnings.append(_report_kept_backups(catalog.retention_failure))
     return report, warnings
 
 
-def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Problem]:
+def _report_kept_backups(reason: str) -> Finding:
+    what = bucket_advice.describe_retention_failure(reason)
+    step = "permit deletion, or check that the target's own rules expire them"
+    return Finding("expired-backups-kept", Severity.NOTE, what, step, separator="; ")
+
+
+def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Finding]:
     retry = format_command("backup", "now", data=data)
     if report.proof is Proof.FAILED:
-        yield Problem(f"the last full backup failed its test: {report.failure}", FAILED_TEST_ADVICE)
+        what = f"the last full backup failed its test: {complete_commands(str(report.failure))}"
+        yield Finding("backup-test-failed", Severity.PROBLEM, what, FAILED_TEST_ADVICE)
     elif report.failure is not None:
-        yield Problem(f"automatic full backups are failing: {report.failure}", f"correct that, and run {retry}")
+        what = f"automatic full backups are failing: {complete_commands(report.failure)}"
+        yield Finding("full-backup-failing", Severity.PROBLEM, what, f"correct that, and run {retry}")
     elif report.taken is None or HostClock().now() - report.taken > MAX_BACKUP_AGE_MS:
-        yield Problem("the backup target has no full backup of the last two days", retry)
+        what = "the backup target has no full backup of the last two days"
+        yield Finding("full-backup-overdue", Severity.PROBLEM, what, retry)
     if report.overdue:
-        yield Problem(
+        setting = "backup.keepDays" if get_layout().name is LayoutName.KUBERNETES else "--keep-days"
+        yield Finding(
+            "backup-target-growing",
+            Severity.PROBLEM,
             f"{report.target} keeps growing: it refuses to delete backups that expired over a week ago",
             "permit deletion, or expire them with the target's own rules. If those keep files longer, "
-            f"raise --keep-days (backup.keepDays in the chart) to match. Then run {retry}",
+            f"raise {setting} to match. Then run {retry}",
         )
 
 

@@ -9,12 +9,14 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.advice import describe_newer_notice, format_setup_command
+from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.common.monitoring import query_first_process
-from keystead.admin.common.problem import Problem
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_failure_reason, read_foreign_origin, read_newer_notice
 from keystead.core import metrics
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.advice import complete_commands, get_layout
+from keystead.host.layout import LayoutName
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.output.formatting import format_command, format_elapsed
 
@@ -62,7 +64,7 @@ def describe_continuous_backup(report: ContinuousBackupReport | None) -> str:
 
 def find_continuous_backup_problems(
     report: ContinuousBackupReport | None, data: Path, full_backup: str
-) -> Iterator[Problem]:
+) -> Iterator[Finding]:
     """Yield the problems that would prevent a restore up to the present. None of them affects key use.
 
     ``data`` is the absolute path of the data directory, and ``full_backup`` is the command that takes a full backup.
@@ -76,57 +78,67 @@ def find_continuous_backup_problems(
         newer = read_newer_notice(data)
     # The coordinator decides: this command may see the directory through another mount, or from outside a container.
     if origin is not None and report.failing:
-        yield Problem(
-            origin.describe_copy(),
-            f"in a test copy: {format_command('backup', 'continuous', '--off', data=data)}; "
-            f"after a move: {_format_enable_command(data)}; "
-            f"if this is an older snapshot, restore a backup instead ({_CONTINUOUS_BACKUP_DOCS_PATH})",
-        )
+        yield Finding("data-directory-copied", Severity.PROBLEM, origin.describe_copy(), _suggest_step_for_copy(data))
         return
     if newer is not None:
         step = f"once no changes are missing, set up backups with a current recovery key: {format_setup_command(data)}"
-        yield Problem(describe_newer_notice(newer), step)
+        yield Finding("backup-settings-reverted", Severity.PROBLEM, describe_newer_notice(newer), step)
         if newer.end is not None:
             return
     elif report.host_rolled_back:
-        yield Problem(
+        yield Finding(
+            "host-rolled-back",
+            Severity.PROBLEM,
             "this host has gone back in time: the backup target has newer users, key stores or domain documents, so "
             "revoked access keys may work again",
             f"restore them ({_CONTINUOUS_BACKUP_DOCS_PATH}), or repeat those changes and run {full_backup}",
         )
     elif report.needs_full_backup:
-        yield Problem("the continuous backup cannot be restored up to now without a new full backup", full_backup)
+        what = "the continuous backup cannot be restored up to now without a new full backup"
+        yield Finding("full-backup-needed", Severity.PROBLEM, what, full_backup)
     if report.failing:
-        yield Problem(
-            f"the continuous backup is failing: the target lacks the changes of the last {_format_lag(report)}",
-            f"check the target, and {_suggest_repair(reason, data)} ({_CONTINUOUS_BACKUP_DOCS_PATH})",
-        )
+        what = f"the continuous backup is failing: the target lacks the changes of the last {_format_lag(report)}"
+        step = f"{_suggest_repair(reason, data)} ({_CONTINUOUS_BACKUP_DOCS_PATH})"
+        yield Finding("continuous-backup-failing", Severity.PROBLEM, what, step)
+
+
+def _suggest_step_for_copy(data: Path) -> str:
+    if get_layout().name is LayoutName.KUBERNETES:
+        return "restore a backup instead of copying volumes (docs/how-to/kubernetes-restore.md)"
+    return (
+        f"in a test copy: {format_command('backup', 'continuous', '--off', data=data)}; "
+        f"after a move: {format_command('backup', 'continuous', '--to', 'TARGET', data=data)}; "
+        f"if this is an older snapshot, restore a backup instead ({_CONTINUOUS_BACKUP_DOCS_PATH})"
+    )
 
 
 def _suggest_repair(reason: str | None, data: Path) -> str:
     if not reason:
-        return "look for continuous_backup_failed in the coordinator's log"
-    step = f"correct this error: {reason}"
+        log = get_layout().locate_log(COORDINATOR_SERVICE)
+        return f"check the target, and look for continuous_backup_failed in the coordinator's log: {log}"
+    if reason.endswith("repository losses"):  # the coordinator has paused the backup, and the target is not at fault
+        return f"it resumes once the lost changes are recovered or accepted: {format_command('repository', 'losses')}"
+    step = f"check the target, and correct this error: {complete_commands(reason)}"
     # The coordinator never creates its directory, because it cannot tell a deleted one from a disk that is not mounted.
     if reason.startswith(f"[Errno {errno.ENOENT}]"):
         step += f"; mount the target, or if its files are lost: {format_setup_command(data)}"
     if reason.startswith((f"[Errno {errno.ENOSPC}]", f"[Errno {errno.EDQUOT}]")):
-        step += "; if the target is full, enlarge it, or set up backups again with a lower --keep and --keep-days"
+        fewer = "set up backups again with a lower --keep and --keep-days"
+        if get_layout().name is LayoutName.KUBERNETES:
+            fewer = "lower backup.keep and backup.keepDays"
+        step += f"; if the target is full, enlarge it, or {fewer}"
     return step
 
 
-def find_continuous_backup_warnings(data: Path) -> list[str]:
+def find_continuous_backup_warnings(data: Path) -> list[Finding]:
     """Return a warning if a restore has switched continuous backup off, and no operator has decided about it since."""
     directory = data / COORDINATOR_SERVICE
     with suppress(OSError):
         was_enabled = (directory / state_files.REPLAY_START_POSITION_FILE).exists()
         if was_enabled and not (directory / state_files.SETTINGS_FILE).exists():
-            return [f"continuous backup is off since this host was restored: {format_setup_command(data)}"]
+            what = "continuous backup is off since this host was restored"
+            return [Finding("backups-off-since-restore", Severity.WARNING, what, format_setup_command(data))]
     return []
-
-
-def _format_enable_command(data: Path) -> str:
-    return format_command("backup", "continuous", "--to", "TARGET", data=data)
 
 
 def _format_lag(report: ContinuousBackupReport) -> str:

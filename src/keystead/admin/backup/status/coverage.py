@@ -5,7 +5,7 @@ from pathlib import Path
 
 from keystead.admin.backup.advice import format_setup_command
 from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state.known_keys import find_keys_on_host
 from keystead.errors import OperatorError
 from keystead.host import service_names
@@ -44,18 +44,20 @@ def _is_restored_with(region: AutomaticBackupReport | None, first: AutomaticBack
 
 def find_region_problems(
     data: Path, regions: Mapping[str, AutomaticBackupReport | None], *, has_automatic_backups: bool
-) -> Iterator[Problem]:
+) -> Iterator[Finding]:
     """Yield a problem for each additional region whose backups do not work, or that is left out of the host's."""
     for name, report in regions.items():
         if report is None:
             if has_automatic_backups:
-                yield Problem(f"the region {name} has no automatic backups", format_setup_command(data))
+                what = f"the region {name} has no automatic backups"
+                yield Finding("region-without-backups", Severity.PROBLEM, what, format_setup_command(data))
         elif report.failure or not report.restorable:
             status = format_command("status", data=data / REGIONS_DIRECTORY / name)
-            yield Problem(f"the backups of the region {name} are failing or incomplete", status)
+            what = f"the backups of the region {name} are failing or incomplete"
+            yield Finding("region-backups-failing", Severity.PROBLEM, what, status)
 
 
-def find_key_store_problems(data: Path) -> Iterator[Problem]:
+def find_key_store_problems(data: Path) -> Iterator[Finding]:
     """Yield a problem if the key store registry is not in PostgreSQL, although the continuous backup reads it there."""
     directory = production.find_configuration_directory(data)
     if directory is None:
@@ -67,16 +69,14 @@ def find_key_store_problems(data: Path) -> Iterator[Problem]:
     except OperatorError:  # the host has no such service, or one that reports this error itself
         return
     if authentication.register and not key_stores.register:
-        yield Problem(
-            "the list of custom key stores is not in the database, so continuous backups miss its changes",
-            f"set register in {file}; see docs/how-to/custom-key-stores.md",
-        )
+        what = "the list of custom key stores is not in the database, so continuous backups miss its changes"
+        step = f"set register in {file}; see docs/how-to/custom-key-stores.md"
+        yield Finding("key-stores-not-backed-up", Severity.PROBLEM, what, step)
 
 
-def find_recovery_key_warnings(data: Path) -> list[str]:
-    """Return a warning for each recovery key on this host. Call this in the operator's working directory."""
-    return [
-        f"the recovery key {file} is still on this host, where it can be stolen or lost with the host: "
-        "keep two copies elsewhere, test one in a drill, and delete this file"
-        for file in find_keys_on_host(data)
-    ]
+def find_recovery_key_warnings(data: Path) -> Iterator[Finding]:
+    """Yield a note for each recovery key on this host. Call this in the operator's working directory."""
+    for file in find_keys_on_host(data):
+        what = f"the recovery key {file} is still on this host, where it can be stolen or lost with the host"
+        step = "keep two copies elsewhere, test one in a drill, and delete this file"
+        yield Finding("recovery-key-on-host", Severity.NOTE, what, step)

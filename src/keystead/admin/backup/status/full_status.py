@@ -3,8 +3,11 @@
 import msgspec
 
 from keystead.admin.backup import advice
+from keystead.admin.common.finding import Finding, Severity
 from keystead.core.backup.catalog import Proof
 from keystead.core.domain.state import DomainState
+from keystead.host.advice import get_layout
+from keystead.host.layout import LayoutName
 from keystead.output.formatting import format_elapsed
 from keystead.persistence.database import Database
 from keystead.persistence.domain.backups import read_last_backup_content
@@ -29,7 +32,7 @@ class BackupReport(msgspec.Struct, frozen=True):
 
 async def check_last_backup(
     database: Database, state: DomainState, backup_command: str
-) -> tuple[BackupReport | None, list[str]]:
+) -> tuple[BackupReport | None, list[Finding]]:
     """Return the last backup, if there is one, and the warnings about it. Raises RepositoryError."""
     last = await read_last_backup(database)
     content = await read_last_backup_content(database)
@@ -41,17 +44,20 @@ async def check_last_backup(
     report = BackupReport(taken, restorable, content.has_root_secrets, needs, content.proof is not None, content.proof)
     if restorable is False:
         problem = "the last backup cannot be restored: a domain key that it needs has been dropped"
-        return report, [f"{problem}. Take another: {backup_command}"]
+        step = f"Take another: {backup_command}"
+        return report, [Finding("backup-outdated", Severity.WARNING, problem, step, separator=". ")]
     next_step = advice.suggest_safer_backup(state, content.domain_version, backup_command)
     if content.has_root_secrets or next_step is None:
         return report, []
-    if content.has_root_secrets is None:
-        return report, [f"the last backup may lack root secrets, and then opens no key without {needs}. {next_step}"]
-    return report, [f"the last backup has no root secrets, and opens no key without {needs}. {next_step}"]
+    lack = "may lack root secrets, and then" if content.has_root_secrets is None else "has no root secrets, and"
+    what = f"the last backup {lack} opens no key without {needs}"
+    return report, [Finding("backup-without-root-secrets", Severity.WARNING, what, next_step, separator=". ")]
 
 
 def describe_backup(backup: BackupReport | None, now: int) -> str:
     """Return the text about the last backup. It promises no restore, because this host has not read it back."""
+    if backup is None and get_layout().name is LayoutName.COMPOSE:
+        return f"none yet: {advice.COMPOSE_BACKUP_ADVICE}"
     if backup is None:
         return "none yet: see keystead backup setup --help (docs/how-to/back-up-and-restore.md)"
     summary = f"{format_elapsed(backup.taken, now)} ago, unencrypted"

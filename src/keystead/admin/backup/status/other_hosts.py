@@ -4,19 +4,22 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
+from keystead.admin.common.finding import Finding, Severity
 from keystead.core.backup.stream_reports import StreamReport, find_unprotected_hosts
 
 _ADVICE: Final = "see docs/how-to/continuous-backup.md#several-hosts"
-NO_BACKUPS_WARNING: Final = f"this host can change keys, but takes no backups: {_ADVICE}"
+NO_BACKUPS_WARNING: Final = Finding(
+    "host-without-backups", Severity.WARNING, "this host can change keys, but takes no backups", _ADVICE
+)
 
 
 def find_host_warnings(
     hosts: Sequence[str], reports: Sequence[StreamReport] | None, own: AutomaticBackupReport | None, now: int
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yield a warning for each of these other hosts whose backups are missing, failing or different."""
     if reports is None or (own is None and not reports):
         return
     target = None if own is None else own.target
     recipients = [] if own is None else [recipient.fingerprint for recipient in own.recipients]
     for host, reason in find_unprotected_hosts(hosts, reports, target, recipients, now).items():
-        yield f"{host} can change keys, but {reason}: {_ADVICE}"
+        yield Finding("other-host-unprotected", Severity.WARNING, f"{host} can change keys, but {reason}", _ADVICE)

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.common.problem import Problem
+from keystead.admin.common.finding import Finding, Severity
 from keystead.core import metrics
 from keystead.core.common_metrics import Metric, Sample
 from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_patroni_version_failover_safe
@@ -72,10 +72,12 @@ def format_summary(servers: Sequence[ServerReport]) -> str:
     return ", ".join(descriptions)
 
 
-def find_problems(agent: MonitoringReport | None, emergency_mode_until: str = "") -> Iterator[Problem]:
+def find_problems(agent: MonitoringReport | None, emergency_mode_until: str = "") -> Iterator[Finding]:
     """Yield the problems of the cluster, based on the report of this host's database agent."""
     if agent is None or agent.problem:
-        yield Problem(
+        yield Finding(
+            "database-server-failing",
+            Severity.PROBLEM,
             f"this host's server of the database does not work: {agent.problem if agent else 'its agent is silent'}",
             f"read journalctl -u 'keystead-database*'; if most hosts are permanently lost, see {LOST_HOSTS_DOCS_PATH}",
         )
@@ -86,67 +88,56 @@ def find_problems(agent: MonitoringReport | None, emergency_mode_until: str = ""
     for server in servers:
         yield from _find_server_problems(server, is_alone=is_alone, has_primary="primary" in standings)
     if emergency_mode_until:
-        yield Problem(
-            f"emergency mode is on until {emergency_mode_until}, so recent revocations may be ignored here",
-            f"bring back the other hosts, which ends it; if they are permanently lost, see {LOST_HOSTS_DOCS_PATH}",
-        )
+        what = f"emergency mode is on until {emergency_mode_until}, so recent revocations may be ignored here"
+        step = f"bring back the other hosts, which ends it; if they are permanently lost, see {LOST_HOSTS_DOCS_PATH}"
+        yield Finding("emergency-mode", Severity.PROBLEM, what, step)
     elif servers and "primary" not in standings:
-        yield Problem(
+        yield Finding(
+            "database-primary-unreachable",
+            Severity.PROBLEM,
             "the database has no primary that this host reaches, so keys cannot be changed",
             f"a failover takes half a minute; if most hosts are permanently lost, see {LOST_HOSTS_DOCS_PATH}; "
             "to go on decrypting until they are back: keystead host emergency on",
         )
     elif len(servers) > 1 and "synchronous" not in standings and not is_alone:
-        yield Problem(
-            "the database has no synchronous standby, so changes wait and no server can take over",
-            "bring a standby back; its log says what it lacks: journalctl -u keystead-database-server",
-        )
+        what = "the database has no synchronous standby, so changes wait and no server can take over"
+        step = "bring a standby back; its log says what it lacks: journalctl -u keystead-database-server"
+        yield Finding("database-no-standby", Severity.PROBLEM, what, step)
 
 
-def _find_server_problems(server: ServerReport, *, is_alone: bool, has_primary: bool) -> Iterator[Problem]:
+def _find_server_problems(server: ServerReport, *, is_alone: bool, has_primary: bool) -> Iterator[Finding]:
     host = server.host
     if server.free_bytes is not None and server.free_bytes < MIN_FREE_DISK_BYTES:
-        yield Problem(
-            f"the disk of {host} is full: "
-            f"{server.free_bytes >> 20} MiB are free for {builtin_database.STATE_DIRECTORY}",
-            "free space there; its server then comes back by itself",
-        )
+        space = f"{server.free_bytes >> 20} MiB are free for {builtin_database.STATE_DIRECTORY}"
+        step = "free space there; its server then comes back by itself"
+        yield Finding("database-disk-full", Severity.PROBLEM, f"the disk of {host} is full: {space}", step)
     if server.standing == "away" and is_alone:
-        yield Problem(
-            f"the database goes on without {host}, so no other host has its changes",
-            f"if {host} was given up, never start it again: remove it from the domain, and add a new host",
-        )
+        what = f"the database goes on without {host}, so no other host has its changes"
+        step = f"if {host} was given up, never start it again: remove it from the domain, and add a new host"
+        yield Finding("database-server-excluded", Severity.PROBLEM, what, step)
         return
     if server.standing == "away":
-        yield Problem(f"the database has no server on {host}", "start it there: systemctl start keystead.target")
+        step = "start it there: systemctl start keystead.target"
+        yield Finding("database-server-away", Severity.PROBLEM, f"the database has no server on {host}", step)
         return
     if server.standing == "behind" and has_primary:  # without one, this server may have the only copy
-        yield Problem(
-            f"the server on {host} lacks changes", f"wait, or have it copy the database ({_FAILOVER_DOCS_PATH})"
-        )
+        step = f"wait, or have it copy the database ({_FAILOVER_DOCS_PATH})"
+        yield Finding("database-server-behind", Severity.PROBLEM, f"the server on {host} lacks changes", step)
     if server.patroni is None:  # only the agent of version 0.3 does not report it
-        yield Problem(
-            f"the server on {host} may run a Patroni that loses keys in a failover; the agent here is too old to tell",
-            _UPGRADE_ADVICE,
-        )
+        risk = "may run a Patroni that loses keys in a failover; the agent here is too old to tell"
+        yield Finding("patroni-unknown", Severity.PROBLEM, f"the server on {host} {risk}", _UPGRADE_ADVICE)
     elif not is_patroni_version_failover_safe(server.patroni):
-        yield Problem(
-            f"the server on {host} runs Patroni {server.patroni}, which can lose keys in a failover", _UPGRADE_ADVICE
-        )
+        what = f"the server on {host} runs Patroni {server.patroni}, which can lose keys in a failover"
+        yield Finding("patroni-unsafe", Severity.PROBLEM, what, _UPGRADE_ADVICE)
 
 
-def list_warnings(servers: Sequence[ServerReport]) -> list[str]:
-    """Return warnings if there are too few database servers, or if a re-cloned server has left old data on disk."""
-    found = []
+def find_warnings(servers: Sequence[ServerReport]) -> Iterator[Finding]:
+    """Yield notes if there are too few database servers, or if a re-cloned server has left old data on disk."""
     if 0 < len(servers) < _MIN_HOSTS_FOR_FAILOVER:
-        found.append(
-            f"the database stops when any host is lost, until there are three: add hosts ({_FAILOVER_DOCS_PATH})"
-        )
+        what = "the database stops when any host is lost, until there are three"
+        yield Finding("database-few-servers", Severity.NOTE, what, f"add hosts ({_FAILOVER_DOCS_PATH})")
     if hosts := [server.host for server in servers if server.former_copies]:
-        found.append(
-            f"the database on {', '.join(hosts)} was copied anew, and its former data stays in "
-            f"{builtin_database.STATE_DIRECTORY / OLD_DATA_DIRECTORY} for up to {OLD_DATA_RETENTION_DAYS} days. "
-            "If keys are missing, "
-            f"see {_FAILOVER_DOCS_PATH}"
-        )
-    return found
+        place = f"{builtin_database.STATE_DIRECTORY / OLD_DATA_DIRECTORY} for up to {OLD_DATA_RETENTION_DAYS} days"
+        what = f"the database on {', '.join(hosts)} was copied anew, and its former data stays in {place}"
+        step = f"If keys are missing, see {_FAILOVER_DOCS_PATH}"
+        yield Finding("database-former-data", Severity.NOTE, what, step, separator=". ")

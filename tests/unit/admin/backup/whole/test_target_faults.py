@@ -249,7 +249,7 @@ def test_a_command_that_sees_another_path_than_the_coordinator_leaves_the_backup
 def test_a_restored_host_warns_until_an_operator_decides_about_continuous_backup(host):
     host.restore()
     restored = host.folder / "restored"
-    assert "is off since" in continuous_status.find_continuous_backup_warnings(restored)[0]
+    assert "is off since" in continuous_status.find_continuous_backup_warnings(restored)[0].what
     continuous.disable_continuous_backup(restored, as_json=False)
     assert continuous_status.find_continuous_backup_warnings(restored) == []
 

@@ -127,11 +127,11 @@ def test_finishing_an_upgrade_requires_confirmation(
 @pytest.mark.usefixtures("data")
 def test_the_status_reminds_of_an_unfinished_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some requests are refused until then."""
-    assert find_upgrade_warnings(asyncio.run(query_format_levels())) == [
+    assert [note.format_line() for note in find_upgrade_warnings(asyncio.run(query_format_levels()))] == [
         "an upgrade is not finished: see keystead upgrade status"
     ]
     monkeypatch.setattr(FakeCoordinator, "level", MAX_SUPPORTED_FORMAT_LEVEL)
-    assert find_upgrade_warnings(asyncio.run(query_format_levels())) == []
+    assert [note.format_line() for note in find_upgrade_warnings(asyncio.run(query_format_levels()))] == []
 
 
 def test_nothing_is_undone_while_the_new_coordinator_runs(data: Path, capsys: pytest.CaptureFixture[str]) -> None:

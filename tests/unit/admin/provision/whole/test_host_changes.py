@@ -12,7 +12,7 @@ import pytest
 
 from keystead.admin.common.systemd_units import find_last_error
 from keystead.admin.provision.setup.unapplied_options import OPTIONS_OF_THE_RUN
-from keystead.admin.status.readiness import list_missing_items
+from keystead.admin.status.readiness import find_missing_items
 from keystead.cli.app import build_cli, run_cli
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
@@ -63,8 +63,8 @@ class Host:
         return self
 
     def list_missing(self) -> dict[str, str]:
-        items = list_missing_items(self.state, read_endpoint_file(self.state), has_proved_backup=True)
-        return {item.name: item.next_step for item in items}
+        items = find_missing_items(self.state, read_endpoint_file(self.state), has_proved_backup=True)
+        return {item.code.removeprefix("production-"): item.next_step for item in items}
 
 
 @pytest.fixture(autouse=True)

@@ -15,12 +15,16 @@ from keystead.core.protocols import monitoring
 from keystead.host import service_names
 from keystead.host.endpoint import (
     SEPARATE_USERS_ISOLATION,
-    SHARED_USER_ISOLATION,
     Endpoint,
     fetch_component_health,
     write_endpoint_file,
 )
 from keystead.services.frontend.health import FrontEndHealth
+from tests.unit.admin.status.examples import COMPOSE, SYSTEMD, judge_report, select_layout
+
+
+def format_lines(findings) -> list[str]:
+    return [finding.format_line() for finding in findings]
 
 
 def make_report(module: ModuleReport, *, healthy: bool = False) -> StatusReport:
@@ -80,13 +84,13 @@ def test_a_container_without_a_network_asks_over_the_socket(tmp_path: Path, monk
     monkeypatch.setattr(
         facts, "query_first_process", AsyncMock(return_value=monitoring.MonitoringReport(health.problem, ()))
     )
-    monkeypatch.setattr(facts, "is_in_containers", lambda _: True)
     data = tmp_path / "var" / "lib" / "keystead"
     for directory in (data / "run", tmp_path / "etc" / "keystead"):
         directory.mkdir(parents=True)
     monkeypatch.chdir(data)
     write_endpoint_file(data, Endpoint("https://localhost:7600", "eu-central-1", "127.0.0.1", SEPARATE_USERS_ISOLATION))
-    report = judging.build_report(asyncio.run(facts.collect_facts(data)))
+    with select_layout(COMPOSE):
+        report = judging.build_report(asyncio.run(facts.collect_facts(data)))
     assert report.healthy == has_modules
     assert any(problem.what == "no security module answers" for problem in report.problems) != has_modules
 
@@ -97,9 +101,9 @@ def test_clock_skew_that_breaks_authentication_causes_a_warning() -> None:
         metrics.HOST_CLOCK_OFFSET_METRIC.sample(ahead, name) for name, ahead in (("host-b", 4.9), ("host-c", -5.0))
     ]
     told = monitoring.MonitoringReport("", (*others, metrics.DATABASE_CLOCK_OFFSET_METRIC.sample(600.0)))
-    (warning,) = service_warnings.find_clock_warnings(told)
+    (warning,) = format_lines(service_warnings.find_clock_warnings(told))
     assert "that of host-c is 5 s behind, that of the database is 600 s ahead" in warning
-    assert service_warnings.find_clock_warnings(monitoring.MonitoringReport("", tuple(others[:1]))) == []
+    assert format_lines(service_warnings.find_clock_warnings(monitoring.MonitoringReport("", tuple(others[:1])))) == []
 
 
 def test_the_front_end_is_queried_wherever_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,7 +123,7 @@ def test_a_certificate_that_expires_soon_causes_a_warning() -> None:
         monitoring.MonitoringReport("", (metrics.CERTIFICATE_EXPIRY_METRIC.sample(days * day),))
         for days in (15, 14, -1)
     ]
-    warnings = [" ".join(service_warnings.find_certificate_warnings(one, 0)) for one in told]
+    warnings = [" ".join(format_lines(service_warnings.find_certificate_warnings(one, 0))) for one in told]
     assert warnings[0] == ""
     assert "ends in 14 days" in warnings[1]
     assert "has ended" in warnings[2]
@@ -137,7 +141,10 @@ def test_other_hosts_that_need_attention_are_named() -> None:
             metrics.HOST_CERTIFICATE_EXPIRY_METRIC.sample(3 * 86_400, "host-b"),
         ),
     )
-    (idle,), (ending,) = service_warnings.find_host_warnings(told), service_warnings.find_certificate_warnings(told, 0)
+    (idle,), (ending,) = (
+        format_lines(service_warnings.find_host_warnings(told)),
+        format_lines(service_warnings.find_certificate_warnings(told, 0)),
+    )
     assert idle.startswith("host-c serves no clients")
     assert ending.startswith("the certificate of host-b ends in 3 days")
 
@@ -148,21 +155,23 @@ def test_an_outdated_identity_store_in_the_database_is_reported() -> None:
     told = [(own.sample(1), went_back.sample(0)), (own.sample(1), went_back.sample(2)), (own.sample(0),)]
     without_key = monitoring.MonitoringReport("", (metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(1),))
     warnings = [
-        service_warnings.find_identity_store_warnings(monitoring.MonitoringReport("", samples)) for samples in told
+        format_lines(service_warnings.find_identity_store_warnings(monitoring.MonitoringReport("", samples)))
+        for samples in told
     ]
     assert warnings[0] == []
     assert "older users" in " ".join(warnings[1])
     assert "replace-keys" in " ".join(warnings[2])
-    assert "no host gives" in " ".join(service_warnings.find_identity_key_warnings(without_key))
+    assert "no host gives" in " ".join(format_lines(judge_report("authentication", *without_key.samples)))
 
 
 def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
     without, with_names = (
         monitoring.MonitoringReport("", (metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(count),)) for count in (0, 1)
     )
-    assert "Set names" in service_warnings.find_host_name_warnings(without, SEPARATE_USERS_ISOLATION)[0]
-    assert service_warnings.find_host_name_warnings(with_names, SEPARATE_USERS_ISOLATION) == []
-    assert service_warnings.find_host_name_warnings(without, SHARED_USER_ISOLATION) == []
+    with select_layout(SYSTEMD):
+        assert "Set names" in format_lines(service_warnings.find_host_name_warnings(without))[0]
+        assert format_lines(service_warnings.find_host_name_warnings(with_names)) == []
+    assert format_lines(service_warnings.find_host_name_warnings(without)) == []
 
 
 def test_front_ends_of_the_first_version_are_understood() -> None:
@@ -184,17 +193,28 @@ def test_front_ends_of_the_first_version_are_understood() -> None:
 def test_one_failing_process_of_several_causes_a_warning() -> None:
     """The others do its work. If there is only one, the problems tell."""
     ready, waiting = monitoring.MonitoringReport("", ()), monitoring.MonitoringReport("not working: modules", ())
-    assert service_warnings.find_process_warnings({"cryptography": waiting}) == []
-    assert service_warnings.find_process_warnings({"cryptography": ready, "cryptography-2": ready}) == []
-    assert service_warnings.find_process_warnings(
-        {"cryptography": None, "cryptography-2": waiting, "cryptography-3": ready}
+    assert format_lines(service_warnings.find_process_warnings("cryptography", {"cryptography": waiting})) == []
+    assert (
+        format_lines(
+            service_warnings.find_process_warnings("cryptography", {"cryptography": ready, "cryptography-2": ready})
+        )
+        == []
+    )
+    assert format_lines(
+        service_warnings.find_process_warnings(
+            "cryptography", {"cryptography": None, "cryptography-2": waiting, "cryptography-3": ready}
+        )
     ) == [
-        "cryptography leaves its work to others: does not answer",
-        "cryptography-2 leaves its work to others: not working: modules",
+        "cryptography leaves its work to others: does not answer; read keystead-data/logs/cryptography.log",
+        "cryptography-2 leaves its work to others: not working: modules; read keystead-data/logs/cryptography.log",
     ]
 
 
 def test_adding_modules_is_advised_on_a_host_with_more_cores_than_modules() -> None:
     """Front ends follow the machine; only people add modules."""
-    assert service_warnings.find_module_count_warnings(1, 1) == service_warnings.find_module_count_warnings(4, 4) == []
-    assert "4 security modules and has 2" in service_warnings.find_module_count_warnings(4, 2)[0]
+    assert (
+        format_lines(service_warnings.find_module_count_warnings(1, 1))
+        == format_lines(service_warnings.find_module_count_warnings(4, 4))
+        == []
+    )
+    assert "4 security modules and has 2" in format_lines(service_warnings.find_module_count_warnings(4, 2))[0]

@@ -1,0 +1,133 @@
+"""The four ways to run Keystead, each of which knows how to start a service, read its log and run a command."""
+
+# ruff: noqa: D102 - Layout documents the methods
+
+import shlex
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from enum import StrEnum
+from pathlib import Path
+from typing import ClassVar, Final
+
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
+
+ALL_MODULES: Final = "module"
+"""Stands for every module, because the name of a member need not be that of its service."""
+_SERVICES_WITHOUT_OWN_POD: Final = frozenset({"audit", "archiver", "backup", "events", "fetcher", "link"})
+_COMMANDS_WITHOUT_FILES: Final = frozenset({"audit", "repository", "status", "upgrade"})
+
+
+class LayoutName(StrEnum):
+    """What runs the services."""
+
+    UP = "up"
+    SYSTEMD = "systemd"
+    COMPOSE = "compose"
+    KUBERNETES = "kubernetes"
+
+
+class Layout(ABC):
+    """The source of all advice that depends on what runs the services."""
+
+    name: ClassVar[LayoutName]
+
+    @abstractmethod
+    def advise_start(self, service: str = "") -> str:
+        """Say how to start a service, or by default all of them."""
+
+    @abstractmethod
+    def locate_log(self, service: str) -> str:
+        """Return the file with a service's log, or the command that prints it."""
+
+    def advise_log(self, service: str) -> str:
+        """Return the next step for a service whose log says what is wrong."""
+        return f"read its log: {self.locate_log(service)}"
+
+    def format_program(self, _words: Sequence[object], /) -> str:
+        """Return what an operator types in front of the words of a command."""
+        return "keystead"
+
+
+class UpLayout(Layout):
+    """``keystead up``, with the directories of a region and of the shared services; None for the default."""
+
+    name = LayoutName.UP
+
+    def __init__(self, data: Path | None = None, main_data: Path | None = None) -> None:
+        self._data = data
+        self._main_data = main_data or data
+
+    def advise_start(self, service: str = "") -> str:
+        options = () if self._main_data is None else ("--data", str(self._main_data))
+        command = shlex.join(("keystead", "up", *options))
+        return f"stop Keystead, and repeat {command}" if service else command
+
+    def locate_log(self, service: str) -> str:
+        is_regional = service.startswith((ALL_MODULES, "coordinator", "keystores", "audit", "events"))
+        directory = (self._data if is_regional else self._main_data) or DEFAULT_DATA_DIRECTORY
+        return f"{directory}/logs/{'module-*' if service == ALL_MODULES else service}.log"
+
+    def advise_log(self, service: str) -> str:
+        return f"read {self.locate_log(service)}"
+
+
+class SystemdLayout(Layout):
+    """A production host with one unit for each service."""
+
+    name = LayoutName.SYSTEMD
+
+    def advise_start(self, service: str = "") -> str:
+        if service:
+            return f"systemctl start {format_unit_name(service)}"
+        return "systemctl start keystead.target (docs/how-to/systemd.md)"
+
+    def locate_log(self, service: str) -> str:
+        unit = format_unit_name("module-*" if service == ALL_MODULES else service)
+        return f"journalctl -u {shlex.quote(unit)}"
+
+
+class ComposeLayout(Layout):
+    """The containers of ``deploy/container/compose.yaml``, whose host need not have the program."""
+
+    name = LayoutName.COMPOSE
+
+    def advise_start(self, service: str = "") -> str:
+        return f"docker compose up --detach {service}".rstrip()
+
+    def locate_log(self, service: str) -> str:
+        return f"docker compose logs {'module-1 module-2' if service == ALL_MODULES else service}"
+
+    def format_program(self, words: Sequence[object], /) -> str:
+        if words[0] in {"principal", "kmip"}:
+            return "docker compose exec authentication keystead"
+        if _COMMANDS_WITHOUT_FILES.intersection(words[:2]):
+            return "docker compose run --rm init"
+        return 'docker compose run --rm --volume "$PWD:/here" --workdir /here init'
+
+
+class KubernetesLayout(Layout):
+    """The pods of the chart. A command that ``kubectl exec`` has started does not know the namespace's options."""
+
+    name = LayoutName.KUBERNETES
+
+    def __init__(self, options: Sequence[str] = ()) -> None:
+        self._options = options
+
+    def advise_start(self, service: str = "") -> str:
+        return f"see why its pod does not start: {self._format_kubectl(service, 'describe', 'pods')}"
+
+    def locate_log(self, service: str) -> str:
+        return self._format_kubectl(service, "logs", "--all-containers", "--prefix", "--tail=100")
+
+    def format_program(self, _words: Sequence[object], /) -> str:
+        return shlex.join(("keystead", *self._options))
+
+    def _format_kubectl(self, service: str, *words: str) -> str:
+        role = service.partition("-")[0]
+        selector = f"keystead/role={role}" if role and role not in _SERVICES_WITHOUT_OWN_POD else "keystead/role"
+        return shlex.join(("kubectl", *self._options, *words, "--selector", selector))
+
+
+def format_unit_name(service: str) -> str:
+    """Return the unit name of a service, such as ``keystead-module@1`` for ``module-1``."""
+    return f"keystead-{service.replace('-', '@')}"

@@ -1,0 +1,349 @@
+"""Situations that cause every finding of ``keystead status``, for its test and for the reference page.
+
+The program's own functions judge each situation. Where they read files, the example supplies the content.
+"""
+
+# ruff: noqa: SLF001
+
+import asyncio
+import inspect
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, chdir
+from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock, patch
+
+from msgspec.structs import replace
+
+from keystead.admin.backup import advice
+from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
+from keystead.admin.cluster.kubectl import Cluster, Pod
+from keystead.admin.cluster.pod_facts import PodFacts
+from keystead.admin.common.finding import Finding
+from keystead.admin.kmip import status as kmip_status
+from keystead.admin.provision.database import database_servers
+from keystead.admin.repository import lost_changes
+from keystead.admin.repository.clock import ClockReport
+from keystead.admin.status import cluster_status, judging, next_steps, readiness, service_checks
+from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
+from keystead.admin.status.report import HostReport
+from keystead.admin.status.volumes import VolumeReport
+from keystead.backup.state import state_files
+from keystead.backup.state.origin import identify_origin
+from keystead.core import metrics
+from keystead.core.backup.catalog import DAY_MS, Proof
+from keystead.core.backup.stream_reports import StreamReport
+from keystead.core.clock_gaps import Gap
+from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, Sample
+from keystead.core.domain.state import DomainState, RootSlotKind
+from keystead.core.domain_key_rotation.replicas import CURE_SEPARATOR
+from keystead.core.identities.fetch_report import DOWNLOAD_FAILED_METRIC_NAME
+from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, ModuleStatus
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import OperatorError, RepositoryUnavailable
+from keystead.host.advice import Selection, format_command, select_cluster, select_installation
+from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
+from keystead.host.layout import ComposeLayout, LayoutName, SystemdLayout
+from keystead.persistence.history.lost_changes import DataLossSummary
+from keystead.persistence.keys.kmip_index import PendingObject
+from tests.simulators.modules import ModuleDomain
+
+UP, SYSTEMD, COMPOSE, KUBERNETES = LayoutName
+DATA = Path("DATA")
+NOW = 20_000 * DAY_MS
+CLUSTER = Cluster("kms")
+READY = MonitoringReport("", ())
+MODULE = ModuleStatus(bytes(16), "module-1", reachable=True, version=2)
+DOMAIN = DomainStatus(bytes(32), 2, bytes(32), None, "", (MODULE,))
+SOUND = HostFacts(
+    data=DATA,
+    now=NOW,
+    endpoint=Endpoint("https://localhost:1", "eu-central-1", identity="https://localhost:2"),
+    services=ServiceFacts(
+        components={"modules": True, "repository": True},
+        identity_components={"authentication": True},
+        processes={name: {name: READY} for name in ("cryptography", "authentication", "coordinator")},
+        domain=DOMAIN,
+    ),
+    database=DatabaseFacts(keys=1, last_backup=full_status.BackupReport(NOW, restorable=True, encrypted=True)),
+    backups=BackupFacts(),
+)
+_LAYOUTS_BY_EXAMPLE: dict[Callable[[], Iterable[Finding]], tuple[LayoutName, ...]] = {}
+
+
+def select_layout(name: LayoutName) -> AbstractContextManager[None]:
+    if name is KUBERNETES:
+        return select_cluster(CLUSTER.options)
+    layout = {UP: None, SYSTEMD: SystemdLayout(), COMPOSE: ComposeLayout()}[name]
+    return select_installation(Selection(data=DATA, main_data=DATA, layout=layout))
+
+
+@cache
+def render_findings(layout: LayoutName) -> list[Finding]:
+    """Return the findings of all situations that can occur in a layout."""
+    found: list[Finding] = []
+    for example, layouts in _LAYOUTS_BY_EXAMPLE.items():
+        if layout in layouts:
+            with TemporaryDirectory() as directory, chdir(directory), select_layout(layout):
+                (DATA / "module-1").mkdir(parents=True)
+                found += example()
+    return found
+
+
+def occurs_in(*layouts: LayoutName):
+    def register(example):
+        _LAYOUTS_BY_EXAMPLE[example] = layouts
+        return example
+
+    return register
+
+
+def judge(failing_regions: Iterable[Path] = (), **changes) -> list[Finding]:
+    facts = replace(SOUND, backups=BackupFacts(next_step=advice.suggest_proved_backup(DATA)), **changes)
+    return [*judging.list_findings(facts), *judging._find_check_failures(facts, failing_regions)]
+
+
+def judge_services(**changes) -> list[Finding]:
+    return judge(services=replace(SOUND.services, **changes))
+
+
+def judge_report(service: str, *samples: Sample, problem: str = "") -> list[Finding]:
+    reports = {service: MonitoringReport(problem, samples)}
+    return judge_services(processes={**SOUND.services.processes, service: reports})
+
+
+def supply(module, **results) -> AbstractContextManager:
+    """Let the named functions of a module return these results, instead of reading files or a database."""
+    kinds = {name: AsyncMock if inspect.iscoroutinefunction(getattr(module, name)) else Mock for name in results}
+    return patch.multiple(module, **{name: kind(return_value=results[name]) for name, kind in kinds.items()})
+
+
+@cache
+def make_domain_state() -> DomainState:
+    return ModuleDomain().install_domain_key().state
+
+
+@occurs_in(*LayoutName)
+def stop_services() -> Iterator[Finding]:
+    yield from judge_services(components={}, domain=None)
+    yield from judge_services(components={})
+    yield from judge_services(domain=None)
+    for component in ("modules", "authentication", "repository", "primary", "clock"):
+        yield from judge_services(components={component: False})
+    yield from judge_services(processes={})
+    yield from judge_services(identity_components={})
+    yield from judge_services(identity_components={"listed": False})
+    yield from judge(repository="postgresql://db/kms", database=DatabaseFacts(error=RepositoryUnavailable("REASON")))
+    yield from judge_services(volumes=[VolumeReport("DATA", 10**10, 10**8)])
+
+
+@occurs_in(UP, SYSTEMD, COMPOSE)
+def overload_host() -> Iterator[Finding]:
+    yield from judge_services(components={}, domain=None, slow={"service"})
+    yield from judge_services(domain=replace(DOMAIN, modules=(replace(MODULE, reachable=False),)), slow={"module-1"})
+    front_ends = {"cryptography": READY, "cryptography-2": None, "cryptography-3": READY}
+    processes = {**SOUND.services.processes, "cryptography": front_ends}
+    yield from judge(services=replace(SOUND.services, processes=processes), module_count=2)
+
+
+@occurs_in(*LayoutName)
+def disturb_domain() -> Iterator[Finding]:
+    lost = replace(MODULE, reachable=False, waited_for=True)
+    yield from judge_services(domain=replace(DOMAIN, modules=(lost,), in_flight=3))
+    for version in (None, 1):
+        yield from judge_services(domain=replace(DOMAIN, modules=(replace(MODULE, version=version),)))
+    yield from judge(domain_error=OperatorError("the domain's documents cannot be read", "restore them"))
+    state = make_domain_state()
+    member = replace(state.members[0], name="module-1", slot=RootSlotKind.MEMORY)
+    yield from judge(domain_state=replace(state, version=600, members=(member,)))
+    obstacle = f"a standby lacks changes{CURE_SEPARATOR}see keystead rotation status"
+    for trouble in ("", "see keystead repository losses"):
+        rotation = SimpleNamespace(paused=not trouble, trouble=trouble, stage="retired", obstacles=[obstacle])
+        yield from judge_services(rotation=rotation)
+    yield from judge_services(format_levels=FormatLevelStatus(1, 2, (), ()))
+
+
+@occurs_in(*LayoutName)
+def block_keys() -> Iterator[Finding]:
+    for retired in ({bytes(16)}, set()):
+        state = SimpleNamespace(domain_keys=[], retired_key_ids=retired)
+        yield from next_steps.find_unreadable_keys([bytes(16)], state)
+    for held in (["KEY"], []):
+        clock = ClockReport("eu-central-1", (Gap(NOW - 30 * DAY_MS, NOW),), held, len(held), is_complete=True)
+        yield from judge(clock=clock)
+    for losses in (None, DataLossSummary(2, NOW - DAY_MS, NOW, ("host-a",), is_complete=True)):
+        with (
+            supply(lost_changes, has_journal=True, read_last_test=True),
+            supply(lost_changes.lost_changes, summarize_losses=losses),
+            supply(lost_changes.rolled_back_keys, list_keys=["KEY"]),
+        ):
+            yield from asyncio.run(lost_changes.check_for_lost_changes(None, DATA))
+
+
+@occurs_in(*LayoutName)
+def report_alarming_metrics() -> Iterator[Finding]:
+    in_a_week = (NOW + 7 * DAY_MS) / 1000
+    expiring = metrics.CERTIFICATE_EXPIRY_METRIC.sample(in_a_week)
+    yield from judge_report("cryptography", expiring, metrics.DATABASE_CLOCK_OFFSET_METRIC.sample(9))
+    yield from judge_report("kmip", expiring)
+    yield from judge_report("events", metrics.EVENT_INDEX_LAG_METRIC.sample(601))
+    yield from judge_report("identity", metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(0))
+    yield from judge_report(
+        "coordinator",
+        metrics.TAMPER_ALARM_AGE_METRIC.sample(1, "module-1"),
+        metrics.JOURNAL_COPY_FAILING_METRIC.sample(1),
+        metrics.BACKUP_TEST_TIME_METRIC.sample(0, "proved"),
+    )
+    denied = metrics.KMIP_CLIENT_PERMITTED_METRIC.sample(0, "nas")
+    yield from judge_report(
+        "authentication",
+        denied,
+        metrics.KMIP_CERTIFICATE_EXPIRY_METRIC.sample(in_a_week, "nas"),
+        metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(1),
+        metrics.IDENTITY_STORE_BYTES_METRIC.sample(14 << 20),
+        metrics.IDENTITY_TRAIL_FAILING_METRIC.sample(1),
+        metrics.IDENTITY_STORE_ROLLBACKS_METRIC.sample(1),
+        metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(0),
+        Sample(DOWNLOAD_FAILED_METRIC_NAME, ("URL", "REASON"), 1),
+    )
+    registered = MonitoringReport("", (denied,))
+    yield from kmip_status.find_missing_service_warnings(registered, None, DATA, has_other_hosts=False)
+    yield from judge(database=replace(SOUND.database, kmip_deletions=[PendingObject("nas", "KEY", b"")]))
+    yield from judge_services(broken_trails={"module-1": format_command("audit", "verify")})
+
+
+@occurs_in(UP, COMPOSE)
+def break_kmip_service() -> Iterator[Finding]:
+    yield from judge_report("kmip", problem="REASON")
+
+
+@occurs_in(UP, SYSTEMD, KUBERNETES)
+def break_archive() -> Iterator[Finding]:
+    yield from judge_report("audit", BLOCKED_AUDIT_CLEANUPS_METRIC.sample(1))
+    yield from judge_services(unarchived_files={"ARCHIVE": 3})
+
+
+@occurs_in(UP, SYSTEMD)
+def break_storage() -> Iterator[Finding]:
+    yield from judge_report("storage", metrics.INVALID_LIFECYCLE_RULES_METRIC.sample(2))
+
+
+@occurs_in(*LayoutName)
+def neglect_backups() -> Iterator[Finding]:
+    yield from judge(database=DatabaseFacts(keys=1))
+    state = make_domain_state()
+    content = SimpleNamespace(has_root_secrets=False, domain_version=state.version, proof=None)
+    with supply(advice, read_data_format_level=advice.MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS):
+        command = advice.format_backup_command(DATA)
+    for domain_keys in ({b"dropped"}, set()):
+        with supply(full_status, read_last_backup=(NOW, domain_keys), read_last_backup_content=content):
+            yield from asyncio.run(full_status.check_last_backup(None, state, command))[1]
+    with supply(coverage, find_keys_on_host=["FILE"]):
+        yield from coverage.find_recovery_key_warnings(DATA)
+    (DATA / "coordinator").mkdir()
+    (DATA / "coordinator" / state_files.REPLAY_START_POSITION_FILE).touch()
+    yield from continuous_status.find_continuous_backup_warnings(DATA)
+
+
+@occurs_in(UP, SYSTEMD, KUBERNETES)
+def break_automatic_backups() -> Iterator[Finding]:
+    yield from judge_report("coordinator", metrics.FULL_BACKUP_FAILING_METRIC.sample(1))
+    report = automatic_status.AutomaticBackupReport(target="TARGET", recipients=[], overdue=1)
+    for changes in ({}, {"failure": "REASON"}, {"failure": "REASON", "proof": Proof.FAILED}):
+        yield from automatic_status._find_problems(replace(report, **changes), DATA)
+    yield automatic_status.ON_HOST_WARNING
+    yield automatic_status._report_kept_backups("REASON")
+    yield advice.report_unopenable_backup(make_domain_state(), make_domain_state().version)
+
+
+@occurs_in(UP, SYSTEMD, KUBERNETES)
+def break_continuous_backup() -> Iterator[Finding]:
+    report = continuous_status.ContinuousBackupReport(300, failing=True, needs_full_backup=True, host_rolled_back=False)
+    command = format_command("backup", "now")
+    yield from continuous_status.find_continuous_backup_problems(replace(report, host_rolled_back=True), DATA, command)
+    for files in (
+        {"read_failure_reason": "[Errno 2] No such file"},
+        {"read_failure_reason": "[Errno 28] No space left"},
+        {"read_failure_reason": "run keystead repository losses"},
+        {"read_foreign_origin": replace(identify_origin(DATA), directory="DIRECTORY", machine="")},
+        {"read_newer_notice": SimpleNamespace(choices=SimpleNamespace(target="TARGET", recipients=()), end=None)},
+    ):
+        with supply(continuous_status, **files):
+            yield from continuous_status.find_continuous_backup_problems(report, DATA, command)
+
+
+@occurs_in(UP)
+def neglect_regions_and_object_store() -> Iterator[Finding]:
+    for report in (None, automatic_status.AutomaticBackupReport(target="TARGET", recipients=[])):
+        yield from coverage.find_region_problems(DATA, {"us-west-2": report}, has_automatic_backups=True)
+    yield from judge([DATA / "regions/us-west-2"], full_object_store=DATA / "object-store")
+
+
+@occurs_in(SYSTEMD, COMPOSE)
+def skip_production_steps() -> Iterator[Finding]:
+    with (
+        supply(readiness.production, find_configuration_directory=Path("root/etc/keystead")),
+        supply(readiness.disk_encryption.volumes, list_unencrypted=["DATA"]),
+        supply(readiness, read_domain=SimpleNamespace(state=None)),
+        supply(readiness.operator_keys, list_keys_on_host=["FILE"]),
+    ):
+        endpoint = Endpoint("http://localhost", "eu-central-1", isolation=SEPARATE_USERS_ISOLATION)
+        yield from readiness.find_missing_items(DATA, endpoint, has_proved_backup=False)
+
+
+@occurs_in(SYSTEMD)
+def break_units() -> Iterator[Finding]:
+    Path("events.toml").write_text('monitoring = "unix:events.sock"')
+    Path("metrics.toml").write_text("port = 1\n[processes]")
+    Path("fetcher.toml").write_text("no TOML")
+    yield from asyncio.run(service_checks.check_configured_services(Path()))
+    reports = {"audit": MonitoringReport("REASON", ()), "storage": None}
+    yield from next_steps.find_systemd_service_problems(reports, slow=["storage"])
+    configurations = [SimpleNamespace(register=""), SimpleNamespace(register="postgresql://db/kms")]
+    with patch.object(coverage, "load", side_effect=configurations):
+        yield from coverage.find_key_store_problems(Path("/var/lib/keystead"))
+
+
+@occurs_in(SYSTEMD)
+def disturb_other_hosts() -> Iterator[Finding]:
+    stream = StreamReport(stream_id="", host="host-c", segment_number=1, complete_at=NOW, target="", recipients=())
+    yield from judge(
+        services=replace(SOUND.services, hosts=[HostReport("host-b", connected=False)]),
+        database=replace(SOUND.database, stream_reports=[stream]),
+        differing_hosts={"host-b": ["most_keys in cryptography.toml"], "host-c": ["certificates in trust.pem"]},
+        has_units=True,
+        is_growing=True,
+    )
+
+
+@occurs_in(SYSTEMD, KUBERNETES)
+def stop_other_front_end() -> Iterator[Finding]:
+    yield from judge_report("cryptography", metrics.HOST_READY_METRIC.sample(0, "host-b"))
+
+
+@occurs_in(SYSTEMD)
+def disturb_database_servers() -> Iterator[Finding]:
+    yield from database_servers.find_problems(None, emergency_mode_until="TIME")
+    for first, second, members in (("primary", "behind", 2), ("primary", "away", 1), ("standby", "away", 2)):
+        samples = (
+            metrics.DATABASE_SERVER_STATE_METRIC.sample(1, "host-a", first),
+            metrics.DATABASE_SERVER_STATE_METRIC.sample(1, "host-b", second),
+            metrics.DATABASE_MEMBERS_METRIC.sample(members),
+            metrics.PATRONI_SAFE_FOR_FAILOVER_METRIC.sample(0, "host-a", "3.0.2"),
+            metrics.DATABASE_DISK_FREE_BYTES_METRIC.sample(5 << 20, "host-a"),
+            metrics.OLD_DATA_DIRECTORIES_METRIC.sample(1, "host-a"),
+        )
+        yield from database_servers.find_problems(MonitoringReport("", samples))
+        yield from database_servers.find_warnings(database_servers.list_servers(MonitoringReport("", samples)))
+
+
+@occurs_in(KUBERNETES)
+def break_pods() -> Iterator[Finding]:
+    pods = [
+        (Pod("keystead-module-1", "module", is_ready=True, containers=()), PodFacts({"module-1": None})),
+        (Pod("keystead-authentication-0", "authentication", is_ready=True, containers=()), PodFacts()),
+    ]
+    request = cluster_status.StatusRequest(CLUSTER, {"kmip": None}, pods, {}, check=True, has_first_files=True)
+    yield from cluster_status._find_pod_problems(request)

@@ -1,0 +1,129 @@
+"""Every finding has a stable code, and a next step that works in each layout in which it can occur."""
+
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+import keystead
+from keystead.admin.status import cluster_status, judging, printing
+from keystead.cli.cluster import DIRECT_COMMANDS, LOCAL_COMMANDS, POD_COMMANDS
+from keystead.host.advice import format_command, is_among
+from keystead.host.layout import LayoutName
+from tests.unit.admin.status.examples import (
+    COMPOSE,
+    DATA,
+    KUBERNETES,
+    SOUND,
+    SYSTEMD,
+    UP,
+    render_findings,
+    select_layout,
+)
+from tests.unit.interfaces.commands import find_usage_error
+
+SOURCE = Path(keystead.__file__).parent
+DEPLOY = Path(__file__).parents[5] / "deploy"
+LAYOUTS_BY_WORD = {
+    r"systemctl|journalctl|systemd|--via|host (add|grow|password|emergency)\b": {SYSTEMD},
+    r"docker|containers\.md": {COMPOSE},
+    r"kubectl|--namespace|kubernetes|host admit|the chart": {KUBERNETES},
+    r"keystead up\b|\.log\b": {UP},
+    r"--audit-keep|--keep-days|--with-root-slots|backup continuous": {UP, SYSTEMD},
+    r"backup (setup|now)": {UP, SYSTEMD, KUBERNETES},
+    r"--data\b": {UP, SYSTEMD, COMPOSE},
+}
+COMMAND_PATTERN = re.compile(
+    r"(?<![\w/-])(?:keystead|docker compose|kubectl|systemctl|journalctl) .*?(?=[;,)]| \(| (?:on|there|with) |$)"
+)
+PROGRAM_PATTERN = re.compile(r"keystead (?:--namespace kms )?|docker compose (?:run .*?init|exec \w+ keystead) ")
+CLUSTER_COMMANDS = [*DIRECT_COMMANDS, *LOCAL_COMMANDS, *(name for names in POD_COMMANDS.values() for name in names)]
+
+
+def find_command_error(command: str, layout: LayoutName) -> str:
+    """Return why a command would not work in a layout; empty if it would."""
+    if program := PROGRAM_PATTERN.match(command):
+        arguments = command[program.end() :]
+        is_for_clients = arguments.startswith("key ")
+        if layout in {COMPOSE, KUBERNETES} and program[0] == "keystead " and not is_for_clients:
+            return "does not reach the installation"
+        if layout is KUBERNETES and not is_for_clients and not is_among(arguments, CLUSTER_COMMANDS):
+            return "does not work with --namespace"
+        if layout is UP and not is_for_clients and arguments != "up" and "--data DATA" not in arguments:
+            return "acts on another data directory"
+        return find_usage_error(shlex.split(arguments))
+    words = shlex.split(command)
+    if words[0] == "docker":
+        files = "".join(path.read_text() for path in DEPLOY.glob("container/compose*.yaml"))
+        is_known = all(f"\n  {name}:\n    " in files for name in words[3:] if name != "--detach")
+    elif words[0] == "kubectl":
+        roles = {*re.findall(r"keystead/role=(\S+)", command)}
+        pods = {"module", "coordinator", "authentication", "cryptography", "identity", "kmip"}
+        is_known = words[1:3] == ["--namespace", "kms"] and roles <= pods
+    else:
+        unit = re.sub("@.*", "@", words[-1])
+        is_known = any(DEPLOY.glob(f"systemd/{unit if '.' in unit else f'{unit}.service'}"))
+    return "" if is_known else "names something that the layout lacks"
+
+
+@pytest.mark.parametrize("layout", LayoutName)
+def test_every_next_step_parses_and_belongs_in_its_layout(layout: LayoutName) -> None:
+    errors = set()
+    for finding in render_findings(layout):
+        assert finding.next_step, finding.code
+        text = f"{finding.what}; {finding.next_step}"
+        for pattern, layouts in LAYOUTS_BY_WORD.items():
+            if layout not in layouts and (word := re.search(pattern, text)):
+                errors.add(f"{finding.code}: {word[0]} belongs in another layout")
+        for command in COMMAND_PATTERN.findall(text):
+            if error := find_command_error(command, layout):
+                errors.add(f"{finding.code}: {command}: {error}")
+    assert not errors, "\n".join(sorted(errors))
+
+
+@pytest.mark.parametrize(
+    ("command", "layout"),
+    [
+        ("keystead status", UP),
+        ("keystead status", COMPOSE),
+        ("docker compose run --rm init statuses", COMPOSE),
+        ("docker compose logs audit", COMPOSE),
+        ("journalctl -u keystead-module-1", SYSTEMD),
+        ("keystead --namespace kms host cores 2", KUBERNETES),
+    ],
+)
+def test_a_wrong_command_is_noticed(command: str, layout: LayoutName) -> None:
+    assert find_command_error(command, layout)
+
+
+def test_every_code_is_used_once_and_has_an_example() -> None:
+    source = "".join(path.read_text() for path in SOURCE.rglob("*.py"))
+    codes = re.findall(r'\bFinding\(\s*"([^"]+)",\s*Severity|\bStateRisk\(\s*"([^"]+)"', source)
+    rendered = {finding.code for layout in LayoutName for finding in render_findings(layout)}
+    assert sorted(map("".join, codes)) == sorted(rendered), "add a situation to examples.py"
+
+
+def test_a_warning_has_a_label_a_code_and_its_released_line(capsys) -> None:
+    report = judging.build_checked_report(replace(SOUND, full_object_store=Path("objects")))
+    what, step = "the disk of objects is too full for new objects", "free space, or enlarge it"
+    assert report.warnings == report.failed_checks == [f"{what}: {step}"]
+    assert [(finding.code, finding.severity) for finding in report.findings] == [("object-store-full", "warning")]
+    printing.print_status(report, DATA)
+    assert f"\nwarning: {what}\n  next: {step}\n" in capsys.readouterr().out
+
+
+def test_the_report_of_a_pod_that_has_no_findings_yet_is_printed_in_full(capsys) -> None:
+    facts = replace(SOUND, is_growing=True, services=replace(SOUND.services, domain=None))
+    older = replace(judging.build_report(facts), findings=[])
+    printing.print_status(cluster_status._add_missing_findings(older), DATA)  # noqa: SLF001
+    assert re.findall("^(problem|warning):", capsys.readouterr().out, re.MULTILINE) == ["problem", "warning"]
+
+
+def test_a_container_gets_the_working_directory_for_a_command_that_writes_a_file() -> None:
+    with select_layout(COMPOSE):
+        assert '--volume "$PWD:/here" --workdir /here init domain request' in format_command(
+            "domain", "request", "abandon"
+        )
+        assert format_command("domain", "status").startswith("docker compose run --rm init domain status")
