@@ -26,6 +26,7 @@ from keystead.backup.state.state_files import RestoreStartingPoint, S3Settings
 from keystead.backup.target.notices import read_latest_notice
 from keystead.backup.target.targets import BackupTarget, SegmentStore, StoredSegment, format_segment_name
 from keystead.core import journal
+from keystead.core.backup.clock_steps import ClockStep, review_times
 from keystead.core.backup.notices import derive_notice_key
 from keystead.core.backup.segments import (
     EMPTY_JOURNAL_CHECKPOINT,
@@ -49,6 +50,7 @@ from keystead.errors import (
     UsageError,
 )
 from keystead.host.data_directory import SQLITE_FILE
+from keystead.host.terminal import print_message
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_time
 from keystead.persistence.database import Database, Transaction
@@ -214,6 +216,8 @@ async def _replay_backup_segments(
         for chain, chain_numbers, is_newest in chains:
             try:
                 previous = start if chain.first_number <= start.number else NULL_SEGMENT_REFERENCE
+                if until is not None:
+                    replay.review_clock(store.read_each(chain_numbers), until)
                 counted = show_progress(
                     chain_numbers, partial("applied {1} of {0} segments".format, len(chain_numbers))
                 )
@@ -286,6 +290,8 @@ class _SegmentReplayer:
         self._pending_entries: deque[JournalEntry] = deque()
         self._last_applied: JournalEntry | None = None
         self._key_changes = self._keys_until = self._users_until = 0
+        self._wrong_times: set[int] = set()
+        self._clock_step: ClockStep | None = None
         self.is_connected = False
         """Whether a chain has reached the full backup's last journal entry. Until then, its segments are skipped."""
 
@@ -303,6 +309,18 @@ class _SegmentReplayer:
         with suppress(ReplayStoppedError):
             self._files.apply({}, stores, is_later=False)
 
+    def review_clock(self, chain: Iterable[StoredSegment | None], until: int) -> None:
+        """Read a chain to its end before it is applied, because only later segments show that a clock was ahead."""
+        times = [self._keys_until]
+        try:
+            for _, segment in filter(None, chain):
+                times += [entry.time for entry in segment.entries if entry.position > self._checkpoint.position]
+                if segment.is_complete:
+                    times.append(segment.time)
+        except (OSError, PeerUnavailable) as error:  # the restore may not need that segment
+            print_message(f"warning: cannot check whether the clock was set back after --until: {error}")
+        self._wrong_times, self._clock_step = review_times(times, until)
+
     async def apply_chain(self, segments: Iterator[Segment], until: int | None) -> bool:
         """Apply the changes in these consecutive segments that are newer than the full backup.
 
@@ -313,10 +331,10 @@ class _SegmentReplayer:
             if not self.is_connected:
                 continue
             for entry in entries:
-                if until is not None and entry.time > until:
+                if until is not None and entry.time > until and entry.time not in self._wrong_times:
                     return await self._stop_at_time(until, segment)
                 self._pending_entries.append(entry)
-            if until is not None and segment.time > until:
+            if until is not None and segment.time > until and segment.time not in self._wrong_times:
                 if segment.is_complete:
                     return await self._stop_at_time(until, segment)
                 await self._apply_pending_entries()  # the next segment may still have entries from before that time
@@ -336,6 +354,16 @@ class _SegmentReplayer:
         for name, sealed in self._files.replaced_stores.items():
             values = (parse_header(sealed).generation, sealed, name)
             await self._database.write(partial(_execute_statement, _UPDATE_ENCRYPTED_STORE_SQL, values))
+        if self._wrong_times and self.is_connected:
+            jump = format_time(min(self._wrong_times))
+            print_message(f"the clock jumped to {jump} and back, so the changes in between count as before --until")
+        if (step := self._clock_step) and self.is_connected:
+            self._keys_until = min(self._keys_until, step.reached)
+            self._users_until = min(self._users_until, step.reached)
+            stopped_by = stopped_by or (
+                f"the clock was set back from {format_time(step.before)} to {format_time(step.after)}, so changes "
+                "from before --until may be missing; to include them, give a time after both, or omit --until"
+            )
         version = self._files.state.version
         return ReplayReport(self._key_changes, self._keys_until, self._users_until, version, stopped_by)
 
@@ -362,10 +390,16 @@ class _SegmentReplayer:
             await self._apply_pending_entries()
             raise
         if segment.is_complete:
-            self._users_until = max(self._users_until, segment.time)
+            self._users_until = self._advance_time(self._users_until, segment.time)
         await self._apply_pending_entries()
         if segment.is_complete and not self._pending_entries:
-            self._keys_until = max(self._keys_until, segment.time)
+            self._keys_until = self._advance_time(self._keys_until, segment.time)
+
+    def _advance_time(self, reached: int, time: int) -> int:
+        """After the full backup, the last time counts. The highest may be from a clock that was ahead."""
+        if time in self._wrong_times:
+            return reached
+        return time if self._is_past_backup or self._times_before_backup is None else max(reached, time)
 
     async def _stop_at_time(self, until: int, first_later: Segment) -> bool:
         await self._apply_pending_entries()
@@ -412,7 +446,7 @@ class _SegmentReplayer:
         self._last_applied = entries[-1]
         self._checkpoint = entries[-1].checkpoint
         self._key_changes += len(changes)
-        self._keys_until = max(self._keys_until, entries[-1].time)
+        self._keys_until = self._advance_time(self._keys_until, entries[-1].time)
 
 
 def _is_same_entry(first: Checkpoint, second: Checkpoint) -> bool:

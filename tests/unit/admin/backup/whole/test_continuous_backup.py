@@ -77,6 +77,37 @@ def test_a_restore_up_to_a_time_has_nothing_later(host):
         host.restore(until=1)
 
 
+@pytest.mark.parametrize("is_own_clock", [True, False])
+def test_a_restore_passes_over_a_clock_that_was_ahead(host, is_own_clock):
+    host.clock.offset = 7_200_000
+    host.create("b")
+    host.save_users(b"second")
+    if is_own_clock:
+        host.ship()
+    host.clock.offset = 0
+    host.ship_each("c")
+    until = host.clock.now()
+    host.ship_each("d")
+    keys, users, report = host.restore(until=until)
+    assert (keys, users, report.keys_until, report.stopped_by) == ("abc", b"second", until, None)
+    _, _, report = host.restore()
+    assert report.keys_until == report.users_until == host.shipper.complete_at
+
+
+def test_a_restore_does_not_claim_a_time_at_which_the_clock_was_ahead(host):
+    before = host.clock.now()
+    host.clock.offset = 7_200_000
+    host.ship_each("b")
+    until = host.clock.now() - host.clock.offset
+    host.clock.offset = 0
+    host.ship_each("c")
+    keys, _, report = host.restore(until=until)
+    assert keys == "a"
+    assert max(report.keys_until, report.users_until) <= before
+    assert "the clock was set back" in report.stopped_by
+    assert host.restore(until=until + 7_200_000)[0] == "abc"
+
+
 def test_a_restore_ends_before_a_segment_that_is_missing_damaged_or_forged(host):
     host.ship_each("b")
     reached = host.shipper.complete_at
