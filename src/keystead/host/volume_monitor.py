@@ -23,6 +23,7 @@ class VolumeMonitor:
         self._measure_expiring = measure_expiring
         self._used = disk_growth.GrowthHistory()
         self._other_data = disk_growth.GrowthHistory()
+        self._inodes = disk_growth.GrowthHistory()
         self.last_samples: list[Sample] = []
         """The last result of ``poll_in_thread``."""
 
@@ -49,15 +50,20 @@ class VolumeMonitor:
             return []
         size, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
         now = self._clock.now()
-        self._used.record(size - free, now)
+        # Growth is the loss of free space: on ZFS, what the rest of the pool takes shrinks the size instead.
+        self._used.record(-free, now)
+        self._inodes.record(-disk.f_favail, now)
         # Forecasts need the growth of the other data, which is much steadier than that of data that expires.
-        self._other_data.record(size - free - expiring, now)
+        self._other_data.record(-free - expiring, now)
         growth, other_growth = self._used.estimate_rate(), self._other_data.estimate_rate()
         lacks_inodes = disk.f_files and not disk.f_favail
         values = {
             disk_growth.VOLUME_SIZE_METRIC: size,
             disk_growth.VOLUME_FREE_METRIC: 0 if lacks_inodes else free,
             disk_growth.VOLUME_GROWTH_METRIC: growth,
+            disk_growth.INODES_METRIC: disk.f_files,
+            disk_growth.FREE_INODES_METRIC: disk.f_favail,
+            disk_growth.INODE_GROWTH_METRIC: self._inodes.estimate_rate(),
             disk_growth.EXPIRING_SIZE_METRIC: expiring,
             disk_growth.EXPIRING_GROWTH_METRIC: None if growth is None else growth - (other_growth or 0),
         }

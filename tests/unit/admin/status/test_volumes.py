@@ -9,6 +9,7 @@ from keystead.core.disk_growth import READING_INTERVAL_MS
 from keystead.host import volume_monitor
 
 GB = 10**9
+INODES = 100_000
 READINGS_PER_DAY = 96
 
 
@@ -16,7 +17,7 @@ class Disk:
     """20 GB with a system of 3 GB, on which a module and a coordinator run."""
 
     def __init__(self, directory):
-        self.size, self.other, self.trail, self.inodes, self.time = 20 * GB, 3 * GB, 1, 1, 0
+        self.size, self.other, self.trail, self.inodes, self.time = 20 * GB, 3 * GB, 1, INODES, 0
         self.has_archive = False
         self.directory = directory
         self.monitors = {"coordinator": volume_monitor.VolumeMonitor(directory, self)}
@@ -35,7 +36,7 @@ class Disk:
         return self.size - self.other - self.trail
 
     def statvfs(self, _path):
-        return SimpleNamespace(f_blocks=self.size, f_bavail=self.free, f_frsize=1, f_files=9, f_favail=self.inodes)
+        return SimpleNamespace(f_blocks=self.size, f_bavail=self.free, f_frsize=1, f_files=INODES, f_favail=self.inodes)
 
     def advance(self, trail_per_day=0, other_per_day=0):
         """Let a quarter of an hour pass, and return the problems."""
@@ -84,6 +85,21 @@ def test_retention_does_not_hide_other_growth(disk):
     while disk.free > 1:
         verdicts.append(disk.advance(GB, GB // 2))
     assert all(verdicts[-7 * READINGS_PER_DAY :])
+
+
+def test_a_zfs_pool_that_other_datasets_fill_is_forecast(disk):
+    verdicts = []
+    while disk.free > 0:
+        disk.size -= GB // READINGS_PER_DAY
+        verdicts.append(disk.advance())
+    assert all(verdicts[-7 * READINGS_PER_DAY :])
+
+
+@pytest.mark.parametrize(("start", "length"), [(1, 2), (30, 2), (30, 8), (300, 8)])
+def test_a_download_that_spans_readings_is_no_trend(disk, start, length):
+    for reading in range(start + 3 * READINGS_PER_DAY):
+        disk.other += 8 * GB // length * (start <= reading < start + length)
+        assert not disk.advance()
 
 
 def test_one_large_copy_is_no_trend(disk):
