@@ -59,7 +59,7 @@ USERS = (
 REPORTS = (
     Step("status"),
     Step("audit show --key payroll", "CreateKey"),
-    Step("audit verify", "keystead-authentication-0: part"),
+    Step("audit verify", "keystead-authentication-0: file"),
     Step("usage", "payroll"),
     Step("upgrade status"),
     Step("upgrade finish --yes"),

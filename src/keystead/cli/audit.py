@@ -97,6 +97,12 @@ def verify(  # noqa: PLR0913, options of a command
         bool,
         typer.Option("--acknowledge", help="Accept the breaks that exist now. They stay listed, but fail no check."),
     ] = False,
+    accept_break: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="TRAIL:FILES", help="Accept a break that the report names, for this run. Can be repeated."
+        ),
+    ] = None,
     allow_missing_start: Annotated[
         bool, typer.Option("--allow-missing-start", help="Accept an archive or a copy whose oldest files were pruned.")
     ] = False,
@@ -120,6 +126,7 @@ def verify(  # noqa: PLR0913, options of a command
         as_json=as_json,
         acknowledge=acknowledge,
         allow_missing_start=allow_missing_start,
+        accepted_breaks=accept_break or (),
     )
     raise typer.Exit(status)
 

@@ -33,7 +33,7 @@ def test_a_restore_is_no_damage_but_a_truncated_trail_is(tmp_path: Path) -> None
     assert "was restored at" in run(new, "audit", "verify")
 
     trail = shutil.copytree(beginning, new / log.parent.relative_to(old))
-    assert "cut off" in run(new, "audit", "verify", status=1)
+    assert "truncated:" in run(new, "audit", "verify", status=1)
     shutil.rmtree(trail)
 
     run(new, "principal", "session", "user/ada")  # begins the new trail without changing the identity store
@@ -41,4 +41,4 @@ def test_a_restore_is_no_damage_but_a_truncated_trail_is(tmp_path: Path) -> None
     add_users(new, "joe", "kim")
     run(new, "audit", "verify")
     shutil.rmtree(trail)
-    assert "cut off" in run(new, "audit", "verify", status=1)
+    assert "truncated:" in run(new, "audit", "verify", status=1)

@@ -98,7 +98,7 @@ def test_a_break_is_acknowledged_on_the_volume_of_its_pod(namespace: Namespace, 
     for file in namespace.data.glob("authentication/*/1.log"):
         file.unlink()
     broken = namespace.run("audit", "verify", cwd=tmp_path)
-    assert "cut off: the register of users knows" in broken.stderr
+    assert "truncated: the identity store refers to" in broken.stderr
     assert namespace.run_in_shell(broken.stderr.partition("then run ")[2], tmp_path).returncode == 0
     assert namespace.run("audit", "verify", cwd=tmp_path).returncode == 0
 

@@ -13,6 +13,8 @@ import msgspec
 
 from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.core.audit import breaks
+from keystead.core.audit.blocks import Header
+from keystead.core.audit.coverage import TrailFacts, Verdict
 from keystead.core.audit.reading import AuditEntry, Author, TrailReader, derive_writer_id, read_header
 from keystead.core.audit.unstored_changes import CORRECTION_WINDOW_MS, UNCONFIRMED_CODE
 from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
@@ -54,14 +56,15 @@ class StoredTrail:
         name: str,
         directory: Directory | None,
         wanted_digests: Collection[bytes] = (),
-        archived: AuditFiles = MappingProxyType({}),
+        archived: Mapping[str, AuditFiles] = MappingProxyType({}),
     ) -> None:
-        """Create a reader for the files in ``directory`` and ``archived``; raises NotFoundError.
+        """Create a reader for the files in ``directory`` and in the ``archived`` directories; raises NotFoundError.
 
         It records which of the block digests in ``wanted_digests`` occur in the trail.
         """
         self.name = name
-        self.extent = breaks.TrailExtent()
+        # An archive's directory is named after its writer, so that another writer's files cannot fill a gap.
+        self.extent = breaks.TrailExtent(bytes.fromhex(next(iter(archived), "").partition("-")[0]))
         self.acknowledged = breaks.AcknowledgedBreaks()
         if directory is not None:
             with self._convert_errors():
@@ -80,12 +83,31 @@ class StoredTrail:
         self.lost_digests: dict[bytes, str] = {}
         """The blocks that the identity store knows and the trail lacks, each with a description."""
         self.directory = directory
-        self.is_archived = bool(archived)
-        self._archived = archived
+        self.is_archived = any(archived.values())
+        self.archived_ranges = {
+            place: (min(files, default=0), max(files, default=0)) for place, files in archived.items()
+        }
+        self.tolerated_files = self.acknowledged.files
+        """The breaks at which a search only warns."""
+        self.verdicts: list[Verdict] | None = None
+        """None in a search, which reads too little to compare the trails of a writer."""
+        self._archived = {number: read for files in archived.values() for number, read in files.items()}
+        self._lost_locally: Sequence[breaks.FileRange] = ()
+        self._first_header: Header | None = None
         self._breaks: list[Break] = []
         self._has_wrong_signer = False
         self._last_part = 0
         self._first_unsigned_part = 0
+
+    @property
+    def writer(self) -> bytes:
+        """The ID of the module or service that wrote the trail; empty if it is unknown."""
+        return self.reader.module or self.extent.author
+
+    @property
+    def gaps(self) -> dict[breaks.Gap, bool]:
+        """The gaps that pruning cannot explain, and whether each is excused."""
+        return {verdict.gap: verdict.is_excused for verdict in self.verdicts or () if not verdict.is_start}
 
     @property
     def problem(self) -> str:
@@ -94,13 +116,26 @@ class StoredTrail:
             return "signed by another process than the domain lists"
         known = self.acknowledged
         faults = [text for digest, text in self.lost_digests.items() if digest not in known.lost_digests]
-        faults += [text for first, last, text in self._breaks if not breaks.is_covered(first, last, known.files)]
+        if self.verdicts is None:
+            faults += [
+                text for low, high, text in self._breaks if not breaks.is_covered(low, high, self.tolerated_files)
+            ]
+        faults += [self._describe_gap(gap) for gap, is_excused in self.gaps.items() if not is_excused]
         return faults[0] if faults else ""
+
+    def _describe_gap(self, gap: breaks.Gap) -> str:
+        for first, last, description in self._breaks:
+            if first <= gap.last and gap.first <= last:
+                return description
+        if not gap.first:
+            return "missing, although the archive has older files of its writer"
+        return f"broken in part {gap.first}: files were removed, truncated or replaced"
 
     @property
     def broken_files(self) -> tuple[breaks.FileRange, ...]:
         """All files that are known to be missing or damaged, acknowledged or not."""
         found = [(first, last) for first, last, _ in self._breaks]
+        found += [(gap.first, gap.last) for gap in self.gaps if gap.first]
         return breaks.merge_ranges((*found, *self.extent.breaks, *self.acknowledged.files))
 
     def read_entries(self, since: int = 0, until: int | None = None) -> Iterator[AuditEntry]:
@@ -109,8 +144,7 @@ class StoredTrail:
         Raises NotFoundError if a file cannot be read, and UnreachableError if the archive cannot be reached.
         """
         with self._convert_errors():
-            # The archived copy of a file takes precedence, so that the archive gets verified too.
-            files = {**list_audit_files(self.directory), **self._archived}
+            files = self.list_files()
             numbers = sorted(files)
             older = _count_older_files(numbers, files.__getitem__, since)
             self.lacks_older_files = bool(numbers) and numbers[0] > 1 and not older
@@ -150,20 +184,59 @@ class StoredTrail:
         missing.append((first, self.first_part - 1))
         if end.digest not in self.reader.found and end.part >= first:
             missing.append((min(max(self._last_part + 1, first), end.part), end.part))
-        for low, high in breaks.merge_ranges(missing):
-            self._breaks.append(Break(low, high, f"broken in part {low}: files were removed, truncated or replaced"))
+        self._lost_locally = breaks.merge_ranges(missing)
+
+    def collect_facts(self, earlier: Sequence["StoredTrail"]) -> TrailFacts:
+        """Describe the trail, once it and the ``earlier`` trails of its writer were read; raises OperatorError."""
+        return TrailFacts(
+            name=self.name,
+            is_local=self.directory is not None,
+            first=self.first_part,
+            last=self._last_part,
+            first_time=self.first_time,
+            first_unsigned=self._first_unsigned_part if self.reader.signed < self.reader.uses else 0,
+            is_linked=self.first_part > 1 and any(map(self._is_continuation_of, reversed(earlier))),
+            archived=self.archived_ranges,
+            unreadable=[(first, last) for first, last, _ in self._breaks],
+            lost_locally=self._lost_locally,
+            acknowledged=self.acknowledged.files,
+        )
+
+    def list_files(self) -> AuditFiles:
+        """Return the trail's files. An archived copy takes precedence, so that the archive gets verified too."""
+        return {**list_audit_files(self.directory), **self._archived}
+
+    def _is_continuation_of(self, earlier: "StoredTrail") -> bool:
+        header = self._first_header
+        if header is not None and header.part == earlier.reader.part + 1:
+            return header.previous == earlier.reader.digest
+        with self._convert_errors(), suppress(Refusal):
+            if read_copy := earlier.list_files().get(self.first_part):
+                # A local file without a header is a break of its own, and no sign of a restore.
+                return read_header(read_copy(-1)) == header if header else self.directory is not None
+        return False
 
     def acknowledge_breaks(self) -> None:
-        """Store that an operator knows of the breaks that were found; raises OperatorError."""
+        """Store that an operator knows of the breaks in the trail's own directory; raises OperatorError."""
         if self.directory is None or not self.problem:
             return
-        self.acknowledged = msgspec.structs.replace(self.acknowledged, files=self.broken_files)
+        found = [(gap.first, gap.last) for gap in self.gaps if gap.place == self.name]
+        files = breaks.merge_ranges((*found, *self.acknowledged.files))
+        self.acknowledged = msgspec.structs.replace(self.acknowledged, files=files)
         self.acknowledge_lost_blocks(self.lost_digests)
+
+    def acknowledge_archive_gaps(self, archive: str, gaps: Collection[breaks.Gap]) -> None:
+        """Store beside this trail that an operator knows of these gaps in an archive; raises OperatorError."""
+        archives = self.acknowledged.archives | {archive: tuple(sorted(gaps))}
+        self._store_acknowledged(msgspec.structs.replace(self.acknowledged, archives=archives))
 
     def acknowledge_lost_blocks(self, digests: Collection[bytes]) -> None:
         """Accept that these blocks are lost, and store that if the trail has a directory; raises OperatorError."""
         known = tuple({*self.acknowledged.lost_digests, *digests})
-        self.acknowledged = msgspec.structs.replace(self.acknowledged, lost_digests=known)
+        self._store_acknowledged(msgspec.structs.replace(self.acknowledged, lost_digests=known))
+
+    def _store_acknowledged(self, acknowledged: breaks.AcknowledgedBreaks) -> None:
+        self.acknowledged = acknowledged
         if self.directory is not None:
             call_at(self.directory, _write_acknowledged_breaks, self.acknowledged)
 
@@ -197,6 +270,8 @@ class StoredTrail:
             raise TrailBroken("the part is of another module's audit trail")
         if header.part != number:
             raise TrailBroken(f"the file of part {number} contains part {header.part}")
+        if number == self.first_part:
+            self._first_header = header
         try:
             self.reader.require_continuation(header)
         except TrailBroken as error:

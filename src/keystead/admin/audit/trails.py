@@ -14,13 +14,13 @@ from uuid import UUID
 
 import msgspec
 
+from keystead.admin.audit import gaps
 from keystead.admin.audit.lines import NamedLineFormatter, format_line_with_arns
 from keystead.admin.audit.pods import list_open_pods, locate_key_names
 from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.admin.audit.restore_point import RestorePoint, read_restore_point, read_trail_positions
 from keystead.admin.audit.stored_trail import (
     AuditFiles,
-    ReadAuditFile,
     StoredTrail,
     build_archive_error,
     list_archived_files,
@@ -31,7 +31,7 @@ from keystead.admin.common.key_names import resolve_key_name
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import access_keys, archiving, blocks, events
-from keystead.core.audit.breaks import FileRange, is_covered
+from keystead.core.audit.breaks import FileRange, is_covered, merge_ranges
 from keystead.core.audit.corrections import apply_corrections
 from keystead.core.audit.identity_events import DEACTIVATED_ACCESS_KEY_CODE, is_identity_event
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, derive_writer_id, read_header
@@ -52,7 +52,7 @@ from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.config.pods import parse_pod_name
 from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.formatting import format_command, format_time, parse_duration
-from keystead.services.archiver.archives import Archive
+from keystead.services.archiver.archives import Archive, list_expected_trail_names
 
 _INTERNAL_OPERATIONS: Final = (
     "fetch-keys",
@@ -70,6 +70,13 @@ _MEANING_BY_CODE_PREFIX: Final = {
     DEACTIVATED_ACCESS_KEY_CODE: "is a refused attempt by someone with the secret; only a sample of these is recorded",
 }
 _ACCESS_KEY_PATTERN: Final = re.compile("A[KS]IA[A-Z0-9]{16}")
+_PLAIN_WORDING_BY_PATTERN: Final = {
+    r"cut off: .* use (\d+)": r"truncated: the identity store refers to record \1, which is missing",
+    r"the file of part (\d+) contains part": r"file \1 is a copy of file",
+    r"\bpart\b": "file",
+    r"\buse(s?)\b": r"record\1",
+}
+"""Programs may match ``trouble`` in the JSON output, so only the text for people has the terms of the manual."""
 
 
 def find_trails(
@@ -117,22 +124,35 @@ def _merge_with_archive(
     local_trails: Mapping[str, Directory], archive: Archive, wanted_digests: Collection[bytes], since: int
 ) -> Iterator[StoredTrail]:
     """Yield each local trail together with its archived files, then the trails that exist only in the archive."""
-    unmatched = {trail: list_archived_files(archive, trail, since) for trail in archive.list_trails()}
-    local: list[StoredTrail] = []
-    for name, directory in local_trails.items():
-        parts = list_audit_files(directory)
-        archived: dict[int, ReadAuditFile] = {}
-        # The archiver begins another directory after each break.
-        for trail, files in reversed(list(unmatched.items())):
-            if archived.keys().isdisjoint(files) and _continues_archived_trail(trail, files, parts):
-                archived |= unmatched.pop(trail)
-        local.append(StoredTrail(name, directory, wanted_digests, archived))
-    yield from local
-    acknowledged = {stored.extent.author.hex(): stored.acknowledged for stored in local}
-    for trail, files in unmatched.items():
-        stored = StoredTrail(trail, None, wanted_digests, files)
-        stored.acknowledged = acknowledged.get(trail.partition("-")[0], stored.acknowledged)
+    listed = {trail: list_archived_files(archive, trail, since) for trail in archive.list_trails()}
+    unmatched = {trail: listed.get(trail, {}) for trail in list_expected_trail_names(listed)}
+    local = [
+        StoredTrail(name, directory, wanted_digests, _take_archived_directories(unmatched, directory))
+        for name, directory in local_trails.items()
+    ]
+    others = [StoredTrail(trail, None, wanted_digests, {trail: files}) for trail, files in unmatched.items()]
+    known_gaps = gaps.list_acknowledged_gaps(local, archive.name)
+    acknowledged = {stored.writer: stored.acknowledged.files for stored in local}
+    for stored in [*local, *others]:
+        files = [(gap.first, gap.last) for gap in known_gaps if gap.place in stored.archived_ranges]
+        files += stored.acknowledged.files if stored.directory else acknowledged.get(stored.writer, ())
+        stored.tolerated_files = merge_ranges(files)
         yield stored
+
+
+def _take_archived_directories(unmatched: dict[str, AuditFiles], directory: Directory) -> dict[str, AuditFiles]:
+    """Remove and return the archive's directories of a local trail. The archiver begins another after each break."""
+    parts = list_audit_files(directory)
+    names = [name for name, files in unmatched.items() if files]
+    matching = [index for index, name in enumerate(names) if _continues_archived_trail(name, unmatched[name], parts)]
+    taken: list[str] = []
+    for index in reversed(range(matching[0], matching[-1] + 1) if matching else ()):
+        files = unmatched[names[index]]
+        # The local trail may have lost all files of a directory that lies between two others.
+        is_own = index in matching or min(files) > max(unmatched[names[matching[0]]])
+        if is_own and (not taken or max(files) < min(unmatched[taken[0]])):
+            taken.insert(0, names[index])
+    return {name: unmatched.pop(name) for name in taken}
 
 
 def _continues_archived_trail(trail: str, archived: AuditFiles, parts: AuditFiles) -> bool:
@@ -299,7 +319,7 @@ def _find_later_sessions(trails: Sequence[StoredTrail], access_key: str, start: 
     found = access_keys.follow_sessions(access_key, chain.from_iterable(entries))
     for trail in trails:
         if trail.problem:
-            terminal.print_message(f"warning: sessions may be missing: the trail of {trail.name} is {trail.problem}")
+            terminal.print_message(f"warning: sessions may be missing: {_describe_problem(trail)}")
     return found
 
 
@@ -375,16 +395,18 @@ class AuditSearch:
             )
         shortened = self._format_writers([trail for trail in self._trails if trail.lacks_older_files])
         is_specific = self._filter.key or self._filter.principal or self._filter.access_keys
-        if shortened and (is_specific or not self._has_matches):
+        if shortened and (archive or is_specific or not self._has_matches):
             if archive:
-                terminal.print_message(f"older records of {shortened} may have been pruned, or be in another archive")
+                terminal.print_message(
+                    f"older records of {shortened} may have been pruned or lost, or be in another archive"
+                )
             else:
                 terminal.print_message(f"older records of {shortened} are not here; to search them, add --archive")
 
     def _format_writers(self, trails: Sequence[StoredTrail]) -> str:
         """Name each writer once, although the archive begins another trail under its ID after each break."""
         local = [trail for trail in self._trails if trail.directory]
-        names_by_id = {(trail.reader.module or trail.extent.author).hex(): trail.name for trail in local}
+        names_by_id = {trail.writer.hex(): trail.name for trail in local}
         writers = [trail.name if trail.directory else trail.name.partition("-")[0] for trail in trails]
         return ", ".join(dict.fromkeys(names_by_id.get(writer, writer) for writer in writers))
 
@@ -431,12 +453,14 @@ def verify_trails(
     as_json: bool,
     acknowledge: bool = False,
     allow_missing_start: bool = False,
+    accepted_breaks: Sequence[str] = (),
 ) -> int:
     """Verify the audit trails, and print how many records each has and how many of them are signed.
 
     Raises OperatorError if a trail is incomplete.
     """
     digests = frozenset(map(_parse_head_digest, heads))
+    accepted = list(map(gaps.parse_gap, accepted_breaks))
     ends = [] if directories else list(_read_known_ends(source.data))
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end, _ in ends]))
     # Checking that the signer belongs to the domain needs the domain's documents. Without them, the report for a copied
@@ -451,22 +475,59 @@ def verify_trails(
         _check_not_truncated(trails, end, restore, source)
     if archive and not any(trail.is_archived for trail in trails):
         _report_empty_archive(trails, archive)
+    gaps.judge_trails(trails, archive, accepted)
     if acknowledge:
-        for trail in trails:
-            trail.acknowledge_breaks()
+        _acknowledge_breaks(trails, archive)
+        gaps.judge_trails(trails, archive, accepted)
     _settle_unarchived_blocks(trails, acknowledge=acknowledge)
-    reports = list(map(_build_report, trails))
-    if as_json:
-        terminal.print_json(reports)
-    else:
-        terminal.print_lines(*chain.from_iterable(map(_format_summary, trails)))
-    options = [word for directory in directories for word in ("--trail", directory)]
-    require_intact_trails(trails, [*options, "--archive", archive] if archive else options)
+    absent = _describe_absent_writers(trails, source) if has_documents and (archive or source.directory) else []
+    _print_reports(trails, absent, as_json=as_json)
+    options: list[object] = [word for directory in directories for word in ("--trail", directory)]
+    options += ["--archive", archive] if archive else []
+    options += ["--allow-missing-start"] if allow_missing_start else []
+    require_intact_trails(trails, options)
     if not allow_missing_start:
         # On its own disk, a trail lacks the files that its writer deleted once they were archived.
         _require_first_files([trail for trail in trails if archive or (directories and not trail.extent.author)])
     _require_heads(trails, digests)
     return terminal.ExitStatus.DONE
+
+
+def _print_reports(trails: Sequence[StoredTrail], absent: Sequence[str], *, as_json: bool) -> None:
+    if as_json:
+        terminal.print_json(list(map(_build_report, trails)))
+        for line in absent:
+            terminal.print_message(line)
+    else:
+        terminal.print_lines(*chain.from_iterable(map(_format_summary, trails)), *absent)
+
+
+def _describe_absent_writers(trails: Sequence[StoredTrail], source: DomainDocumentLocation) -> list[str]:
+    """Name each past or present module and authentication service of which no file was read."""
+    view = read_domain(source)
+    names: dict[bytes, str] = {}
+    for state in chain((before for before, _ in view.iter_verified_tokens()), [view.state]):
+        names.update((party.id, party.name) for party in state.members)
+        names.update((party.id, party.name) for party in state.operators if Permission.VOUCH in party.permissions)
+    found = {trail.writer for trail in trails if trail.first_part}
+    return [
+        f"{name}: no trail of {writer.hex()} was found; it was never used, or its records are elsewhere or lost"
+        for writer, name in names.items()
+        if writer not in found
+    ]
+
+
+def _acknowledge_breaks(trails: Sequence[StoredTrail], archive: str) -> None:
+    found = {gap for trail in trails for gap in trail.gaps if gap.place in trail.archived_ranges}
+    known = gaps.list_acknowledged_gaps(trails, archive)
+    for trail in trails:
+        trail.acknowledge_breaks()
+        if found - known and _can_store_acknowledgements(trail):
+            trail.acknowledge_archive_gaps(gaps.normalize_archive_name(archive), found | known)
+
+
+def _can_store_acknowledgements(trail: StoredTrail) -> bool:
+    return trail.directory is not None and bool(trail.writer or trail.first_part or _is_identity_trail(trail.name))
 
 
 def _settle_unarchived_blocks(trails: Sequence[StoredTrail], *, acknowledge: bool) -> None:
@@ -507,9 +568,7 @@ def _require_heads(trails: Sequence[StoredTrail], digests: frozenset[bytes]) -> 
 def _require_first_files(trails: Sequence[StoredTrail]) -> None:
     """Raise OperatorError if the beginning of a trail is missing, unless an acknowledged break explains that."""
     for trail in trails:
-        previous = trail.first_part - 1
-        is_emptied = trail.directory is None and not trail.first_part
-        if is_emptied or (previous > 0 and not is_covered(previous, previous, trail.acknowledged.files)):
+        if any(verdict.is_start and not verdict.is_excused for verdict in trail.verdicts or ()):
             raise OperatorError(
                 f"the beginning of the audit trail of {trail.name} is missing",
                 "if its old files were pruned on purpose or are kept elsewhere, add --allow-missing-start",
@@ -692,28 +751,34 @@ def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collectio
 
 def _format_summary(trail: StoredTrail) -> Iterator[str]:
     yield from _format_verified_files(trail)
-    for first, last in trail.broken_files:
-        state = "acknowledged" if is_covered(first, last, trail.acknowledged.files) else "not acknowledged"
-        yield f"  break  {_format_number_range('part', first, last)} missing or damaged, {state}"
+    for gap, is_excused in trail.gaps.items():
+        files = _format_number_range("file", gap.first, gap.last) if gap.first else "all files"
+        state = "acknowledged" if is_excused else "not acknowledged"
+        yield f"  break  {files} missing or damaged, {state} ({gaps.format_gap(gap)})"
+    for first, last in trail.acknowledged.files:
+        if not any(gap.first <= last and first <= gap.last for gap in trail.gaps):
+            yield f"  break  {_format_number_range('file', first, last)} missing or damaged, acknowledged"
     for description in trail.lost_digests.values():
-        yield f"  break  {description}"
+        yield f"  break  {_reword_problem(description)}"
 
 
 def _format_verified_files(trail: StoredTrail) -> Iterator[str]:
     report = _build_report(trail)
     if not report.last_part:
-        yield f"{report.trail}: {'no readable records' if report.trouble or report.breaks else 'no records yet'}"
+        has_lost_records = report.trouble or report.breaks or trail.verdicts
+        yield f"{report.trail}: {'no readable records' if has_lost_records else 'no records yet'}"
         return
-    uses = _format_number_range("use", trail.first_use or report.last_use + 1, report.last_use)
+    uses = _format_number_range("record", trail.first_use or report.last_use + 1, report.last_use)
     yield (
-        f"{report.trail}: {_format_number_range('part', report.first_part, report.last_part)}, {uses}, "
+        f"{report.trail}: {_format_number_range('file', report.first_part, report.last_part)}, {uses}, "
         f"signed up to {report.signed}"
     )
     signer = "operator" if _is_identity_trail(report.trail) else "module"
     yield f"  {signer} {report.module}"
     yield f"  head   {report.head}"
-    if report.first_part > 1 and not is_covered(1, report.first_part - 1, report.breaks):
-        yield f"  before {_format_number_range('part', 1, report.first_part - 1)}, which must be in an archive"
+    lacks_start = any(verdict.is_start for verdict in trail.verdicts or ())
+    if lacks_start and not is_covered(1, report.first_part - 1, report.breaks):
+        yield f"  before {_format_number_range('file', 1, report.first_part - 1)}, which must be in an archive"
         if trail.first_time:
             yield f"         records before {format_time(trail.first_time)} were not verified"
 
@@ -724,14 +789,28 @@ def _format_number_range(kind: str, first: int, last: int) -> str:
     return f"{kind}s {first} to {last}" if first < last else f"no {kind}"
 
 
+def _reword_problem(problem: str) -> str:
+    for pattern, wording in _PLAIN_WORDING_BY_PATTERN.items():
+        problem = re.sub(pattern, wording, problem)
+    return problem
+
+
+def _describe_problem(trail: StoredTrail) -> str:
+    return f"the audit trail of {trail.name} is {_reword_problem(trail.problem)}"
+
+
 def require_intact_trails(trails: Sequence[StoredTrail], options: Sequence[object] | None = None) -> None:
     """Raise OperatorError if a trail has an unacknowledged break or the wrong signer.
 
     ``options`` select these trails for ``audit verify``.
     """
-    problems = [f"the audit trail of {trail.name} is {trail.problem}" for trail in trails if trail.problem]
+    problems = [_describe_problem(trail) for trail in trails if trail.problem]
     advice = "the other signed records are intact; find out what happened, and look in your audit archives"
-    if options is not None and any(trail.problem and (trail.directory or trail.lost_digests) for trail in trails):
+    unexcused = [gap for trail in trails for gap, is_excused in trail.gaps.items() if not is_excused]
+    has_break = unexcused or any(trail.lost_digests for trail in trails)
+    if options is not None and has_break and any(map(_can_store_acknowledgements, trails)):
         advice += f"; then run {format_command('audit', 'verify', *options, '--acknowledge')}"
+    elif unexcused:
+        advice += "; then add " + " ".join(f"--accept-break {gaps.format_gap(gap)}" for gap in unexcused)
     if problems:
         raise OperatorError("; ".join(problems), advice)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Final, Literal, TypeAlias, TypeVar
+from typing import Final, Literal, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -21,6 +21,14 @@ _MAX_FILES_PER_INSPECTION: Final = 100
 
 FileRange: TypeAlias = tuple[blocks.NonNegativeInt, blocks.NonNegativeInt]
 """The numbers of a first and a last audit file."""
+
+
+class Gap(NamedTuple):
+    """Missing or damaged files of a local trail or an archive's directory. Without numbers, the whole directory."""
+
+    place: str
+    first: int = 0
+    last: int = 0
 
 
 class TrailEnd(msgspec.Struct, frozen=True):
@@ -49,6 +57,8 @@ class AcknowledgedBreaks(msgspec.Struct, frozen=True):
     files: tuple[FileRange, ...] = ()
     lost_digests: tuple[bytes, ...] = ()
     """Blocks that the identity store knows, and that the audit trail has lost."""
+    archives: dict[str, tuple[Gap, ...]] = {}
+    """The gaps of any writer, by the path or URL of their archive."""
 
 
 _Document = TypeVar("_Document", TrailExtent, AcknowledgedBreaks)

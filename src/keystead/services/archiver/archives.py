@@ -16,6 +16,8 @@ from keystead.errors import PeerUnavailable, TrailBroken
 
 _TRAIL_NAME_PATTERN: Final = re.compile(r"([0-9a-f]{32})(?:-([1-9][0-9]{0,8}))?")
 _AUDIT_FILE_NAME_PATTERN: Final = re.compile(r"([0-9]{1,16})\.log(\.gz)?")
+_MAX_IMPLIED_TRAILS: Final = 1000
+"""A planted directory with a huge number must not exhaust a reader's memory."""
 _GZIP_SUFFIX: Final = ".gz"
 _GZIP_WINDOW_BITS: Final = 16 + zlib.MAX_WBITS
 _MAX_DECOMPRESSED_BYTES: Final = 64 * 1024 * 1024
@@ -153,6 +155,16 @@ def filter_valid_trail_names(names: Iterable[str]) -> list[str]:
     """Return the directory names that are valid names of audit trails, sorted by module and then oldest first."""
     parsed = [(match[1], int(match[2] or 1), match[0]) for match in map(_TRAIL_NAME_PATTERN.fullmatch, names) if match]
     return [name for _, _, name in sorted(parsed)]
+
+
+def list_expected_trail_names(trails: Iterable[str]) -> list[str]:
+    """Return these valid names in order, with those that the archiver must have used before them."""
+    expected: set[str] = set()
+    for trail in trails:
+        writer, _, suffix = trail.partition("-")
+        earlier = range(2, int(suffix or 1))[-_MAX_IMPLIED_TRAILS:]
+        expected.update([writer, trail], (f"{writer}-{number}" for number in earlier))
+    return filter_valid_trail_names(expected)
 
 
 def parse_audit_file_numbers(names: Iterable[str], first: int) -> list[int]:

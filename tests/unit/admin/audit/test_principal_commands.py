@@ -77,15 +77,15 @@ def test_a_truncated_trail_is_detected_through_the_identity_store(shell: Shell) 
     """The register knows how far the trail went at its last change."""
     for name in ("ada", "bob", "eve"):
         shell("principal", "put", f"user/{name}")
-    assert "authentication: part 1, uses 1 to 3, signed up to 3\n  operator " in shell("audit", "verify")
+    assert "authentication: file 1, records 1 to 3, signed up to 3\n  operator " in shell("audit", "verify")
     folder = shell.data / "authentication" / format_audit_trail_directory_name(SERVICE.operator.id)
     reader, whole = TrailReader(), (folder / "1.log").read_bytes()
     assert not list(reader.read(whole[: whole.index(b"principal-put")]))
     (folder / "1.log").write_bytes(whole[: reader.end])
-    assert "cut off: the register of users knows its use 2" in shell("audit", "verify", ending=ExitStatus.FAILED)
+    assert "truncated: the identity store refers to record 2" in shell("audit", "verify", ending=ExitStatus.FAILED)
     rmtree(folder)
     next(folder.parent.glob(".*.extent.json")).unlink()
-    assert "cut off" in shell("audit", "verify", ending=ExitStatus.FAILED)
+    assert "truncated:" in shell("audit", "verify", ending=ExitStatus.FAILED)
     shell("principal", "put", "user/joe")  # as after a restore, which begins another trail
     shell("audit", "verify")
 
@@ -111,7 +111,7 @@ def test_only_a_host_of_the_domain_may_be_ahead_of_its_archive(shell: Shell, cap
     printed = capsys.readouterr()
     assert (status == ExitStatus.DONE) == is_in_domain
     assert ("the archive lacks the newest records" in printed.err) == is_in_domain
-    assert ("cut off" in printed.out) != is_in_domain
+    assert ("truncated:" in printed.out) != is_in_domain
 
 
 def test_the_unarchived_records_of_a_removed_host_can_be_acknowledged(shell: Shell, capsys, monkeypatch) -> None:
@@ -122,7 +122,7 @@ def test_the_unarchived_records_of_a_removed_host_can_be_acknowledged(shell: She
     assert run_cli(advice.split()) == ExitStatus.DONE
     capsys.readouterr()
     assert run_cli(verify) == ExitStatus.DONE
-    assert "cut off" in capsys.readouterr().out
+    assert "truncated:" in capsys.readouterr().out
 
     assert run_cli(archive_first_record(shell, make_person("second removed host"))) == ExitStatus.FAILED
 

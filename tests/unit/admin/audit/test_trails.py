@@ -204,7 +204,7 @@ def test_an_intact_audit_trail_passes_verification(shell: Shell) -> None:
     }
     assert second["last_part"] == 1
     assert shell("verify").splitlines()[:3] == [
-        "module-1: parts 1 to 2, uses 1 to 4, signed up to 4",
+        "module-1: files 1 to 2, records 1 to 4, signed up to 4",
         f"  module {first['module']}",
         f"  head   {first['head']}",
     ]
@@ -230,7 +230,7 @@ def test_audit_files_in_another_directory_can_be_verified(shell: Shell, data: Pa
     """Older parts may be elsewhere. With the domain's documents, membership is verified too."""
     (tmp_path / "copy").mkdir()
     (data / "module-1" / "audit" / "1.log").rename(tmp_path / "copy" / "1.log")
-    assert shell("verify").startswith("module-1: part 2, uses 3 to 4, signed up to 4\n")
+    assert shell("verify").startswith("module-1: file 2, records 3 to 4, signed up to 4\n")
     (copy,) = shell.verify_trails("--trail", str(tmp_path / "copy"))
     assert (copy["module"], copy["last_part"]) == (make_module_identity("module-1").id.hex(), 1)
     documents = ("--domain-directory", str(data / "domain"), "--domain", DOMAIN)
@@ -276,15 +276,15 @@ def empty_first_file(directory: Path) -> None:
 BROKEN_TRAIL_CASES: dict[str, tuple[Callable[[Path], None], str]] = {
     "a change is told where it is": (
         make_byte_changer((3).to_bytes(16, "big")),
-        "module-1 is broken in part 1 after use 1: part 2 does not go on where part 1 ends",
+        "module-1 is broken in file 1 after record 1: file 2 does not go on where file 1 ends",
     ),
-    "a part is missing": (remove_middle_file, "in part 1 after use 2: part 3 follows part 1: others are missing"),
+    "a part is missing": (remove_middle_file, "in file 1 after record 2: file 3 follows file 1: others are missing"),
     "the trail is another module's": (substitute_other_trail, "signed by another process than the domain lists"),
     "the end is no whole block": (
         truncate_last_block,
-        "in part 2 after use 4: what follows was changed, or the module died",
+        "in file 2 after record 4: what follows was changed, or the module died",
     ),
-    "a file is no part": (empty_first_file, "in part 1 after use 0: not a part"),
+    "a file is no part": (empty_first_file, "in file 1 after record 0: not a file"),
 }
 
 
@@ -343,7 +343,7 @@ def archive(data: Path, tmp_path: Path) -> Path:
 
 def test_audit_files_removed_from_the_disk_are_read_from_the_archive(shell: Shell, archive: Path) -> None:
     """The part that stayed continues the archived ones. Trails of other modules, or of other times, are kept apart."""
-    assert "before part 1, which must be in an archive" in shell("verify")
+    assert "before file 1, which must be in an archive" in shell("verify")
     first, second, restored = shell.verify_trails("--archive", str(archive))
     assert [(one["trail"], one["uses"], one["last_part"]) for one in (first, second, restored)] == [
         ("module-1", 4, 2),
@@ -368,7 +368,7 @@ def test_an_archive_is_verified_without_the_service(
         archive / make_module_identity("module-1").id.hex(), format_audit_file_name(1)
     )
     told = elsewhere("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
-    assert "is broken in part 1 after use 1: part 2 does not go on where part 1 ends" in told
+    assert "is broken in file 1 after record 1: file 2 does not go on where file 1 ends" in told
     assert "nowhere" in elsewhere("verify", "--archive", "nowhere", ending=ExitStatus.NOT_FOUND)
 
 
@@ -534,10 +534,10 @@ def test_a_search_lists_an_archive_only_from_its_start(tmp_path, capsys, monkeyp
 
 def test_an_emptied_directory_in_an_archive_fails_verification(shell, archive):
     next(archive.glob("*-2/*")).unlink()
-    assert "--allow-missing-start" in shell("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
+    assert "-2 is missing" in shell("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
 
 
-@pytest.mark.parametrize(("source", "reason"), [("module-1", "contains part 1"), ("module-2", "another module's")])
+@pytest.mark.parametrize(("source", "reason"), [("module-1", "is a copy of file 1"), ("module-2", "another module's")])
 def test_a_misplaced_file_is_named_and_its_records_are_not_shown(shell, data, source, reason):
     (data / "module-1/audit/2.log").write_bytes((data / source / "audit/1.log").read_bytes())
     assert reason in shell("verify", ending=ExitStatus.FAILED)
@@ -556,7 +556,7 @@ def test_a_truncated_archive_file_is_named(shell: Shell, archive: Path) -> None:
     file.with_suffix(".log.gz").write_bytes(gzip.compress(file.read_bytes())[:-100])
     file.unlink()
     message = shell("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
-    assert "broken in part 2" in message
+    assert "broken in file 2" in message
     assert file.name in message
 
 
@@ -568,3 +568,9 @@ def test_a_search_of_a_pruned_archive_names_each_writer_once(data, archive, caps
     assert "older records of module-1 may have been pruned" in messages
     assert "add --archive" not in messages
     assert "in the audit trails of module-1, module-2\n" in messages
+
+
+def test_the_json_output_keeps_its_released_wording(data, capsys) -> None:
+    remove_middle_file(data / "module-1/audit")
+    assert run_cli(["audit", "verify", "--json", "--data", str(data)]) == ExitStatus.FAILED
+    assert json.loads(capsys.readouterr().out)[0]["trouble"].startswith("broken in part 1 after use 2")
