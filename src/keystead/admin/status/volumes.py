@@ -17,6 +17,7 @@ from keystead.host.layout import LayoutName
 ARCHIVE_VOLUME_NAME: Final = "the audit archive"
 _SECONDS_PER_DAY: Final = 86_400
 _WARNING_DAYS: Final = 7
+_MIN_FREE_INODE_FRACTION: Final = 0.05
 _MIN_WORKING_BYTES: Final = 2 * 2**20
 """An audit file grows in steps of 1 MiB, so writes fail before the last byte is used."""
 _AMPLE_BYTES: Final = 10 * 2**30
@@ -37,6 +38,10 @@ class VolumeReport(msgspec.Struct, frozen=True):
     """None until the services have run for 45 minutes."""
     unbounded_growth_bytes_per_day: int | None = None
     """The part of the growth that retention does not stop."""
+    inodes: int = 0
+    """0 if the file system has no limit, or the service does not report it."""
+    free_inodes: int = 0
+    growth_inodes_per_day: int = 0
 
     @property
     def is_full(self) -> bool:
@@ -69,6 +74,7 @@ def _combine_readings(name: str, readings: Sequence[Mapping[str, float]]) -> Vol
     if rates and len(rates) >= len(expiring):
         growth = round(statistics.fmean(rates) * _SECONDS_PER_DAY)
         unbounded = max(0, growth - round(sum(reading[expiring_growth] for reading in expiring) * _SECONDS_PER_DAY))
+    inode_rate = max(reading.get(disk_growth.INODE_GROWTH_METRIC.name, 0) for reading in readings)
     return VolumeReport(
         name=name,
         size_bytes=int(readings[0][disk_growth.VOLUME_SIZE_METRIC.name]),
@@ -76,12 +82,16 @@ def _combine_readings(name: str, readings: Sequence[Mapping[str, float]]) -> Vol
         expiring_bytes=int(sum(reading[expiring_size] for reading in expiring)),
         growth_bytes_per_day=growth,
         unbounded_growth_bytes_per_day=unbounded,
+        inodes=int(readings[0].get(disk_growth.INODES_METRIC.name, 0)),
+        free_inodes=int(readings[0].get(disk_growth.FREE_INODES_METRIC.name, 0)),
+        growth_inodes_per_day=max(0, round(inode_rate * _SECONDS_PER_DAY)),
     )
 
 
 def find_space_problems(volumes: Iterable[VolumeReport]) -> Iterator[Finding]:
-    """Yield a problem for each volume whose space is low, or will be within a week."""
+    """Yield a problem for each volume that is low on space or inodes, or will be within a week."""
     for volume in volumes:
+        yield from _find_inode_problem(volume)
         daily = volume.unbounded_growth_bytes_per_day or 0
         left = volume.usable_bytes - _WARNING_DAYS * daily
         if volume.is_full:
@@ -93,6 +103,22 @@ def find_space_problems(volumes: Iterable[VolumeReport]) -> Iterator[Finding]:
         else:
             state = f"will be full in about {volume.usable_bytes / daily:.1f} days ({describe_space(volume)})"
         yield Finding("disk-space-low", Severity.PROBLEM, f"the disk of {volume.name} {state}", _suggest_cure(volume))
+
+
+def _find_inode_problem(volume: VolumeReport) -> Iterator[Finding]:
+    daily = volume.growth_inodes_per_day
+    left = volume.free_inodes - _WARNING_DAYS * daily
+    if not volume.inodes or left >= _MIN_FREE_INODE_FRACTION * volume.inodes:
+        return
+    usage = f"{volume.free_inodes:,} of {volume.inodes:,} free"
+    if daily:
+        usage += f", {daily:,} fewer each day"
+    yield Finding(
+        "disk-inodes-low",
+        Severity.PROBLEM,
+        f"the disk of {volume.name} is running out of inodes ({usage})",
+        f"each file needs an inode, however small it is: {_suggest_cure(volume)}",
+    )
 
 
 def _suggest_cure(volume: VolumeReport) -> str:

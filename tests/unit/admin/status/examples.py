@@ -136,7 +136,7 @@ def stop_services() -> Iterator[Finding]:
     yield from judge_services(identity_components={})
     yield from judge_services(identity_components={"listed": False})
     yield from judge(repository="postgresql://db/kms", database=DatabaseFacts(error=RepositoryUnavailable("REASON")))
-    yield from judge_services(volumes=[VolumeReport("DATA", 10**10, 10**8)])
+    yield from judge_services(volumes=[VolumeReport("DATA", 10**10, 10**8, inodes=600_000, free_inodes=900)])
 
 
 @occurs_in(UP, SYSTEMD, COMPOSE)

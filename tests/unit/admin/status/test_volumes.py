@@ -118,5 +118,16 @@ def test_growth_is_measured_anew_after_a_jump_of_the_clock(disk, jump_days):
 def test_low_space_and_a_lack_of_inodes_need_no_history(disk):
     disk.other = 19 * GB
     assert "low on space" in disk.advance()[0]
-    disk.other, disk.inodes = 0, 0
-    assert "is full" in disk.advance()[0]
+    disk.other, disk.inodes = 0, 30
+    assert "running out of inodes (30 of 100,000 free)" in disk.advance()[0]
+    disk.inodes = 0
+    assert "is full" in disk.advance()[-1]
+
+
+def test_inodes_are_forecast_a_week_ahead(disk):
+    verdicts = []
+    while disk.inodes:
+        disk.inodes -= 100
+        verdicts.append(disk.advance())
+    assert all(verdicts[-7 * READINGS_PER_DAY :])
+    assert not any(verdicts[: 2 * READINGS_PER_DAY])
