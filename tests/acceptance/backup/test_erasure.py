@@ -124,6 +124,7 @@ def test_an_inactive_slot_blocks_the_drop_with_its_cure_but_a_wal_archiver_does_
         server.query(failure.partition("run in PostgreSQL: ")[2])
         (receipt,) = json.loads(host.run("shred finish --yes --json"))["receipts"]
         host.run(f"shred verify {receipt['file']}")
+        assert json.loads(host.run("status --json"))["erasures"] == {"pending": [], "unchecked": 0}
 
 
 def test_one_command_leads_to_receipts_and_to_a_backup_of_the_other_keys(host):
@@ -145,7 +146,7 @@ def test_one_command_leads_to_receipts_and_to_a_backup_of_the_other_keys(host):
     host.run("backup drill --recovery-key recovery.key")
     host.wait_for_sessions()
     host.run("decrypt kept.enc -o kept")
-    assert json.loads(host.run("status --json"))["erasures"]["pending"] == []
+    assert json.loads(host.run("status --json"))["erasures"] == {"pending": [], "unchecked": 0}
     offline = f"shred verify receipts/{host.tenant}.receipt --domain-directory keystead-data/domain --domain"
     host.run(f"{offline} {host.operator.state.domain.hex()[:16]}", ExitStatus.USAGE)
     assert "first line of keystead domain show" in host.messages
@@ -302,6 +303,19 @@ def test_a_key_that_was_shredded_after_its_rewrapping_gets_a_second_rotation(hos
     host.wait_for_sessions()
     host.shred("kept")
     assert host.run("shred finish --yes").count("SHRED_COMPLETE") == 2
+
+
+def test_status_lists_a_key_that_was_shredded_before_its_rewrapping_until_the_next_drop(host):
+    first = host.operator.state.newest_key_id
+    host.change("add-domain-key")
+    host.shred("kept")
+    host.retire_domain_keys(1)
+    host.run("rotation waive-backup")
+    host.operator.drop(first)
+    erasures = json.loads(host.run("status --json"))["erasures"]
+    assert ([erasure["key"] for erasure in erasures["pending"]], erasures["unchecked"]) == ([host.kept], 0)
+    assert host.run("shred finish --yes").count("SHRED_COMPLETE") == 2
+    assert "erasures" not in host.run("status")
 
 
 @pytest.mark.real_processes

@@ -1,5 +1,7 @@
 """Finds the keys that were shredded or deleted. The working directory must be the data directory."""
 
+import asyncio
+import time
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -25,6 +27,9 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.unix import UnixNetwork, parse_socket_path
 
+_SHORT_SEARCH_JOURNAL_ENTRIES: Final = 500
+_SHORT_SEARCH_SECONDS: Final = 2
+_SHORT_SEARCH_TIMEOUT_SECONDS: Final = 5
 _MODULE_FAILURES: Final = (
     errors.NoDomain,
     errors.NotAMember,
@@ -66,8 +71,37 @@ class Survey(msgspec.Struct, frozen=True):
     """The number of further tombstones, which were not found within the limit or do not open."""
 
 
-async def find_erasures(database: Database, skipped: Collection[KeyId] = (), limit: int | None = None) -> Survey:
-    """Ask a module about at most ``limit`` keys. ``skipped`` are known tombstones, which the result omits.
+def find_settled_domain_keys(state: DomainState) -> set[bytes]:
+    """Return the dropped domain keys whose erasures are complete without a doubt, except those of multi-Region keys.
+
+    A key is marked before the domain key of its tokens is dropped, so it waits for none that was added after that drop.
+    """
+    oldest_holder = min((holder.since for holder in state.holders if holder.may_still_exist), default=0)
+    readable = [key.added_version for key in state.domain_keys]
+    readable += [key.added_version for key in state.dropped if key.dropped_version > oldest_holder]
+    oldest_readable = min(readable, default=0)
+    return {key.id for key in state.dropped if key.dropped_version < oldest_readable}
+
+
+async def find_pending_erasures(database: Database, state: DomainState) -> Survey:
+    """Return the erasures that a module calls pending, as far as a short search finds them; raises RepositoryError."""
+    active = {key.id for key in state.domain_keys} - state.retired_key_ids
+    tokens = await ended_keys.list_tokens_left_behind(database, active)
+    settled = find_settled_domain_keys(state)
+    # A replica also waits for the region of its primary key.
+    complete = {key for domain_key, key in tokens if domain_key in settled and not key.startswith("mrk-")}
+    try:
+        async with asyncio.timeout(_SHORT_SEARCH_TIMEOUT_SECONDS):
+            survey = await find_erasures(database, complete, [key for _, key in tokens], is_short=True)
+    except (errors.Refusal, errors.PeerUnavailable, TimeoutError):
+        return Survey(unidentified=await ended_keys.count_ended_keys(database) - len(complete))
+    return Survey([erasure for erasure in survey.erasures if not erasure.is_complete], survey.unidentified)
+
+
+async def find_erasures(
+    database: Database, skipped: Collection[KeyId] = (), likely: Sequence[KeyId] = (), *, is_short: bool = False
+) -> Survey:
+    """Ask a module about keys, beginning with ``likely``. ``skipped`` are known tombstones, which the result omits.
 
     Raises NeedsHigherLevel, PeerUnavailable and RepositoryError.
     """
@@ -79,19 +113,26 @@ async def find_erasures(database: Database, skipped: Collection[KeyId] = (), lim
             with suppress(*_MODULE_FAILURES):
                 module = ModuleClient(UnixNetwork(), address, SystemRandomness())
                 async with keep_connected(module):
-                    erasures = await _inspect_candidates(database, module, skipped, count, limit)
+                    erasures = await _inspect_candidates(database, module, skipped, likely, count, is_short=is_short)
                 return Survey(erasures, count - len(erasures))
     raise errors.PeerUnavailable("no security module of version 0.8 or later responds")
 
 
 async def _inspect_candidates(
-    database: Database, module: ModuleClient, skipped: Collection[KeyId], count: int, limit: int | None
+    database: Database,
+    module: ModuleClient,
+    skipped: Collection[KeyId],
+    likely: Sequence[KeyId],
+    count: int,
+    *,
+    is_short: bool,
 ) -> list[Erasure]:
-    names = await ended_keys.read_former_names(database, limit)
+    names = await ended_keys.read_former_names(database, _SHORT_SEARCH_JOURNAL_ENTRIES if is_short else None)
+    deadline = time.monotonic() + _SHORT_SEARCH_SECONDS
     erasures: list[Erasure] = []
     seen: set[KeyId] = set()
-    async for key_id in _iter_candidates(database, names):
-        if len(erasures) == count or len(seen) == limit:
+    async for key_id in _iter_candidates(database, [*names, *likely]):
+        if len(erasures) == count or (is_short and time.monotonic() > deadline):
             break
         if key_id in seen or key_id in skipped:
             continue

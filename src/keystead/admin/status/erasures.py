@@ -1,6 +1,5 @@
 """The erasures that ``keystead status`` lists because they are not final. They fail no check."""
 
-import asyncio
 from contextlib import chdir, suppress
 from pathlib import Path
 from typing import Final
@@ -9,18 +8,14 @@ import msgspec
 
 from keystead import errors
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.erasure.survey import find_erasures
-from keystead.core.keys.shredding import are_domain_keys_destroyed, find_recipients_of_domain_keys
+from keystead.admin.erasure.survey import find_pending_erasures
 from keystead.host.advice import format_command
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, locate_repository
-from keystead.identifiers import KeyId
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import ended_keys
 
-_MAX_INSPECTED_KEYS: Final = 500
 _MAX_PRINTED_KEYS: Final = 10
-_TIMEOUT_SECONDS: Final = 5
 
 
 class PendingErasure(msgspec.Struct, frozen=True):
@@ -60,25 +55,11 @@ async def _check_region(repository: str) -> ErasuresReport | None:
 
 
 async def _build_report(database: Database) -> ErasuresReport:
-    count = await ended_keys.count_ended_keys(database)
-    if count <= 0:
+    if await ended_keys.count_ended_keys(database) <= 0:
         return ErasuresReport([], 0)
-    state = read_domain(DomainDocumentLocation(data=Path())).state
-    final: set[KeyId] = set()
-    oldest_remaining = min((key.added_version for key in state.domain_keys), default=0)
-    for dropped in sorted(state.dropped, key=lambda key: key.added_version):
-        # Copies of the material may be under any earlier domain key, so the first gap ends the certainty.
-        holders = find_recipients_of_domain_keys(state, [dropped])
-        if dropped.added_version > oldest_remaining or not are_domain_keys_destroyed([dropped], holders):
-            break
-        final.update(await ended_keys.list_keys_with_material_under(database, dropped.id))
-    try:
-        async with asyncio.timeout(_TIMEOUT_SECONDS):
-            survey = await find_erasures(database, final, _MAX_INSPECTED_KEYS)
-    except (errors.Refusal, errors.PeerUnavailable, TimeoutError):
-        return ErasuresReport([], count - len(final))
-    pending = [PendingErasure(erasure.key, erasure.describe()) for erasure in survey.erasures if erasure.domain_keys]
-    return ErasuresReport(pending, survey.unidentified + len(survey.erasures) - len(pending))
+    survey = await find_pending_erasures(database, read_domain(DomainDocumentLocation(data=Path())).state)
+    pending = [PendingErasure(erasure.key, erasure.describe()) for erasure in survey.erasures]
+    return ErasuresReport(pending, survey.unidentified)
 
 
 def describe_erasures(report: ErasuresReport | None) -> list[str]:

@@ -1,6 +1,7 @@
 """Narrows down which keys were shredded or deleted. Only a module can tell, because a key's state is sealed."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
+from itertools import pairwise
 from typing import Final
 
 from keystead.core import journal
@@ -19,6 +20,11 @@ SELECT key_id FROM keys WHERE coalesce(
 _SELECT_KEYS_WITH_MATERIAL: Final = """
 SELECT DISTINCT key_id FROM key_tokens WHERE domain_key = ? AND key_id > ? ORDER BY key_id LIMIT 1000
 """
+_SELECT_TOKENS_BETWEEN: Final = """
+SELECT domain_key, key_id FROM key_tokens WHERE (domain_key, key_id) > (?, ?) AND domain_key < ?
+ORDER BY domain_key, key_id LIMIT 1000
+"""
+_AFTER_ALL_DOMAIN_KEYS: Final = b"\xff" * 17
 
 
 async def count_ended_keys(database: Database) -> int:
@@ -35,6 +41,18 @@ def iter_nameless_keys(database: Database) -> AsyncIterator[KeyId]:
 async def list_keys_with_material_under(database: Database, domain_key: bytes) -> list[KeyId]:
     """Return the keys that have a key token under a domain key, even if that was dropped."""
     return [key_id async for key_id in _iter_key_ids(database, _SELECT_KEYS_WITH_MATERIAL, domain_key)]
+
+
+async def list_tokens_left_behind(database: Database, active: Iterable[bytes]) -> list[tuple[bytes, KeyId]]:
+    """Return the domain key and the key of the tokens under all domain keys except the active ones."""
+    tokens: list[tuple[bytes, KeyId]] = []
+    # Ranges of the index pass over the live keys, and need no query for each dropped domain key.
+    for lower, upper in pairwise([b"", *sorted(active), _AFTER_ALL_DOMAIN_KEYS]):
+        after = (lower + b"\x00", "")
+        while rows := await database.scan(_SELECT_TOKENS_BETWEEN, (*after, upper)):
+            tokens += [(bytes(domain_key), key_id) for domain_key, key_id in rows]
+            after = tokens[-1]
+    return tokens
 
 
 async def _iter_key_ids(database: Database, statement: str, value: Value) -> AsyncIterator[KeyId]:

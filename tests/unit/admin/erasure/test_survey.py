@@ -6,12 +6,17 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.admin.erasure.steps import find_spared_keys
-from keystead.admin.erasure.survey import _inspect_key, describe_held_keys
+from keystead.admin.erasure.survey import _inspect_key, describe_held_keys, find_settled_domain_keys
 from keystead.core.clock_gaps import ClockHistory, Gap
+from keystead.core.domain.change_request import AddDomainKey, RetireDomainKey
 from keystead.core.keys.endings import Endings
+from keystead.core.keys.record import apply_key_change
+from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.host.system import HostClock
 from keystead.persistence.keys import held_keys
+from tests.simulators.bounded_domain import BoundedDomain
 from tests.simulators.deleted_keys import DirectConnection, OwnedKey, run
+from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd
 
 
 def test_a_held_key_is_no_erasure_until_it_is_shredded():
@@ -58,3 +63,37 @@ def test_a_hold_that_the_endings_omit_is_reported(monkeypatch, is_swept, expecte
     monkeypatch.setattr(held_keys, "read_clock_record", AsyncMock(return_value=record))
     (step,) = run(describe_held_keys(None))
     assert step.startswith(expected)
+
+
+def shred_during_rotation(domain):
+    """Shred a new key between the addition of a domain key and the rewrapping, and return its ID."""
+    front_end, old = FrontEnd(domain), domain.state.newest_key_id
+    key = front_end.create(Policy=SHREDDABLE_POLICY)
+    domain.change(AddDomainKey())
+    domain.records = [apply_key_change(record, domain.rewrap_record(record).change) for record in domain.records]
+    front_end.call_successfully("Keystead.ShredKey", {"KeyId": key}, front_end.records[key])
+    domain.records.append(front_end.records[key])
+    domain.change(RetireDomainKey(old))
+    domain.clock.time += domain.state.parameters.retirement_ms
+    return key
+
+
+@pytest.mark.parametrize("loses_module", [False, True])
+@pytest.mark.parametrize("order", [(0, 1, 2), (2, 0, 1)])
+def test_operators_and_owners_get_the_same_verdict_in_any_order_of_drops(order, loses_module):
+    domain = BoundedDomain(modules=3)
+    keys = [shred_during_rotation(domain)]
+    domain.drop(*domain.state.retired_key_ids)
+    if loses_module:
+        domain.remove(domain.hosts[-1])
+    keys += [shred_during_rotation(domain) for _ in range(3)]
+    for retired in [domain.state.domain_keys[index].id for index in order]:
+        domain.drop(retired)
+        settled = find_settled_domain_keys(domain.state)
+        for key, record in zip(keys, domain.records, strict=True):
+            owner = FrontEnd(domain).call_successfully("Keystead.DescribeShredding", {"KeyId": key}, record)
+            erasure = run(_inspect_key(DirectConnection(domain.hosts[0]), key, record, []))
+            assert erasure.is_complete == (owner["ShreddingStatus"] == "SHRED_COMPLETE")
+            assert {awaited.hex() for awaited in erasure.awaited} == set(owner.get("AwaitedDomainKeys", ()))
+            assert erasure.is_complete or settled.isdisjoint(map(read_domain_key_id, record.tokens.values()))
+    assert bool(settled) is not loses_module
