@@ -65,5 +65,6 @@ def test_an_isolated_host_is_installed_upgraded_and_uninstalled(site: Site) -> N
 
     site.type_section(host, PAGE, "Uninstall")
     assert not host.run(FIND_OWN_FILES)
-    assert "keystead" not in host.run("cat /etc/passwd /etc/group; systemctl list-units --state=active,activating")
+    assert "keystead" not in host.run("cat /etc/passwd /etc/group")
+    assert not host.run("systemctl list-units --no-legend --state=active,activating 'keystead*'")
     assert host.run("ls /mnt/backup")
