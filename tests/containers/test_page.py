@@ -33,7 +33,7 @@ ENDPOINT = "--endpoint-url https://localhost:7600"
 IMAGE_PYTHON = "docker run --rm --network none --entrypoint python keystead"
 CHECK_DATABASE_TLS_SCRIPT = """
 import ssl
-from keystead.persistence.engines.postgresql import build_connect_options
+from keystead.persistence.engines.postgresql_options import build_connect_options
 context = build_connect_options("postgresql://db.example/keystead")["ssl"]
 assert context.verify_mode == ssl.CERT_REQUIRED and context.check_hostname and context.get_ca_certs()
 assert not context.verify_flags & ssl.VERIFY_X509_STRICT, "certificates that earlier images accepted are rejected"

@@ -7,10 +7,11 @@ from keystead.admin.domain import files
 from keystead.core.text import decode_text
 from keystead.errors import UsageError
 from keystead.persistence.engines.engine import is_well_formed_url
+from keystead.persistence.engines.postgresql_options import build_connect_options
 
 
 def check_database_url(url: str) -> None:
-    """Raise UsageError unless this is a PostgreSQL URL without a password."""
+    """Raise UsageError unless this is a PostgreSQL URL without a password, and OperatorError for a bad parameter."""
     if not is_well_formed_url(url):
         raise UsageError(
             "the URL of the database is malformed; it is not shown, because it may contain a password",
@@ -23,6 +24,7 @@ def check_database_url(url: str) -> None:
             "the URL has a password, which other users of this host could see",
             "put it into ~/.pgpass or the environment variable PGPASSWORD",
         )
+    build_connect_options(url)  # fails before the URL is saved anywhere
 
 
 def build_pgpass_content(source: Path) -> bytes:

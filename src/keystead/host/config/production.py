@@ -8,11 +8,11 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final, Literal
-from urllib.parse import urlsplit
 
 import msgspec
 from msgspec.structs import replace
 
+from keystead.core.database_urls import split_database_url
 from keystead.errors import NotFoundError
 from keystead.host import builtin_database, service_names
 from keystead.host.config import schema, service_table
@@ -289,7 +289,7 @@ def strip_credentials_from_url(url: str) -> str:
     """Return a database URL without credentials, so that other hosts may see it."""
     if builtin_database.is_builtin_url(url):
         return builtin_database.DATABASE_URL
-    parts = urlsplit(url)
+    parts = split_database_url(url)
     user, separator, host = parts.netloc.rpartition("@")
     parameters = [
         parameter

@@ -6,7 +6,6 @@ failures, such as a deadlock or a failover, are retried for a few seconds.
 """
 
 import asyncio
-import os
 import re
 import socket
 import ssl
@@ -16,18 +15,23 @@ from functools import cache, partial
 from itertools import chain, count
 from pathlib import Path
 from typing import Any, Final, TypeAlias, TypeVar
-from urllib.parse import parse_qs, urlencode, urlsplit
+from urllib.parse import parse_qs, urlencode
 
 import asyncpg
 
 from keystead.core.backoff import Backoff
+from keystead.core.database_urls import split_database_url
 from keystead.core.domain_key_rotation.replicas import Replica, describe_failed_query, describe_lag
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.persistence import database, schema
 from keystead.persistence.engines import service_users
+from keystead.persistence.engines.postgresql_options import (
+    build_connect_options,
+    build_invalid_url_error,
+    build_parameter_error,
+)
 from keystead.persistence.keys.grouped_writes import WriteGrouper
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.tls import create_client_context
 
 T = TypeVar("T")
 Connection: TypeAlias = Any
@@ -40,7 +44,7 @@ MAX_WRITE_CONNECTIONS: Final = 8
 RETRY_TIMEOUT_SECONDS: Final = 5.0
 """How long transient failures are retried, for example while a standby takes over."""
 STATEMENT_TIMEOUT_SECONDS: Final = 3.0
-"""Also the timeout for connecting. A host that has vanished sends no error."""
+"""Also the timeout for getting a connection from the pool. A host that has vanished sends no error."""
 SECONDS_BEFORE_TRYING_NEXT_SERVER: Final = 0.5
 """Time to wait for a connection to one server before also trying the next."""
 SCAN_TIMEOUT_SECONDS: Final = 60.0
@@ -50,8 +54,6 @@ DEAD_CONNECTION_SECONDS: Final = 30
 """A connection ends if the server's host acknowledges nothing for this long, even in a statement without a timeout."""
 INITIAL_RETRY_DELAY_SECONDS: Final = 0.01
 MAX_RETRY_DELAY_SECONDS: Final = 0.5
-PASSWORD_FILE_VARIABLE: Final = "KEYSTEAD_DATABASE_PASSWORD_FILE"  # noqa: S105 - not a secret
-"""Names a file with only the password, such as a mounted Secret. It is read for each connection."""
 _ENGINE_NAME: Final = "postgresql"
 _UPGRADE_LOCK_ID: Final = 0x6B657973
 """Number of the advisory lock that serializes upgrades."""
@@ -409,9 +411,6 @@ def to_unavailable_error(error: Exception) -> RepositoryUnavailable:
     return RepositoryUnavailable(f"the database failed ({type(error).__name__})")
 
 
-_LOCAL_HOSTS: Final = frozenset({"", "localhost", "127.0.0.1", "::1"})
-
-
 _SESSION_SETTINGS: Final = """
 SET application_name = 'keystead';
 -- Compiling a statement takes longer than any of ours, and the estimates for a page suggest it.
@@ -427,41 +426,9 @@ SET tcp_user_timeout = '15s';
 """Not sent as startup parameters, because PgBouncer rejects those that it does not know."""
 
 
-def build_connect_options(url: str) -> dict[str, Any]:
-    """Return asyncpg's connection arguments for a URL; raises OperatorError.
-
-    Settings in the URL or in the environment override the defaults. By default, a remote server's certificate is
-    verified against this host's root certificates; ``sslmode`` changes that. If the URL lists several servers, the one
-    that accepts writes is used. If the connection goes through PgBouncer, the URL may specify its ``pool_mode``.
-    """
-    try:
-        parts = urlsplit(url)
-        parameters = parse_qs(parts.query)
-        hosts = [address.rpartition("@")[2] for address in parts.netloc.split(",")]
-        names = [re.sub(r":\d*\Z", "", address).strip("[]") for address in [*hosts, *parameters.get("host", ())]]
-        remote = any(not name.startswith("/") and name not in _LOCAL_HOSTS for name in names)  # a path is a Unix socket
-    except ValueError:
-        raise _build_invalid_url_error() from None
-    pool_mode = parameters.pop("pool_mode", None)
-    if pool_mode is not None:  # asyncpg and the server do not know this parameter
-        url = parts._replace(query=urlencode(parameters, doseq=True)).geturl()
-    arguments: dict[str, Any] = {"dsn": url, "timeout": STATEMENT_TIMEOUT_SECONDS}
-    if pool_mode == ["transaction"]:  # then the next statement may reach another session, which has not prepared it
-        arguments["statement_cache_size"] = 0
-    elif pool_mode not in (None, ["session"]):
-        raise _build_invalid_url_error()
-    if "target_session_attrs" not in parameters:
-        arguments["target_session_attrs"] = "read-write"
-    if remote and "sslmode" not in parameters and "PGSSLMODE" not in os.environ:
-        arguments["ssl"] = create_client_context()
-    if password_file := os.environ.get(PASSWORD_FILE_VARIABLE):
-        arguments["password"] = lambda: Path(password_file).read_text(encoding="utf-8-sig").rstrip("\r\n")
-    return arguments
-
-
 def find_server_list_file(url: str) -> Path | None:
     """Return the file with one ``HOST:PORT`` per line that the URL's parameter ``servers`` names, if it has one."""
-    files = parse_qs(urlsplit(url).query).get("servers")
+    files = parse_qs(split_database_url(url).query).get("servers")
     return None if files is None else Path(files[-1])
 
 
@@ -476,7 +443,7 @@ def list_server_urls(url: str) -> list[str]:
     The servers come from the file that the parameter ``servers`` names, or else from the URL's host list, or else from
     its parameter ``host``.
     """
-    parts = urlsplit(url)
+    parts = split_database_url(url)
     user, at, hosts = parts.netloc.rpartition("@")
     parameters = parse_qs(parts.query)
     if file := parameters.pop("servers", None):
@@ -491,7 +458,7 @@ def list_server_urls(url: str) -> list[str]:
         return [parts._replace(netloc=f"{user}{at}{address}").geturl() for address in hosts.split(",")]
     names, ports = (parameters.get(name, [""])[-1].split(",") for name in ("host", "port"))
     if len(ports) not in {1, len(names)}:
-        raise _build_invalid_url_error()
+        raise build_invalid_url_error()
     addresses = zip(names, ports * len(names) if len(ports) == 1 else ports, strict=True)
     return [
         parts._replace(query=urlencode(parameters | {"host": name, "port": port}, doseq=True)).geturl()
@@ -585,7 +552,7 @@ async def _open_session(**arguments: Any) -> Connection:  # noqa: ANN401 - those
     except (ValueError, OverflowError) as error:
         if isinstance(error, OSError | asyncpg.ClientConfigurationError):  # such as a rejected certificate
             raise
-        raise _build_invalid_url_error() from None  # the message would quote a part of the URL
+        raise build_invalid_url_error() from None  # the message would quote a part of the URL
     try:
         _enable_keepalives(connection)
         await connection.execute(_SESSION_SETTINGS, timeout=STATEMENT_TIMEOUT_SECONDS)
@@ -606,17 +573,19 @@ def _enable_keepalives(connection: Connection) -> None:
     channel.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_CONNECTION_SECONDS * 1000)
 
 
-def _build_invalid_url_error() -> OperatorError:
-    # The message omits the URL, which may contain a password.
-    return OperatorError("the URL of the database cannot be read", "write postgresql://USER@HOST:PORT/DATABASE")
+def _explain_rejected_parameter(url: str, error: Exception) -> OperatorError | None:
+    """Name the parameter that asyncpg, a pooler or the server rejects. Their own messages may quote a secret."""
+    if names := parse_qs(split_database_url(url).query).keys() & re.findall(r"\w+", str(error)):
+        return build_parameter_error(f"the URL's parameter {min(names)}", "correct or remove it")
+    return None
 
 
 async def connect(url: str) -> Connection:
     """Connect; raises RepositoryUnavailable, and OperatorError if the URL or the credentials are wrong."""
     try:
         return await PrimaryConnector(url).connect(command_timeout=None)
-    except asyncpg.ClientConfigurationError:
-        raise _build_invalid_url_error() from None
+    except asyncpg.ClientConfigurationError as error:
+        raise _explain_rejected_parameter(url, error) or build_invalid_url_error() from None
     except (asyncpg.InvalidAuthorizationSpecificationError, asyncpg.InvalidCatalogNameError) as error:
         raise OperatorError(
             f"the database does not accept the connection: {error}", "check its URL, and the password"
@@ -631,7 +600,10 @@ async def connect(url: str) -> Connection:
             raise OperatorError(
                 "the database server offers no TLS", "enable TLS on the server: see docs/how-to/postgresql.md"
             ) from None
-        raise to_unavailable_error(error) from None
+        if isinstance(error, FileNotFoundError | PermissionError) and "sslrootcert=" in url:
+            raise RepositoryUnavailable("a file for the connection, such as sslrootcert, cannot be read") from None
+        rejection = _explain_rejected_parameter(url, error) if "parameter" in str(error) else None
+        raise rejection or to_unavailable_error(error) from None
 
 
 async def _read_installed_revisions(connection: Connection) -> list[str]:

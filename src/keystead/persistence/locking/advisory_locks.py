@@ -8,10 +8,11 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Final
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs
 
 import asyncpg
 
+from keystead.core.database_urls import split_database_url
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence.engines import postgresql
 from keystead.persistence.locking.locks import LockMode, LockTable, Release
@@ -55,7 +56,7 @@ class AdvisoryLockTable(LockTable):
         """``warn`` gets the reason whenever this table cannot exclude other hosts."""
         self._connector = postgresql.PrimaryConnector(url)
         self._warn = warn
-        self._is_pooled = parse_qs(urlsplit(url).query).get("pool_mode") == ["transaction"]
+        self._is_pooled = parse_qs(split_database_url(url).query).get("pool_mode") == ["transaction"]
         self._is_unreachable = False
         self._has_work = asyncio.Event()
         self._pending: list[_Acquisition] = []

@@ -509,6 +509,7 @@ def test_a_multi_host_url_is_split_into_one_url_per_server() -> None:
         "postgresql://ada@one/keys?sslmode=require",
         "postgresql://ada@two:5433/keys?sslmode=require",
     ]
+    assert postgresql.list_server_urls("postgresql://[::1]:1,[::2]/keys")[1] == "postgresql://[::2]/keys"
     sockets = postgresql.list_server_urls("postgresql://ada@/keys?host=/one,/two&port=1,2")
     assert sockets == ["postgresql://ada@/keys?host=%2Fone&port=1", "postgresql://ada@/keys?host=%2Ftwo&port=2"]
     with pytest.raises(OperatorError):

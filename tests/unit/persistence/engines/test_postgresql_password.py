@@ -6,7 +6,7 @@ import pytest
 
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence.engines.engine import open_database_context
-from keystead.persistence.engines.postgresql import PASSWORD_FILE_VARIABLE
+from keystead.persistence.engines.postgresql_options import PASSWORD_FILE_VARIABLE
 from tests.postgresql import running_server
 
 

@@ -8,7 +8,7 @@ approve.
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, cast
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl
 
 import msgspec
 from msgspec.structs import replace
@@ -29,6 +29,7 @@ from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
 from keystead.backup.full.create import require_installation
 from keystead.backup.state.continuous_files import request_full_backup
+from keystead.core.database_urls import split_database_url
 from keystead.core.domain.change_request import AddOperator
 from keystead.core.domain.fingerprints import compute_operator_fingerprint
 from keystead.core.domain.state import DomainState, Operator, derive_operator_id
@@ -255,7 +256,7 @@ def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions)
 
 
 def _grant_database_access(host: _ExistingHost, service_name: str) -> None:
-    for _, value in parse_qsl(urlsplit(host.front_end.regions[0].repository).query):
+    for _, value in parse_qsl(split_database_url(host.front_end.regions[0].repository).query):
         if (source := Path(value)).parent == production.FRONT_END_DIRECTORY:
             _copy_if_missing(host, source, service_name, source.name)
     if host.root == Path("/"):  # the built-in cluster runs only there

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
-from urllib.parse import parse_qs, unquote, urlsplit
+from urllib.parse import parse_qs, unquote
 
 import msgspec
 
@@ -16,6 +16,7 @@ from keystead.admin.provision import up
 from keystead.admin.provision.setup import archive_directories, install_files, storage_setup
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
+from keystead.core.database_urls import split_database_url
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
 from keystead.host import cores, data_directory, endpoint, service_names, terminal
 from keystead.host.advice import format_command
@@ -356,7 +357,9 @@ DEPLOYMENT_TARGETS: Final[Mapping[production.DeploymentLayout, DeploymentTarget]
 
 def _check_database_files(database: str, root: Path) -> None:
     """Raise OperatorError unless the files named in a database URL exist on the host."""
-    for option, values in parse_qs(urlsplit(database).query).items():
+    for option, values in parse_qs(split_database_url(database).query).items():
+        if (option, values) == ("sslrootcert", ["system"]):
+            continue
         for path in map(Path, values if option in production.URL_PARAMETERS_WITH_FILE_PATHS else ()):
             if not path.is_absolute():
                 raise UsageError(
@@ -435,7 +438,7 @@ def _write_if_missing(path: Path, text: str) -> None:
 
 def _is_remote_database(url: str) -> bool:
     """Return whether a database is reached over the network rather than a Unix socket."""
-    parts = urlsplit(url)
+    parts = split_database_url(url)
     hosts = [unquote(authority.rpartition("@")[2]) for authority in parts.netloc.split(",")] + parse_qs(
         parts.query
     ).get("host", [])

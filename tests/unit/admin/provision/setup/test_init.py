@@ -354,6 +354,7 @@ def test_containers_get_directories_for_their_sockets(root: Path) -> None:
         ({"database_password": Path("password")}, UsageError),
         ({"database": "postgresql://db/keys?sslrootcert=ca.pem"}, UsageError),
         ({"database": "postgresql://db/keys?sslrootcert=/etc/none.pem"}, NotFoundError),
+        ({"database": "postgresql://db/keys?channel_binding=require"}, OperatorError),
         ({"name": "Host A"}, UsageError),
         ({"name": "coordinator"}, UsageError),
     ],
@@ -367,6 +368,11 @@ def test_options_that_no_service_could_use_are_rejected_first(
         run_init(root, **changed)
     assert "secret" not in str(refused.value)
     assert not (root / "etc" / "keystead").exists()
+
+
+def test_the_systems_authorities_are_not_taken_for_a_file(root: Path) -> None:
+    with pytest.raises(NotFoundError, match=r"no file /none\.crl"):
+        run_init(root, database="postgresql://db/keys?sslrootcert=system&sslcrl=/none.crl")
 
 
 def test_a_host_cannot_join_a_kubernetes_installation(root: Path) -> None:

@@ -1,0 +1,113 @@
+"""URLs as providers print them, against a real server whose certificate the system trusts."""
+
+import asyncio
+import shutil
+
+import pytest
+
+from keystead.errors import KeysteadError, OperatorError
+from keystead.persistence.engines import postgresql, postgresql_options
+from tests.acceptance.service_processes import find_free_port
+from tests.certificates import create_localhost_certificate
+from tests.postgresql import USER, running_server
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgresql-tls")]
+
+
+@pytest.fixture(scope="module")
+def tls_server():
+    port = find_free_port()
+    with running_server() as server:
+        certificate, key = create_localhost_certificate(server.directory)
+        key.chmod(0o600)
+        if USER:
+            shutil.chown(key, USER)
+        server.stop("fast")
+        tls = ("ssl=on", f"ssl_cert_file={certificate}", f"ssl_key_file={key}")
+        server.start("listen_addresses=127.0.0.1", f"port={port}", *tls)
+        yield port, certificate
+
+
+@pytest.fixture
+def connect(tls_server, monkeypatch, tmp_path):
+    """Return a function that connects, and returns the version of TLS. Only 127.0.0.1 counts as this host."""
+    port, certificate = tls_server
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr(postgresql_options, "_LOCAL_HOSTS", {"", "127.0.0.1"})
+
+    async def read_version(url):
+        connection = await postgresql.connect(url)
+        try:
+            return await connection.fetchval("SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
+        finally:
+            await connection.close()
+
+    return lambda query, host="localhost": asyncio.run(
+        read_version(f"postgres://keystead@{host}:{port}/postgres?{query}")
+    )
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "sslmode=verify-full",
+        "sslrootcert=system",
+        "sslmode=verify-full&sslrootcert=system&connect_timeout=10",
+        "sslrootcert=system&ssl_min_protocol_version=TLSv1.3",
+        "sslmode=verify-full&channel_binding=prefer&gssencmode=disable&keepalives=1&options=-c%20work_mem%3D8MB",
+    ],
+)
+def test_the_systems_authorities_verify_the_name_and_the_issuer(connect, query, monkeypatch, tmp_path):
+    assert connect(query) == "TLSv1.3"
+    with pytest.raises(OperatorError, match="cannot be verified"):
+        connect(query, "127.0.0.1")
+    monkeypatch.setenv("SSL_CERT_FILE", str(create_localhost_certificate(tmp_path)[0]))
+    with pytest.raises(OperatorError, match="cannot be verified"):
+        connect(query)
+
+
+@pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
+def test_a_named_authority_counts_without_sslmode(connect, tls_server, host, tmp_path):
+    assert connect(f"sslrootcert={tls_server[1]}", host)
+    with pytest.raises(OperatorError, match="cannot be verified"):
+        connect(f"sslrootcert={create_localhost_certificate(tmp_path)[0]}", host)
+
+
+def test_the_users_authority_is_not_replaced_by_those_of_the_system(connect, tmp_path, monkeypatch):
+    other, _ = create_localhost_certificate(tmp_path)
+    monkeypatch.setenv("PGSSLROOTCERT", str(other))
+    with pytest.raises(OperatorError, match="cannot be verified"):
+        connect("sslmode=verify-full")
+    monkeypatch.delenv("PGSSLROOTCERT")
+    (tmp_path / ".postgresql").mkdir()
+    other.rename(tmp_path / ".postgresql/root.crt")
+    with pytest.raises(OperatorError, match="cannot be verified"):
+        connect("sslmode=verify-full")
+
+
+def test_other_tls_parameters_count_without_sslmode(connect):
+    assert connect("ssl_max_protocol_version=TLSv1.2") == "TLSv1.2"
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        *("channel_binding=require", "gssencmode=require", "require_auth=scram-sha-256", "sslcrldir=/lists"),
+        *("sslmode=verify-ca", "sslmode=require&sslrootcert=system", "sslmode=strict", "sslrootcert=/missing.pem"),
+        *("connect_timeout=soon", "pool_mode=statement", "target_session_attrs=best", "pgbouncer=true", "ssl=true"),
+    ],
+)
+def test_a_parameter_that_cannot_be_honored_is_named(connect, query):
+    with pytest.raises(KeysteadError, match=query.partition("=")[0]):
+        connect(query)
+
+
+def test_a_protection_in_the_environment_is_not_ignored(connect, monkeypatch):
+    monkeypatch.setenv("PGCHANNELBINDING", "require")
+    with pytest.raises(OperatorError, match="PGCHANNELBINDING=require"):
+        connect("sslmode=require")
+
+
+def test_connect_timeout_reaches_the_driver():
+    assert postgresql_options.build_connect_options("postgresql:///keys?connect_timeout=10")["timeout"] == 10
