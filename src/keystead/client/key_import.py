@@ -15,7 +15,7 @@ from keystead.client.connection import connect
 from keystead.client.key_names import expand_key_name
 from keystead.client.key_reports import build_report
 from keystead.client.streams import read_file
-from keystead.core.key_text import normalize_key
+from keystead.core.key_text import decode_any_base64, normalize_key
 from keystead.core.keys import specs
 from keystead.core.text import decode_text
 from keystead.host.advice import format_command
@@ -34,7 +34,7 @@ _MAX_BYTES_WITHOUT_PRIVATE_KEY: Final = 47
 """The shortest private key, Ed25519 in DER, has one more."""
 _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
     "hex": bytes.fromhex,
-    "base64": lambda text: b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True),
+    "base64": decode_any_base64,
 }
 
 

@@ -113,5 +113,11 @@ def _decode_value(text: str) -> bytes:
     with suppress(ValueError):
         return bytes.fromhex(encoded)
     with suppress(ValueError):
-        return b64decode(encoded + "=" * (-len(encoded) % 4), altchars=b"-_", validate=True)
+        return decode_any_base64(encoded)
     return b""
+
+
+def decode_any_base64(text: str) -> bytes:
+    """Decode the standard or the URL-safe alphabet, with or without padding; raises ValueError."""
+    standard = text.replace("-", "+").replace("_", "/")
+    return b64decode(standard + "=" * (-len(text) % 4), validate=True)

@@ -36,6 +36,15 @@ class _BoundedReader(io.BufferedReader):
             raise ValueError(f"the archive cannot be read: {error.strerror}") from None
 
 
+class _BoundedHeader(tarfile.TarInfo):
+    """Limits extended headers, which newer Pythons collect from many small reads."""
+
+    def _proc_member(self, archive: tarfile.TarFile) -> object:
+        if not self.isfile() and self.size > _MAX_MANIFEST_BYTES:
+            raise ValueError("a tar header in the archive is too long")
+        return super()._proc_member(archive)  # type: ignore[misc]  # tarfile's hook for subclasses has no stub
+
+
 class ManifestEntry(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Path, size and digest of one file in a backup."""
 
@@ -106,7 +115,7 @@ def unpack_stream(file: IO[bytes], directory: Path, database: Path | None) -> Ma
     If ``database`` is given, the database is stored there, and the directory gets a link to it.
     """
     try:
-        with tarfile.open(fileobj=file, mode="r|") as tar:
+        with tarfile.open(fileobj=file, mode="r|", tarinfo=_BoundedHeader) as tar:
             manifest = _extract_and_verify(tar, directory, database)
     except (tarfile.TarError, msgspec.DecodeError, ValueError, EOFError) as error:
         raise FormatError(str(error)) from None
@@ -134,7 +143,7 @@ def unpack_archive(archive: Path, directory: Path) -> Manifest:
                     "use keystead backup drill or keystead restore with --from and --recovery-key",
                 )
             file.seek(0)
-            with tarfile.open(fileobj=file, mode="r:") as tar:
+            with tarfile.open(fileobj=file, mode="r:", tarinfo=_BoundedHeader) as tar:
                 return _extract_and_verify(tar, directory)
     except (tarfile.TarError, msgspec.DecodeError, ValueError, EOFError) as error:
         raise ForbiddenError(

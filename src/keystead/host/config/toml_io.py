@@ -68,7 +68,8 @@ def _parse_toml(content: bytes) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise tomllib.TOMLDecodeError(f"{error}{_describe_non_ascii_character_at_error(text, error)}") from None
+        error.args = (f"{error}{_describe_non_ascii_character_at_error(text, error)}",)
+        raise
 
 
 def _describe_non_ascii_character_at_error(text: str, error: tomllib.TOMLDecodeError) -> str:

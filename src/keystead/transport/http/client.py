@@ -22,6 +22,8 @@ import msgspec
 from keystead.primitives.tls import create_client_context
 
 DEFAULT_MAX_RESPONSE_BYTES: Final = 32 * 1024
+_READ_BUFFER_BYTES: Final = 8 * 1024
+"""Since Python 3.14, the default exceeds the limit above, which a body that nobody reads would then break."""
 REQUEST_ERRORS: Final = (OSError, HTTPException)
 """Raised when sending a request or reading its response fails. A malformed URL or header raises ValueError."""
 
@@ -116,7 +118,7 @@ def _check_proxy_scheme(proxy: _Proxy, url_scheme: str) -> None:
 class _BoundedResponse(HTTPResponse):
     def __init__(self, sock: socket.socket, *, client: HttpClient, method: str | None = None) -> None:
         super().__init__(sock, method=method)
-        self.fp = io.BufferedReader(_BoundedReader(self.fp.detach(), client))
+        self.fp = io.BufferedReader(_BoundedReader(self.fp.detach(), client), _READ_BUFFER_BYTES)
         self._max_bytes = client.max_response_bytes
 
     def read(self, amt: int | None = None) -> bytes:
