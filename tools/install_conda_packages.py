@@ -11,15 +11,21 @@ import rattler
 from rattler.exceptions import GatewayError, InstallerError, SolverError
 
 
-async def install_packages(packages: list[str], directory: Path, final_path: Path | None) -> None:
+async def install_packages(
+    packages: list[str], directory: Path, final_path: Path | None, platform: str | None = None
+) -> None:
     """Install packages and their dependencies, without running their installation scripts."""
     channel = os.environ.get("CONDA_FORGE_MIRROR") or "conda-forge"
-    records = await rattler.solve([channel], packages, virtual_packages=rattler.VirtualPackage.detect())
+    if platform is None:
+        records = await rattler.solve([channel], packages, virtual_packages=rattler.VirtualPackage.detect())
+    else:
+        records = await rattler.solve([channel], packages, platforms=[platform, "noarch"])
     # An interrupted installation may have left incomplete packages.
     shutil.rmtree(directory, ignore_errors=True)
     await rattler.install(
         records,
         directory,
+        platform=platform and rattler.Platform(platform),
         execute_link_scripts=False,
         show_progress=False,
         alternative_target_prefix=final_path,
@@ -31,11 +37,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--replace", type=Path, required=True, help="the directory to delete and install into")
     parser.add_argument("--final-path", type=Path, help="where the programs will run, if they are copied elsewhere")
+    parser.add_argument("--platform", help="install for another system, such as win-64")
     parser.add_argument("packages", nargs="+", help="for example nodejs=24.16.0")
     options = parser.parse_args()
     print(f"installing from conda-forge: {' '.join(options.packages)}", flush=True)
     try:
-        asyncio.run(install_packages(options.packages, options.replace.absolute(), options.final_path))
+        asyncio.run(
+            install_packages(options.packages, options.replace.absolute(), options.final_path, options.platform)
+        )
     except (GatewayError, InstallerError, SolverError) as error:
         sys.exit(
             f"cannot install {' '.join(options.packages)} from conda-forge: {error}\n"

@@ -605,6 +605,10 @@ class ForbiddenError(OperatorError):
     """A rule forbids the action; nothing was changed."""
 
 
+class CredentialsError(ForbiddenError):
+    """The caller's credentials are missing, wrong or expired, so every further request would fail too."""
+
+
 class UnreachableError(OperatorError):
     """A process that the command needs does not respond."""
 

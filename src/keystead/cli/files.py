@@ -114,6 +114,7 @@ def reencrypt(  # noqa: PLR0913 - one for each option
 ) -> None:
     """Encrypt files again in place, with new data keys. By default, they keep their keys, context and permissions."""
     from keystead.client.reencryption import Changes, reencrypt_files
+    from keystead.client.windows import expand_wildcards
 
     if mode is not None and not re.fullmatch(r"0?[0-7]{3}", mode):
         raise UsageError(f"--mode {mode} is not a file mode", "use three octal digits, such as 640")
@@ -130,12 +131,13 @@ def reencrypt(  # noqa: PLR0913 - one for each option
         source_region=source_region,
         given_up_keys=give_up_key or (),
     )
-    raise typer.Exit(reencrypt_files(connection, files, changes, as_json=as_json))
+    raise typer.Exit(reencrypt_files(connection, expand_wildcards(files), changes, as_json=as_json))
 
 
 @add_connection_options
 def inspect(files: FilesArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
     """Show the keys and context of encrypted files without decrypting them. Only the keys' names need credentials."""
     from keystead.client.file_headers import inspect_files
+    from keystead.client.windows import expand_wildcards
 
-    raise typer.Exit(inspect_files(connection, files, as_json=as_json))
+    raise typer.Exit(inspect_files(connection, expand_wildcards(files), as_json=as_json))

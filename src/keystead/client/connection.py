@@ -44,14 +44,14 @@ def explain_service_errors(client: "KmsClient") -> Iterator[None]:
             kind, next_step = errors.ForbiddenError, suggest_way_out(client, error.message or "")
         elif error.code == "AccessDeniedException":
             kind, next_step = errors.ForbiddenError, suggest_explanation(error.message or "")
-        raise kind(f"the service rejected the request: {error}".rstrip("."), next_step) from None
+        problem = f"the service rejected the request: {error}".rstrip(".")
+        raise kind(problem, next_step, is_transient=kind is errors.UnreachableError) from None
 
 
 def _explain_error_code(code: str) -> tuple[type[errors.OperatorError], str]:
     """Return the exception type, which sets the exit status, and the advice to print."""
-    bad_credentials = (
-        errors.ForbiddenError,
-        "check the credentials, this computer's clock, and the region (--region, AWS_REGION or the profile's)",
+    check_signer = (
+        "check the credentials, this computer's clock, and the region (--region, AWS_REGION or the profile's)"
     )
     show = format_command("key", "show", "KEY")
     transient_failure = (
@@ -78,9 +78,12 @@ def _explain_error_code(code: str) -> tuple[type[errors.OperatorError], str]:
         "LimitExceededException": (errors.ForbiddenError, "see docs/reference/resource-quotas.md"),
         "MalformedPolicyDocumentException": (errors.ForbiddenError, "correct the policy"),
         "ValidationException": (errors.ForbiddenError, "correct the value that the message names"),
-        "UnrecognizedClientException": bad_credentials,
-        "InvalidSignatureException": bad_credentials,
-        "ExpiredTokenException": (errors.ForbiddenError, "get new credentials"),
+        "UnrecognizedClientException": (errors.CredentialsError, check_signer),
+        "InvalidSignatureException": (
+            errors.CredentialsError,
+            f"{check_signer}; a reverse proxy must not change the Host header",
+        ),
+        "ExpiredTokenException": (errors.CredentialsError, "get new credentials"),
         "ThrottlingException": (errors.UnreachableError, "try again later; see docs/reference/request-quotas.md"),
         "DependencyTimeoutException": transient_failure,
         "KMSInternalException": transient_failure,

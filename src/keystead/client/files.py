@@ -10,7 +10,7 @@ from typing import BinaryIO, Final
 import msgspec
 
 from keystead import errors
-from keystead.client import messages
+from keystead.client import messages, windows
 from keystead.client.connection import connect
 from keystead.client.key_names import expand_key_name
 from keystead.client.streams import (
@@ -88,7 +88,8 @@ def _encrypt_or_decrypt(
         open_output(options.output, source, force=options.force) as target,
     ):
         keys = messages.DataKeyProvider(client, names, options.context)
-        write = _write_to_terminal if target.isatty() else write_with_progress
+        is_terminal = target.isatty() and not windows.is_null_device(options.output)
+        write = _write_to_terminal if is_terminal else write_with_progress
         write(transform(source, keys), source, target)
         if source.size is None and not source.bytes_read and not is_stream(options.output):
             _refuse_to_empty_encrypted_file(options.output)

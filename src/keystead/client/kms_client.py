@@ -20,12 +20,14 @@ from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, KMS_TARGET_PREFIX
 from keystead.core.protocols.aws_query import decoding
-from keystead.errors import ForbiddenError, OperatorError, ServiceError, UnreachableError
+from keystead.errors import CredentialsError, ForbiddenError, OperatorError, ServiceError, UnreachableError
 from keystead.host.advice import format_command
 from keystead.primitives.randomness import SystemRandomness
 
 _HEADER_WORD_PATTERN: Final = re.compile(r"[!-~]+")
 _READING_OPERATION_PREFIXES: Final = ("Check", "Count", "Describe", "Get", "List", "Search")
+_CRYPTOGRAPHIC_OPERATIONS: Final = frozenset({"Decrypt", "Encrypt", "GenerateDataKey", "Sign", "Verify"})
+_MAX_FAILED_ATTEMPTS: Final = 4
 _MAX_THROTTLED_ATTEMPTS: Final = 8
 _INITIAL_RETRY_DELAY_SECONDS: Final = 0.2
 _MAX_RETRY_DELAY_SECONDS: Final = 2.0
@@ -77,14 +79,22 @@ class KmsClient:
     def request(self, operation: str, **members: object) -> dict[str, Any]:
         """Call a KMS operation and return its decoded JSON response; raises ServiceError and OperatorError.
 
-        Parameters that are None are left out. Only throttled requests are retried, because other failed requests may
-        have taken effect.
+        Parameters that are None are left out. Throttled requests are retried. After a lost connection or a server
+        error, a request may have taken effect, so it is retried only if it changes nothing.
         """
         body = msgspec.json.encode({name: value for name, value in members.items() if value is not None})
         backoff = Backoff(_INITIAL_RETRY_DELAY_SECONDS, _MAX_RETRY_DELAY_SECONDS, jitter=SystemRandomness())
+        retries_left = _MAX_FAILED_ATTEMPTS - 1 if _is_safe_to_repeat(operation) else 0
         for _ in range(_MAX_THROTTLED_ATTEMPTS - 1):
             try:
-                return self._decode(operation, self.call(operation, body))
+                response = self.call(operation, body)
+                if response.status < HTTPStatus.INTERNAL_SERVER_ERROR or not retries_left:
+                    return self._decode(operation, response)
+                retries_left -= 1
+            except UnreachableError as error:
+                if not (error.is_transient and retries_left):
+                    raise
+                retries_left -= 1
             except ServiceError as error:
                 if error.code != "ThrottlingException":
                     raise
@@ -115,7 +125,10 @@ class KmsClient:
         if "Code" not in fields:
             raise self._build_wrong_endpoint_error()
         message = f"the service rejected the request: {fields['Code']}: {fields.get('Message', '')}"
-        raise ForbiddenError(message, "check the credentials and the region of the profile")
+        advice = "check the credentials and the region of the profile"
+        if "Signature" in fields["Code"]:
+            advice += ", and that no reverse proxy changes the Host header"
+        raise ForbiddenError(message, advice)
 
     def _decode(self, operation: str, response: HttpResponse) -> dict[str, Any]:
         try:
@@ -143,13 +156,14 @@ class KmsClient:
             request.headers["Host"] = urlsplit(self.endpoint).netloc
         credentials = self._get_current_credentials()
         if setting := _find_unusable_setting(credentials, self.region):
-            raise ForbiddenError(
+            raise CredentialsError(
                 f"the {setting} is empty, or has a space or another invalid character",
                 "correct it in the AWS profile, or in the option or variable that overrides it",
             )
         self._signer(credentials, service, self.region).add_auth(request)
         if self._post is not None:
             return HttpResponse(*self._post(dict(request.headers.items()), body))
+        problem = f"{self.endpoint} does not respond{self._http.route}"
         try:
             response = self._http.send(request.prepare())
         except (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError):
@@ -157,25 +171,32 @@ class KmsClient:
                 f"check the address, and run {format_command('status')} on the host; "
                 f"in a trial, {format_command('up')} starts it"
             )
-            raise UnreachableError(f"{self.endpoint} does not respond", advice) from None
+            raise UnreachableError(problem, advice, is_transient=self._http.has_responded) from None
         except exceptions.BotoCoreError:
             advice = _suggest_retry(headers.get("X-Amz-Target", "GetCallerIdentity"))
-            raise UnreachableError(f"{self.endpoint} does not respond", advice) from None
+            raise UnreachableError(problem, advice, is_transient=True) from None
         return HttpResponse(response.status_code, response.content)
 
     def _get_current_credentials(self) -> object:
         """Return the credentials, which botocore renews before they expire."""
         try:
             return self._credentials.get_frozen_credentials()
-        except (exceptions.BotoCoreError, exceptions.ClientError, OSError, RuntimeError, ValueError):
-            # Omit the reason: it can contain anything a credential process printed, and this text reaches the console.
-            raise ForbiddenError(
-                "the profile provides no credentials", "run aws sts get-caller-identity to see why"
-            ) from None
+        except exceptions.ClientError as error:
+            reason = f": {error.operation_name} failed with {error.response.get('Error', {}).get('Code')}"
+        except (exceptions.BotoCoreError, OSError, RuntimeError, ValueError):
+            reason = ""  # it can contain anything a credential process printed, and this text reaches the console
+        raise CredentialsError(
+            f"the profile provides no credentials{reason}", "run aws sts get-caller-identity to see why"
+        )
+
+
+def _is_safe_to_repeat(operation: str) -> bool:
+    name = operation.rpartition(".")[2]
+    return name.startswith(_READING_OPERATION_PREFIXES) or name in _CRYPTOGRAPHIC_OPERATIONS
 
 
 def _suggest_retry(operation: str) -> str:
-    if operation.rpartition(".")[2].startswith(_READING_OPERATION_PREFIXES):
+    if _is_safe_to_repeat(operation):
         return "try again later, and check the endpoint: most commands work only with Keystead"
     return "a requested change may still have been made: check before you retry"
 

@@ -5,6 +5,7 @@ It never contacts a metadata service, and contacts AWS only for a profile that t
 
 import os
 import re
+import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from typing import Any, Final
@@ -77,7 +78,8 @@ class AwsProfile:
                 raise NotFoundError(f"cannot use the AWS profile: {error}", advice) from None
             if names := ", ".join(self._list_malformed_settings()):
                 raise NotFoundError(f"cannot use the AWS profile: {error}", f"correct the setting {names}") from None
-            raise NotFoundError(f"cannot use the AWS profile: {error}", suggest_setup()) from None
+            advice = suggest_new_login(name) if name and may_be_aws else suggest_setup()
+            raise NotFoundError(f"cannot use the AWS profile: {error}", advice) from None
         self.is_named: bool = session.profile is not None
         """Whether the user chose a profile, with an option or an environment variable."""
         # botocore ignores AWS_REGION, which version 2 of the AWS CLI and the other SDKs prefer.
@@ -164,6 +166,12 @@ def _find_malformed(settings: Mapping[str, Any]) -> Iterator[str]:
             is_valid = name not in _NESTED_SETTINGS
         if not is_valid:
             yield name
+
+
+def suggest_new_login(profile: str) -> str:
+    """Return what to do if the credentials of one side of a migration fail."""
+    command = f"aws sts get-caller-identity --profile {shlex.quote(profile)}"
+    return f"sign in again or correct the profile, and check it with: {command}"
 
 
 def suggest_setup() -> str:

@@ -10,11 +10,12 @@ from pathlib import Path
 import msgspec
 
 from keystead import errors
-from keystead.client import files, messages, streams
+from keystead.client import files, messages, streams, windows
 from keystead.client.connection import create_client, explain_service_errors
 from keystead.client.isolated_profile import create_isolated_client
 from keystead.client.kms_client import KmsClient
 from keystead.client.output_file import create_output_file
+from keystead.client.profile import suggest_new_login
 from keystead.host import terminal
 from keystead.host.access_lists import copy_access_list
 from keystead.host.client_options import ConnectionOptions
@@ -82,7 +83,7 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
             terminal.print_message(f"{position} failed: {error.problem}", error.next_step)
             results.append(FileResult(name, error=error.problem))
             failures.append(error)
-            if isinstance(error, errors.UnreachableError):  # each further file would wait for a timeout
+            if isinstance(error, errors.UnreachableError | errors.CredentialsError):  # each further file would fail too
                 results += [FileResult(skipped, error="not tried") for skipped in names[number:]]
                 break
         else:
@@ -152,10 +153,10 @@ def _replace_file(
     elif set(header.keys) <= set(changes.keys):  # moved earlier, with other options
         plaintext = _PlaintextReader(_decrypt(client, source))
     else:
-        plaintext = _open_at_source(services.source, source)
+        plaintext = _open_at_source(services.source, source, changes.source_profile or "")
     keys = messages.DataKeyProvider(client, changes.keys or _put_generator_first(client, header.keys, context), context)
     try:
-        with create_output_file(path, overwrite=True, advice="") as target:
+        with windows.keep_access_list(path), create_output_file(path, overwrite=True, advice="") as target:
             _copy_permissions(source.descriptor, target.fileno(), changes.mode)
             files.write_with_progress(messages.encrypt_stream(plaintext, keys), source, target)
             source.close()  # Windows cannot replace an open file
@@ -188,11 +189,18 @@ def _decrypt(client: KmsClient, source: streams.CountingSource) -> Iterator[byte
     return messages.decrypt_stream(source, messages.DataKeyProvider(client, (), {}))
 
 
-def _open_at_source(client: KmsClient, source: streams.CountingSource) -> _PlaintextReader:
+def _open_at_source(client: KmsClient, source: streams.CountingSource, profile: str) -> _PlaintextReader:
     """Start to decrypt with the old service, whose errors must not advise commands for the new one."""
     try:
         with explain_service_errors(client):
             return _PlaintextReader(_decrypt(client, source))
+    except errors.CredentialsError as error:
+        raise errors.CredentialsError(f"at the source: {error.problem}", suggest_new_login(profile)) from None
+    except errors.UnreachableError as error:
+        advice = "repeat the command later: it continues with the files that have not moved"
+        raise errors.UnreachableError(
+            f"at the source: {error.problem}", advice if error.is_transient else error.next_step
+        ) from None
     except (errors.ForbiddenError, errors.NotFoundError) as error:
         raise type(error)(
             f"at the source: {error.problem}",

@@ -14,9 +14,10 @@ from typing import IO, Any, Final
 import boto3
 import botocore.session
 from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
+from botocore.exceptions import BotoCoreError, ClientError, HTTPClientError
 
 from keystead.errors import PeerUnavailable
+from keystead.transport.http.client import describe_proxy
 
 MAX_SINGLE_UPLOAD_BYTES: Final = 1024 * 1024 * 1024
 """Well below the 5 GB that Amazon S3 accepts in one request."""
@@ -174,6 +175,11 @@ def convert_errors() -> Iterator[None]:
         error_type = _ERRORS_BY_CODE.get(error.response.get("Error", {}).get("Code"), StoreError)
         raise error_type(str(error)) from None
     except (BotoCoreError, ValueError) as error:
+        # For a malformed proxy setting, this error quotes the password.
+        if type(error) is HTTPClientError and (route := describe_proxy("https://") or describe_proxy("http://")):
+            raise PeerUnavailable(
+                f"cannot send a request{route}: check its URL, and percent-encode its password"
+            ) from None
         raise PeerUnavailable(str(error)) from None
     except KeyError as error:
         raise PeerUnavailable(f"the field {error} is missing from the S3 server's response") from None

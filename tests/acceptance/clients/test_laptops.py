@@ -77,6 +77,17 @@ def test_files_are_encrypted_and_decrypted_unchanged(laptop: Laptop, service: Se
     assert list(laptop.home.iterdir()) == [file]
 
 
+def test_windows_expands_wildcards_and_warns_about_a_lost_access_list(service: Service, tmp_path: Path) -> None:
+    laptop = Laptop("win32", tmp_path)
+    laptop.environment |= service.environment
+    key = service.create_client().create_key()["KeyMetadata"]["KeyId"]
+    laptop.run(f"encrypt --key {key} -o [1]a.enc", BINARY_CONTENT)
+    printed = laptop.run("reencrypt [1]*.enc *.none", status=ExitStatus.NOT_FOUND).decode()
+    assert "[1]a.enc is re-encrypted" in printed
+    assert "[1]a.enc now has the permissions of its folder" in printed
+    assert "cannot read *.none" in printed
+
+
 def test_files_are_signed_and_verified(laptop: Laptop, service: Service, name: str) -> None:
     laptop.environment |= service.environment
     client = service.create_client()

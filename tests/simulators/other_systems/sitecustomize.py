@@ -4,6 +4,7 @@ Python loses the modules, functions and constants that the system lacks, and get
 Only Keystead sees the other ``sys.platform``, because libraries would load that system's extension modules.
 """
 
+import ctypes
 import errno
 import locale
 import mmap
@@ -93,6 +94,11 @@ class PopenWithoutDescriptors(subprocess.Popen):
         super().__init__(*arguments, **options)
 
 
+class LibraryWithoutAccessLists:
+    def __init__(self, name):
+        self.GetFileSecurityW = lambda *_: False
+
+
 sys.__class__ = SystemModule
 sys.modules.update(dict.fromkeys(MISSING_MODULES[PLATFORM].split()))
 sys.addaudithook(refuse_linux_calls)
@@ -110,6 +116,7 @@ else:
 
     remove_names(UNIX_NAMES)
     sys.addaudithook(refuse_what_windows_refuses)
+    ctypes.WinDLL = LibraryWithoutAccessLists
     select.select = select_only_sockets
     subprocess.Popen = PopenWithoutDescriptors
     locale.getpreferredencoding = lambda **_: LEGACY_CODE_PAGE

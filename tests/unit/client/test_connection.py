@@ -174,12 +174,11 @@ def test_plain_http_does_not_go_through_a_proxy(mock):
     assert [path for path, _ in mock.requests] == ["/own"], "a proxy would get the whole URL"
 
 
-def test_only_throttled_requests_are_retried(mock, monkeypatch):
+def test_a_read_is_retried_after_throttling_and_a_server_error(mock, monkeypatch):
     monkeypatch.setattr("time.sleep", lambda _: None)
     mock.responses += [(400, b'{"__type": "ThrottlingException"}'), (500, b'{"__type": "KMSInternalException"}')]
-    with pytest.raises(OperatorError, match="KMSInternalException"):
-        list_keys(mock)
-    assert len(mock.requests) == 2
+    list_keys(mock)
+    assert len(mock.requests) == 3
 
 
 def test_no_role_is_assumed_without_tls(mock):

@@ -7,8 +7,10 @@ from base64 import b64encode
 import pytest
 
 from keystead.client import messages, reencryption
+from keystead.client.isolated_profile import create_isolated_client
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.client_options import ConnectionOptions
+from tests.unit.client.scripted_server import serve_responses
 from tests.unit.host.access_lists import encode_access_list
 
 ARN = "arn:aws:kms:us-east-1:000000000000:key/11111111-1111-4111-8111-111111111111"
@@ -32,11 +34,11 @@ def file(tmp_path, monkeypatch):
     return path
 
 
-def move(file, mode=None):
+def move(file, mode=None, times=1):
     changes = reencryption.Changes(
         keys=[ARN], context={}, removed_context=(), mode=mode, source_profile="old", source_region=None
     )
-    reencryption.reencrypt_files(ConnectionOptions(profile="new"), [str(file)], changes, as_json=False)
+    reencryption.reencrypt_files(ConnectionOptions(profile="new"), [str(file)] * times, changes, as_json=False)
 
 
 def test_a_damaged_file_with_the_new_key_does_not_count_as_moved(file):
@@ -57,3 +59,38 @@ def test_a_moved_file_gets_a_new_mode_but_not_the_access_list_of_its_directory(f
     move(file, 0o660)
     assert file.stat().st_mode & 0o777 == 0o660
     assert "system.posix_acl_access" not in os.listxattr(file)
+
+
+def test_a_directory_is_not_blamed_on_permissions(file, capfd):
+    with pytest.raises(OperatorError):
+        move(file.parent)
+    assert f"such as {file.parent}/*.enc" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("setting", "response"),
+    [
+        ("aws_access_key_id = a\naws_secret_access_key = b", (400, b'{"__type": "ExpiredTokenException"}')),
+        (
+            "source_profile = base\nrole_arn = arn:aws:iam::111122223333:role/reader",
+            (403, b"<ErrorResponse><Error><Code>ExpiredToken</Code></Error></ErrorResponse>"),
+        ),
+    ],
+    ids=["session", "role"],
+)
+def test_an_expired_login_is_tried_once(file, monkeypatch, capfd, setting, response):
+    file.write_bytes(file.read_bytes().replace(b"us-east-1", b"us-west-2"))
+    config = file.with_name("config")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(config))
+    with serve_responses([response]) as (url, requests):
+        config.write_text(
+            "[profile base]\naws_access_key_id = a\naws_secret_access_key = b\n"
+            f"[profile old]\nregion = us-west-2\nendpoint_url = {url}\n{setting}\n"
+        )
+        clients = {"old": create_isolated_client("old", None), "new": OneKeyService()}
+        monkeypatch.setattr(reencryption, "create_isolated_client", lambda name, _: clients[name])
+        with pytest.raises(ForbiddenError, match="3 of 3 files"):
+            move(file, times=3)
+    printed = capfd.readouterr().err
+    assert len(requests) == printed.count("ExpiredToken") == 1
+    assert "aws sts get-caller-identity --profile old" in printed

@@ -11,7 +11,7 @@ from keystead.client.tls_advice import diagnose_closed_connection, suggest_tls_c
 from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
 from keystead.host.pem_files import load_ca_bundle
 from keystead.primitives.tls import create_client_context
-from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
+from keystead.transport.http.client import REQUEST_ERRORS, HttpClient, describe_proxy
 
 _REQUEST_TIMEOUT_SECONDS: Final = 30
 _MAX_RESPONSE_BYTES: Final = 1024 * 1024
@@ -79,17 +79,21 @@ def send_request(
     tls = _create_tls_context(ca_bundle or os.environ.get("AWS_CA_BUNDLE", ""))
     # Plain HTTP is safe only while it stays on this computer. A proxy would receive the tokens unencrypted.
     client = HttpClient(_REQUEST_TIMEOUT_SECONDS, _MAX_RESPONSE_BYTES, tls, uses_proxy=not _is_local_http(url))
+    route = describe_proxy(url) if client.uses_proxy else ""
     try:
         with client.request(method, url, body, headers) as response:
             return HttpResponse(response.status, response.read())
     except ssl.SSLCertVerificationError as error:
         raise UnreachableError(
-            f"the certificate of {url} is not trusted: {error.verify_message}",
+            f"the certificate of {url}{route} is not trusted: {error.verify_message}",
             suggest_tls_cure(error),
         ) from None
     except REQUEST_ERRORS as error:
+        if route:
+            next_step = f"check the proxy and its password in HTTPS_PROXY, and NO_PROXY; then {next_step}"
         advice = suggest_tls_cure(error) if isinstance(error, ssl.SSLError) else next_step
-        raise diagnose_closed_connection(url) or UnreachableError(f"{url} did not respond: {error}", advice) from None
+        problem = f"{url} did not respond{route}: {error}"
+        raise diagnose_closed_connection(url) or UnreachableError(problem, advice) from None
 
 
 def _create_tls_context(ca_bundle: str) -> ssl.SSLContext:

@@ -1,0 +1,44 @@
+"""What client commands must do differently on Windows. On other systems, these functions add nothing."""
+
+import ctypes
+import glob
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from keystead.host.terminal import print_message
+
+_DACL_SECURITY_INFORMATION: Final = 4
+_MAX_SECURITY_DESCRIPTOR_BYTES: Final = 128 * 1024
+
+
+def expand_wildcards(names: Sequence[str]) -> list[str]:
+    """Expand ``*`` and ``?``, which cmd and PowerShell leave to the program. A pattern without a match stays."""
+    files = []
+    for name in names:
+        pattern = name.replace("[", "[[]")  # brackets are ordinary characters there
+        matches = glob.glob(pattern, include_hidden=True) if sys.platform == "win32" else []  # noqa: PTH207 - absolute too
+        files += sorted(matches) or [name]
+    return files
+
+
+def is_null_device(output: str) -> bool:
+    """Return whether an output is NUL, for which ``isatty`` is true as for a terminal."""
+    return sys.platform == "win32" and output.upper() in {"NUL", "NUL:", r"\\.\NUL"}
+
+
+@contextmanager
+def keep_access_list(path: Path) -> Iterator[None]:
+    """Give the file that replaces ``path`` within the block the same access control list, or print a warning."""
+    if sys.platform == "win32":
+        library = ctypes.WinDLL("advapi32")
+        descriptor = ctypes.create_string_buffer(_MAX_SECURITY_DESCRIPTOR_BYTES)
+        arguments = (str(path), _DACL_SECURITY_INFORMATION, descriptor)
+        is_read = library.GetFileSecurityW(*arguments, len(descriptor), ctypes.byref(ctypes.c_ulong()))
+        yield
+        if not (is_read and library.SetFileSecurityW(*arguments)):
+            print_message(f"warning: {path} now has the permissions of its folder", "check them with icacls")
+    else:
+        yield
