@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 # Some container images disable Python's bytecode cache. Every process that a test starts would then recompile its modules.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: help install up lint check long-tests test soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench docs dist audit format lock development kubernetes system-packages
+.PHONY: help install up lint check quick-tests long-tests test soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench bench-packages docs dist audit format lock development kubernetes system-packages
 
 PYTHON ?= $(shell .ci/python)
 VENV := .venv
@@ -45,6 +45,9 @@ lint: development tools/biome/node_modules/.installed ## check formatting, lint 
 check: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters and the quick unit tests; do this before every commit
 	$(QUICK_PYTEST)
 
+quick-tests: development $(FALLBACK_PROGRAMS)/.installed ## run the quick unit tests without the linters
+	$(QUICK_PYTEST)
+
 long-tests: development ## measure which unit tests take too long for make check; needs an idle machine
 	$(QUICK_PYTEST) --list-long-tests --durations=10
 
@@ -75,7 +78,10 @@ soak-packages:
 
 soak-setup: soak-packages kubernetes $(addprefix $(VENV)/.installed-,fuzzing bench) $(CLIENTS)/.installed $(SOAK_PROGRAMS)/.installed
 
-bench: system-packages $(VENV)/.installed-bench ## run the benchmarks; needs an idle machine
+bench-packages:
+	@PYTHON="$(PYTHON)" .ci/system-packages bench
+
+bench: bench-packages $(VENV)/.installed-bench ## run the benchmarks; needs an idle machine
 	$(BIN)/python -m benchmarks
 
 docs: $(SITE_GENERATOR)/.installed tools/site/node_modules/.installed ## build the documentation as a searchable site, into build/site/html

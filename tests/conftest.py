@@ -18,6 +18,17 @@ from tests.simulators.quick_signatures import verify_signatures_once
 GC_THRESHOLD_OBJECTS = 100_000
 """With Python's default of 700, the collector would scan the same objects again and again."""
 
+SHELL_VARIABLES = (
+    # Commands would act on the installation that the developer has selected.
+    "KEYSTEAD_SHELL_DATA",
+    # Typer and Rich would change the colors and the line breaks of the output.
+    *("GITHUB_ACTIONS", "FORCE_COLOR", "PY_COLORS", "NO_COLOR", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),
+    *("COLUMNS", "LINES", "TERMINAL_WIDTH", "TYPER_USE_RICH"),
+)
+"""Tests run without these, so that they give the same results in every shell and on every runner."""
+for variable in SHELL_VARIABLES:  # before another conftest.py imports Typer, which reads them once
+    os.environ.pop(variable, None)
+
 # Both limits measure time, so they would fail tests on a busy machine.
 _UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 # Only the soak searches for new examples, so that a rare one does not fail an unrelated change.
@@ -31,8 +42,6 @@ def pytest_configure() -> None:
     """Let Ctrl-C end the processes that tests start, even in a background job that ignores it."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    # Otherwise commands under test would act on the installation that the developer's shell has selected.
-    os.environ.pop("KEYSTEAD_SHELL_DATA", None)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -26,6 +26,21 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
+  # The TLS server overrides private parts of asyncio, which any release of Python may change.
+  newest-python:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: python:3
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make system-packages quick-tests PYTHON=/usr/local/bin/python3
+      - run: .venv/bin/pytest -q tests/unit/transport tests/unit/host/test_listener_tls.py # with the longer tests of TLS
+
   audit:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
