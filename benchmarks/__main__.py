@@ -38,12 +38,19 @@ BENCHMARK_NAMES: Final = (
     "history",
 )
 """Sub-benchmarks: modules of this package with a function ``measure(options) -> list[Figure]``."""
+ROOT_BENCHMARK_NAMES: Final = ("idle",)
+"""Sub-benchmarks that need root, and run only if they are named."""
 
 
 def main() -> None:
     """Run the benchmarks named on the command line, or all, and print the results."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"any of {', '.join(BENCHMARK_NAMES)} (default: all)")
+    parser.add_argument(
+        "names",
+        nargs="*",
+        metavar="NAME",
+        help=f"any of {', '.join(BENCHMARK_NAMES)} (the default), or as root {', '.join(ROOT_BENCHMARK_NAMES)}",
+    )
     parser.add_argument("--seconds", type=float, default=4.0, help="duration of each load in seconds (default: 4)")
     parser.add_argument("--rounds", type=int, default=3, help="repetitions of each load (default: 3)")
     parser.add_argument(
@@ -56,7 +63,7 @@ def main() -> None:
     parser.add_argument("--against", metavar="COMMIT", help="what release compares with (default: the last release)")
     parser.add_argument("--json", action="store_true", help="print JSON")
     arguments = parser.parse_args()
-    if unknown := set(arguments.names) - set(BENCHMARK_NAMES):
+    if unknown := set(arguments.names) - {*BENCHMARK_NAMES, *ROOT_BENCHMARK_NAMES}:
         parser.error(f"unknown benchmark: {', '.join(sorted(unknown))}")
     options = Options(
         seconds=arguments.seconds, rounds=arguments.rounds, keys=arguments.keys, against=arguments.against

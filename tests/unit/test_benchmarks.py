@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import production, stages
+from benchmarks import idle, production, stages
 from benchmarks.report import Options
 
 
@@ -36,3 +36,17 @@ def test_production_has_one_first_use_for_each_key_and_hour():
     plan = production.plan_requests(tenant_count=600, steady_count=60 * production.REQUESTS_PER_SECOND)
     assert len(set(plan.first_uses)) == len(plan.first_uses) == 590
     assert len(set(plan.steady) - {*plan.first_uses, *plan.warm_up}) == 10
+
+
+@pytest.mark.parametrize(
+    ("arguments", "program"),
+    [
+        (["/opt/keystead/bin/python", "/opt/keystead/bin/keystead", "serve", "database"], "keystead database"),
+        (["/usr/bin/etcd", "--data-dir=/var/lib/keystead/database/etcd"], "etcd"),
+        (["/opt/keystead-patroni/bin/python", "/opt/keystead-patroni/bin/patroni", "patroni.yml"], "Patroni"),
+        (["postgres: keystead: keystead_coordinator keystead idle", ""], "PostgreSQL"),
+        (["/lib/systemd/systemd-journald"], "other programs"),
+    ],
+)
+def test_idle_tells_our_processes_from_those_of_the_database(arguments, program):
+    assert idle.identify_program(arguments) == program
