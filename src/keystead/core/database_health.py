@@ -120,6 +120,12 @@ def find_any_host_in_state(standings: Mapping[str, Standing], standing: Standing
     return next((name for name, found in standings.items() if found == standing), None)
 
 
+def needs_current_disk_statuses(standings: Mapping[str, Standing], disks: Mapping[str, DiskStatus]) -> bool:
+    """Return whether a failover or a repair of etcd may depend on what the other hosts say about their disks."""
+    have_space = all(host in disks and disks[host].free_bytes >= MIN_FREE_DISK_BYTES for host in standings)
+    return not have_space or "away" in standings.values() or "primary" not in standings.values()
+
+
 def should_switch_primary(host: str, standings: Mapping[str, Standing], disks: Mapping[str, DiskStatus]) -> bool:
     """Return whether to switch the primary: this host's disk is full, and the synchronous standby has enough space."""
     successor = find_any_host_in_state(standings, "synchronous")

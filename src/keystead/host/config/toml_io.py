@@ -2,6 +2,7 @@
 
 import re
 import tomllib
+from functools import lru_cache
 from math import inf
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -59,6 +60,7 @@ def replace_fields(configuration: Configuration, changes: dict[str, Any]) -> Con
         raise OperatorError(f"a setting is invalid: {error}", "see docs/reference/configuration.md") from None
 
 
+@lru_cache(maxsize=8)  # services read the same few files every second
 def _parse_toml(content: bytes) -> dict[str, Any]:
     """Parse TOML in any encoding that ``decode_text`` accepts; raises TOMLDecodeError with the position."""
     try:

@@ -261,7 +261,9 @@ class Agent:
                 self._log.info("members_changed", action=step.action, host=step.host.name)
 
     async def _update_patroni(self, *, is_alone: bool) -> None:
-        status = await self._patroni.fetch_status()
+        status = self.monitor.statuses.get(self._own.name)
+        if status is None or not self._is_reloaded:
+            status = await self._patroni.fetch_status()
         # Wait until PostgreSQL runs: on a reload, Patroni would write into a data directory that is still being
         # created.
         if not self._is_reloaded and status.is_running:

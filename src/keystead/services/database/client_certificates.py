@@ -137,6 +137,8 @@ class ClientCertificates:
             signer = host.signer.hex()
             if signer in self._records:
                 records[signer] = self._records[signer]
+                if published.get(signer) == msgspec.msgpack.encode(records[signer]):
+                    continue  # it was checked when it was saved
             if signer in published:
                 try:
                     records[signer] = decode_record(published[signer], host)

@@ -8,6 +8,7 @@ import os
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import count
 from typing import Final
 
 import msgspec
@@ -23,6 +24,8 @@ from keystead.services.database.event_log import EventLog
 from keystead.transport.exchange import send_one_request
 
 POLL_INTERVAL_SECONDS: Final = 1.0
+POLLS_PER_ROUTINE_DISK_QUERY: Final = 10
+"""While all is well, other hosts' disks are only reported, and each query costs both links a TLS handshake."""
 MIN_FAILOVER_INTERVAL_SECONDS: Final = 60.0
 """Minimum time between two attempts to fail over from a primary with a full disk.
 
@@ -77,11 +80,15 @@ class HealthMonitor:
     async def watch_disks(self, list_agents: Callable[[], Mapping[str, str]]) -> None:
         """Poll the disks of all hosts until cancelled, and give up the primary role if this host's disk is full."""
         loop, next_handover = asyncio.get_running_loop(), 0.0
-        while True:
-            agents = list_agents()
-            responses = await asyncio.gather(*map(self._fetch_disk_status, agents.values()))
-            disks = {host: disk for host, disk in zip(agents, responses, strict=True) if disk is not None}
-            self.disks = disks | {self._own.name: self.measure_disk()}
+        for poll in count():
+            disks = {**self.disks, self._own.name: self.measure_disk()}
+            is_routine_query_due = poll % POLLS_PER_ROUTINE_DISK_QUERY == 0
+            if is_routine_query_due or database_health.needs_current_disk_statuses(self.standings, disks):
+                agents = list_agents()
+                responses = await asyncio.gather(*map(self._fetch_disk_status, agents.values()))
+                disks = {host: disk for host, disk in zip(agents, responses, strict=True) if disk is not None}
+                disks[self._own.name] = self.measure_disk()  # again, because the queries can take seconds
+            self.disks = disks
             is_due = loop.time() >= next_handover
             if is_due and database_health.should_switch_primary(self._own.name, self.standings, self.disks):
                 next_handover = loop.time() + MIN_FAILOVER_INTERVAL_SECONDS

@@ -1,9 +1,11 @@
 """A client for etcd and Patroni, which speak JSON over HTTPS and require a client certificate."""
 
 import asyncio
+import select
 import ssl
-from contextlib import closing
+from contextlib import ExitStack, suppress
 from http import HTTPStatus
+from http.client import HTTPConnection
 from typing import Final, TypeVar
 
 import msgspec
@@ -30,6 +32,7 @@ class JsonClient:
         tls.load_verify_locations(cadata=trusted.decode())
         tls.load_cert_chain(certificate, key)
         self._http = HttpClient(_SOCKET_TIMEOUT_SECONDS, _MAX_RESPONSE_BYTES, tls)
+        self._idle_connections: list[HTTPConnection] = []
 
     async def request_json(self, method: str, path: str, kind: type[T], body: object = None) -> T:
         """Return the response, decoded as ``kind``; raises PeerUnavailable."""
@@ -48,9 +51,24 @@ class JsonClient:
             raise PeerUnavailable(f"{self._host}:{self._port} does not answer ({type(error).__name__})") from None
 
     def _send_blocking(self, method: str, path: str, body: bytes | None) -> bytes:
-        with closing(self._http.create_connection("https", self._host, self._port)) as connection:
+        connection = self._take_connection()
+        with ExitStack() as cleanup:
+            cleanup.callback(connection.close)
             response = self._http.send(connection, method, path, body, {})
             content = response.read()
+            # Another host gets a new connection each time, because a failover depends on whether it accepts one.
+            if self._host == LOOPBACK and connection.sock is not None:
+                cleanup.pop_all()
+                self._idle_connections.append(connection)
         if response.status >= HTTPStatus.MULTIPLE_CHOICES:
             raise PeerUnavailable(f"{path} was refused: {content[:_MAX_LOGGED_ERROR_BYTES].decode(errors='replace')}")
         return content
+
+    def _take_connection(self) -> HTTPConnection:
+        with suppress(IndexError):
+            connection = self._idle_connections.pop()
+            closed_by_server, _, _ = select.select([connection.sock], [], [], 0)
+            if not closed_by_server:
+                return connection
+            connection.close()
+        return self._http.create_connection("https", self._host, self._port)

@@ -1,7 +1,9 @@
 """Configuration files: each has a typed struct, and errors name the field."""
 
+import tomllib
 from math import inf
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -90,3 +92,16 @@ def test_a_missing_file_is_reported(tmp_path: Path) -> None:
     """The error says how to name a file."""
     with pytest.raises(OperatorError, match="--config"):
         load(tmp_path / "none.toml", Example)
+
+
+def test_a_polled_file_is_parsed_only_when_it_changes(tmp_path, monkeypatch):
+    parse, path = Mock(wraps=tomllib.loads), tmp_path / "polled.toml"
+    monkeypatch.setattr(tomllib, "loads", parse)
+    for port in (1, 1, 2):
+        path.write_text(f'name = "{tmp_path}"\nports = [{port}]\nrates.all = 1.0')
+        loaded = load(path, Example)
+        assert (loaded.ports, loaded.rates) == ([port], {"all": 1.0})
+        # What one caller does with its result must not reach the next one.
+        loaded.ports.clear()
+        loaded.rates.clear()
+    assert parse.call_count == 2

@@ -158,3 +158,19 @@ def poll_etcd(tmp_path, monkeypatch):
         return [name for name, *_ in calls if name in {"stop", "ensure_running"}]
 
     return poll
+
+
+@pytest.mark.parametrize(("responding", "query_count"), [(["host-a"], 1), ([], 3)])
+def test_the_status_that_the_monitor_has_is_fetched_again_only_for_a_reload(
+    tmp_path, monkeypatch, responding, query_count
+):
+    local_patroni, disk = AsyncMock(), MemoryDisk(SeededRandomness(0, "disk"))
+    monkeypatch.setattr(agent, "Etcd", lambda *_: AsyncMock())
+    monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: local_patroni)
+    monkeypatch.setattr(agent, "POLL_INTERVAL_SECONDS", 0)
+    one = agent.Agent(A.introduction, files.DatabaseDirectories(*[tmp_path] * 4), disk, disk, Mock(), Mock())
+    one.monitor.statuses = dict.fromkeys(responding, Mock())
+    with pytest.raises(EOFError):
+        asyncio.run(one.run(Mock(side_effect=[None, None, None, EOFError]), dict, bool))
+    assert local_patroni.fetch_status.await_count == query_count
+    assert local_patroni.reload.await_count == 1

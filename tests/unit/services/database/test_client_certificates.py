@@ -80,3 +80,18 @@ def test_a_certificate_for_another_user_or_host_is_refused(organization: str, us
     )
     with pytest.raises(FormatError):
         decode_record(msgspec.msgpack.encode(record), A)
+
+
+def test_a_record_is_checked_again_only_when_it_changes(tmp_path, monkeypatch):
+    decode = Mock(wraps=decode_record)
+    monkeypatch.setattr("keystead.services.database.client_certificates.decode_record", decode)
+    etcd, (agent, _) = MemoryEtcd(), start_agents(tmp_path)
+    valid, invalid = (
+        pinned_certificates.generate(B.signer.hex(), user)[0] for user in ("keystead_storage", "postgres")
+    )
+    for certificate in (valid, valid, invalid):
+        record = HostCertificatesRecord({"storage": certificate}, [], is_shared_revoked=True)
+        etcd[B.signer.hex()] = msgspec.msgpack.encode(record)
+        asyncio.run(agent.synchronize(etcd, [B]))
+        assert agent.list_certificates_to_trust([B]) == [valid]
+    assert decode.call_count == 2
