@@ -29,6 +29,8 @@ def set_default(host, service, field, value):
 class Installation:
     """Hosts in directories. A thread starts their backup writers, as systemd would."""
 
+    retry_seconds = 180
+
     def __init__(self, stack):
         self.stack = stack
         self.folder = Path(stack.enter_context(TemporaryDirectory(ignore_cleanup_errors=True)))
@@ -49,7 +51,7 @@ class Installation:
 
     def retry(self, action):
         """Wait for success. A coordinator exits when it loses its lease, so restart services as systemd would."""
-        deadline = time.monotonic() + 180
+        deadline = time.monotonic() + self.retry_seconds
         while True:
             for host in self.hosts:
                 if host.processes:

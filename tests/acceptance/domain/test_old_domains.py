@@ -37,6 +37,9 @@ REAL_ROTATIONS = 300
 class Site(Installation):
     """An installation with one user, whose ciphertexts every later host must decrypt."""
 
+    retry_seconds = 600
+    """Each service verifies up to 60 MB, and the coordinator also fills its database with them."""
+
     def __init__(self, stack):
         super().__init__(stack)
         self.target, self.recovery_key = self.folder / "target", self.folder / "recovery.key"
@@ -75,8 +78,8 @@ class Site(Installation):
         self.retry(lambda: call_extension_operation(endpoint, environment, "ShredKey", {"KeyId": key}))
         self.finish_erasures(host.state)
 
-    def finish_erasures(self, data):
-        run_on(data, "shred", "finish", "--yes", "--key", self.key, "--output", self.folder / "receipts")
+    def finish_erasures(self, data, *options):
+        run_on(data, "shred", "finish", "--yes", "--key", self.key, "--output", self.folder / "receipts", *options)
 
     def list_verdicts(self, host):
         return [
@@ -85,7 +88,11 @@ class Site(Installation):
 
     def set_up_backups(self, data):
         options = ("--to", self.target, "--recovery-key", self.recovery_key, "--data", data)
-        assert run_cli(["backup", "setup", *map(str, options)]) == 0
+
+        def set_up():
+            assert run_cli(["backup", "setup", *map(str, options)]) == 0
+
+        self.retry(set_up)
 
     def restore(self, name, recover=lambda _: None):
         for host in self.hosts:
@@ -197,6 +204,21 @@ def test_after_200_rotations_the_advised_switch_ends_the_growth(site):
 
     _, joined = site.restore_and_join()
     assert site.list_verdicts(joined) == ["SHRED_COMPLETE"] * 5
+
+
+def test_piled_up_domain_keys_fail_the_check_until_one_command_has_dropped_them(site):
+    host = site.create_host("first")
+    site.user = site.provision(host, "--modules", "6")
+    StoppedDomain(host.state, site.key).rotate_without_drops(200)
+    site.start(host)
+    site.request(host, "change-parameters", "--retirement", "1s")
+    site.set_up_backups(host.state)
+    assert any("--retired-keys" in failure for failure in list_failed_checks(host))
+
+    site.finish_erasures(host.state, "--retired-keys")
+    assert len(read_domain(DomainDocumentLocation(data=host.state)).state.domain_keys) == 1
+    assert not any("history" in failure for failure in list_failed_checks(host))
+    site.restore("restored")
 
 
 @contextmanager

@@ -22,12 +22,14 @@ from keystead.admin.repository.clock import ClockReport, read_clock_report
 from keystead.admin.repository.endings import read_endings
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import journal_reach, next_steps, readiness, service_checks
+from keystead.admin.status.domain_history import measure_directory
 from keystead.admin.status.erasures import ErasuresReport, check_erasures
 from keystead.admin.status.report import HostReport
 from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, list_volumes
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC, Sample
+from keystead.core.domain.history_size import HistorySize
 from keystead.core.domain.hosts import group_services_by_host
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.endings import Endings
@@ -158,6 +160,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     backups: BackupFacts
     repository: str = ""
     domain_state: DomainState | None = None
+    history_size: HistorySize | None = None
     domain_error: OperatorError | None = None
     disconnected_services: list[str] = []
     """The names of the modules and other services on hosts that are not connected."""
@@ -216,6 +219,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             backups=backups,
             repository=repository,
             domain_state=state,
+            history_size=None if state is None else measure_directory(data_directory.DOMAIN_DIRECTORY, state),
             domain_error=domain_error,
             disconnected_services=[] if state is None else _list_disconnected_services(services.hosts),
             further_regions=list(data_directory.DataDirectory(directory).list_additional_regions()),

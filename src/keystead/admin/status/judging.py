@@ -12,7 +12,7 @@ from keystead.admin.kmip import status as kmip_status
 from keystead.admin.provision.database import database_servers
 from keystead.admin.provision.database.database_servers import ServerReport
 from keystead.admin.repository import clock
-from keystead.admin.status import next_steps, service_warnings, volumes
+from keystead.admin.status import domain_history, next_steps, service_warnings, volumes
 from keystead.admin.status.event_reach import find_start_of_events
 from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
 from keystead.admin.status.report import DomainReport, FindingReport, MissingItem, ModuleReport, StatusReport
@@ -82,6 +82,9 @@ def list_failed_checks(facts: HostFacts) -> list[str]:
 def list_findings(facts: HostFacts) -> list[Finding]:
     """Return each finding once, although several processes may report it, with the most urgent first."""
     found = [*_find_problems(facts), *_find_faults(facts), *facts.missing, *_find_recommendations(facts)]
+    if facts.domain_state and facts.history_size:
+        levels = facts.services.format_levels
+        found += domain_history.find_risks(facts.domain_state, facts.history_size, levels, facts.data)
     return sorted(dict.fromkeys(found), key=lambda finding: list(Severity).index(finding.severity))
 
 
@@ -188,7 +191,7 @@ def _find_recommendations(facts: HostFacts) -> Iterator[Finding]:
     """Yield the warnings that pass the check, because an operator may have chosen this state."""
     if facts.domain_state is not None:
         for risk in describe_state_risks(facts.domain_state):
-            yield Finding(risk.code, Severity.NOTE, risk.what, risk.next_step, risk.separator)
+            yield Finding(risk.code, Severity.NOTE, risk.what, risk.next_step, separator="; ")
     if facts.clock and not facts.clock.held_count and any(gap.is_long for gap in facts.clock.gaps):
         step = clock.suggest_next_step(facts.clock, facts.data)
         yield Finding("clock-unconfirmed", Severity.NOTE, facts.clock.describe(), step)

@@ -35,8 +35,6 @@ from keystead.identifiers import ModuleId
 DROPPED_KEYS_TITLE: Final = "dropped domain keys"
 _SHORT_ID_DIGITS: Final = 16
 _PLACEHOLDER_KEY_COMMITMENT: Final = bytes(32)
-_LONG_HISTORY_VERSIONS: Final = 600
-"""About 200 rotations. The size of the domain's documents grows with the square of this number."""
 _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.AddMember: (
         "the module will have every domain key: compare its fingerprint with the one in the log on its host"
@@ -126,7 +124,6 @@ class StateRisk(msgspec.Struct, frozen=True):
     code: str
     what: str
     next_step: str
-    separator: str = "; "
 
 
 def describe_state_risks(state: DomainState) -> Iterator[StateRisk]:
@@ -135,12 +132,6 @@ def describe_state_risks(state: DomainState) -> Iterator[StateRisk]:
         danger = "if all modules stop at the same time, every key is lost for good"
         what = f"all members keep their root secret in memory only: {danger}"
         yield StateRisk("root-secrets-only-in-memory", what, "add a recovery member, or one with another slot")
-    is_bounded = state.parameters.has_bounded_history
-    last_drop = state.dropped[-1].dropped_version if is_bounded and state.dropped else 0
-    if state.version - last_drop >= _LONG_HISTORY_VERSIONS:
-        what = f"the domain has {state.version} versions, and each further one slows starts and enlarges backups"
-        step = "rotate domain keys less often (docs/explanation/scale.md#age)"
-        yield StateRisk("domain-history-long", what, step, separator=": ")
     if len(state.members) == 1:
         what = f"{state.members[0].name} is the only member: if it is lost, so is every key"
         yield StateRisk("single-member", what, "add a module or a recovery member")
@@ -148,7 +139,7 @@ def describe_state_risks(state: DomainState) -> Iterator[StateRisk]:
 
 def list_state_warnings(state: DomainState) -> tuple[str, ...]:
     """Return one line for each risk in a domain's configuration."""
-    return tuple(f"{risk.what}{risk.separator}{risk.next_step}" for risk in describe_state_risks(state))
+    return tuple(f"{risk.what}; {risk.next_step}" for risk in describe_state_risks(state))
 
 
 def list_lockout_warnings(state: DomainState) -> tuple[str, ...]:

@@ -37,7 +37,8 @@ from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.clock_gaps import Gap
 from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, Sample
-from keystead.core.domain.state import DomainState, RootSlotKind
+from keystead.core.domain.history_size import HistorySize
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainSettings, DomainState, RootSlotKind
 from keystead.core.domain_key_rotation.replicas import CURE_SEPARATOR
 from keystead.core.identities.fetch_report import DOWNLOAD_FAILED_METRIC_NAME
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, ModuleStatus
@@ -157,7 +158,7 @@ def disturb_domain() -> Iterator[Finding]:
     yield from judge(domain_error=OperatorError("the domain's documents cannot be read", "restore them"))
     state = make_domain_state()
     member = replace(state.members[0], name="module-1", slot=RootSlotKind.MEMORY)
-    yield from judge(domain_state=replace(state, version=600, members=(member,)))
+    yield from judge(domain_state=replace(state, members=(member,)))
     obstacle = f"a standby lacks changes{CURE_SEPARATOR}see keystead rotation status"
     for trouble in ("", "see keystead repository losses"):
         rotation = SimpleNamespace(paused=not trouble, trouble=trouble, stage="retired", obstacles=[obstacle])
@@ -347,3 +348,13 @@ def break_pods() -> Iterator[Finding]:
     ]
     request = cluster_status.StatusRequest(CLUSTER, {"kmip": None}, pods, {}, check=True, has_first_files=True)
     yield from cluster_status._find_pod_problems(request)
+
+
+@occurs_in(*LayoutName)
+def let_history_grow() -> Iterator[Finding]:
+    state = make_domain_state()
+    retired = [DomainKeyEntry(bytes([number]), b"", number, DomainKeyStatus.RETIRED) for number in range(30)]
+    bounded = replace(state, parameters=DomainSettings(has_bounded_history=True), domain_keys=tuple(retired))
+    for size in (HistorySize(0, 0, 0), HistorySize(40 * 2**20, 40 * 2**20, 0), HistorySize(90 * 2**20, 0, 12_000)):
+        yield from judge(domain_state=state, history_size=size)
+        yield from judge(domain_state=bounded, history_size=size)

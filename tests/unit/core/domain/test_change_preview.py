@@ -1,7 +1,6 @@
 """Tests for the descriptions that operators read before they sign a change request."""
 
 import pytest
-from msgspec.structs import replace
 
 from keystead.core.domain import change_request
 from keystead.core.domain.approval import ApprovalProgress, compute_approval_progress
@@ -12,7 +11,6 @@ from keystead.core.domain.change_preview import (
     describe_state,
     format_duration,
     list_lockout_warnings,
-    list_state_warnings,
     preview_change,
 )
 from keystead.core.domain.change_request import (
@@ -328,9 +326,3 @@ def test_progress_rejects_requests_that_modules_would_refuse(parties: Parties) -
     )
     with pytest.raises(RemovedOperator):
         get_approval_progress(parties, AddDomainKey(), ADA, CY)
-
-
-def test_a_long_history_is_a_warning() -> None:
-    state = ModuleDomain().install_domain_key().state
-    assert not list_state_warnings(replace(state, version=599))
-    assert "rotate domain keys less often" in list_state_warnings(replace(state, version=600))[0]

@@ -1,0 +1,65 @@
+"""Reports a domain history that grows towards its limits (``docs/how-to/bound-the-history.md``)."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from keystead.admin.common.finding import Finding, Severity
+from keystead.core.domain.change_request import MIN_FORMAT_LEVEL_FOR_BOUNDED_HISTORY
+from keystead.core.domain.history_size import MAX_DROPPED_KEYS, MAX_HISTORY_BYTES, HistorySize, measure_history
+from keystead.core.domain.state import DomainState
+from keystead.core.protocols.coordination import FormatLevelStatus
+from keystead.host.advice import format_command
+from keystead.persistence.domain.domain_directory import parse_file_version
+
+_GUIDE: Final = "docs/how-to/bound-the-history.md#limits"
+_MANY_RETIRED_KEYS: Final = 30
+_BYTES_PER_MIB: Final = 1024 * 1024
+
+
+def measure_directory(directory: Path, state: DomainState) -> HistorySize:
+    """Return the size of the history in a domain directory."""
+    documents = []
+    for path in directory.iterdir():
+        if (version := parse_file_version(path.name)) is not None:
+            with suppress(FileNotFoundError):  # pruned just now
+                documents.append((version, path.stat().st_size))
+    return measure_history(state, documents)
+
+
+def find_risks(
+    state: DomainState, size: HistorySize, levels: FormatLevelStatus | None, data: Path
+) -> Iterator[Finding]:
+    """Yield a note while there is time, and a warning once the operators must act."""
+    is_upgraded = levels is None or levels.level >= MIN_FORMAT_LEVEL_FOR_BOUNDED_HISTORY
+    is_bounded = state.parameters.has_bounded_history
+    drop = format_command("shred", "finish", "--retired-keys", data=data)
+    switch = _advise_switch(data, is_upgraded=is_upgraded)
+    pause = ", so automatic rotation is paused" if size.pauses_automatic_rotation else ""
+    limit = MAX_HISTORY_BYTES // _BYTES_PER_MIB
+    usage = f"the domain's history takes {size.total_bytes // _BYTES_PER_MIB} MiB of the supported {limit} MiB"
+    if size.needs_pruning and is_bounded:
+        what = f"{usage}, and grows until the old domain keys are dropped{pause}"
+        yield Finding("history-not-pruned", Severity.WARNING, what, drop)
+    elif size.needs_pruning:
+        yield Finding("history-too-large", Severity.WARNING, f"{usage}, and is not bounded{pause}", switch)
+    elif not is_bounded and is_upgraded:
+        what = "the domain's history is not bounded, so each rotation enlarges it permanently"
+        yield Finding("history-not-bounded", Severity.NOTE, what, switch)
+    elif is_bounded and len(state.retired_key_ids) >= _MANY_RETIRED_KEYS:
+        what = f"{len(state.retired_key_ids)} retired domain keys have not been dropped"
+        yield Finding("many-retired-keys", Severity.NOTE, what, drop)
+    if size.has_large_permanent_part:
+        what = f"{usage}, and much of it can never be pruned"
+        yield Finding("history-permanently-large", Severity.NOTE, what, f"allow for more memory; see {_GUIDE}")
+    if size.has_few_drops_left:
+        what = f"{size.dropped_keys} of at most {MAX_DROPPED_KEYS} domain keys have been dropped{pause}"
+        yield Finding("few-drops-left", Severity.WARNING, what, f"finish many erasures with each drop; see {_GUIDE}")
+
+
+def _advise_switch(data: Path, *, is_upgraded: bool) -> str:
+    if not is_upgraded:
+        return format_command("upgrade", "finish", data=data)
+    command = format_command("domain", "request", "change-parameters", "--bounded-history", data=data)
+    return f"once partner regions and recovery computers are upgraded, have a quorum approve: {command}"
