@@ -15,7 +15,7 @@ _NAME_BYTES: Final = 100
 _VALUE_BYTES: Final = 250
 _PATTERN_BYTES: Final = 1_100
 _PATTERNS_PER_ARN: Final = 6
-_WILDCARD_OR_VARIABLE_BYTES: Final = 500
+_WILDCARD_OR_VARIABLE_BYTES: Final = 750
 _COPIES_OF_TEXT: Final = 3
 """A string is kept as written, and up to twice more in case-folded or split form."""
 _MASK_OVERHEAD_BYTES: Final = 200

@@ -19,6 +19,7 @@ from keystead.services.authentication.changes import lock_for_change
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.identity_trail import AUDIT_EVENT, make_memory_trail, read_audit_trail
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryLog, SeededRandomness
+from tests.unit.services.thread_results import defer_thread_results
 
 IAM = f"arn:aws:iam::{ACCOUNT}:"
 SIGN_POLICY = {"Statement": {"Effect": "Allow", "Action": "kms:Sign", "Resource": "*"}}
@@ -175,8 +176,9 @@ class CountingLog(MemoryLog):
         super().append(content)
 
 
-def test_concurrent_audit_events_are_written_together() -> None:
+def test_concurrent_audit_events_are_written_together(monkeypatch) -> None:
     """And if that fails, each one knows."""
+    defer_thread_results(monkeypatch)
     log = CountingLog()
     queue = AuditEventQueue(make_memory_trail(log))
 

@@ -31,6 +31,7 @@ from tests import kmip_messages as kmip
 from tests.kmip_messages import make_attribute, make_batch_item, make_cipher_parameters, make_unique_identifier
 from tests.simulators.kmip_objects import CALLER, START_SECONDS
 from tests.unit.services.kmip.memory_client import MemoryClient
+from tests.unit.services.thread_results import defer_thread_results
 
 KEY = make_unique_identifier("0")
 BLOCK = ttlv.build_byte_string_item(Tag.DATA, bytes(16))
@@ -361,6 +362,7 @@ def test_everything_that_encrypt_accepts_fits_into_a_request_to_decrypt(client):
 
 
 def test_a_client_with_many_requests_for_key_pairs_does_not_keep_another_waiting(client, monkeypatch):
+    defer_thread_results(monkeypatch)
     monkeypatch.setattr(operations, "generate_rsa_key_pair", lambda _: (b"private", b"public"))
     other, finished = KmipCaller(b"o" * 32, ""), []
 

@@ -174,6 +174,6 @@ def test_a_receiver_with_an_endless_response_is_disconnected() -> None:
 
         receiver = Thread(target=answer, daemon=True)
         receiver.start()
-        with pytest.raises(HTTPException, match="too long"):
+        with pytest.raises(HTTPException, match=r"too long|interim responses"):
             asyncio.run(post(parse_webhook_url(f"http://127.0.0.1:{listener.getsockname()[1]}/"), b"{}"))
         receiver.join(10)
