@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
+from keystead.core.failing_work import MAX_RETRY_SECONDS_BY_EVENT
+
 ROOT = Path(__file__).parents[2]
 SOURCE = ROOT / "src" / "keystead"
 FILES = [
@@ -113,3 +115,22 @@ def test_events_with_a_computed_name_are_known() -> None:
             for event in events:
                 assert page[event] in [fields for found, fields in computed if found == file], event
                 assert any(f'"{event}"' in path.read_text() for path in FILES if path.name == file), event
+
+
+FAILURES_OF_REQUESTS = {
+    *("request_failed", "kmip_operation_failed", "key_store_request_failed", "item failed", "device_failed"),
+    *("events_not_shown", "service_not_offered"),
+}
+FAILURES_LOGGED_ONCE = {"disk failed", "trail_not_continued", "root secret not kept"}
+FAILURES_WITH_OWN_FINDING = {
+    *("continuous_backup_failed", "full_backup_failed", "journal_not_copied", "keys_not_compared", "keys_not_fetched"),
+    *("issuer_keys_not_fetched", "trail_not_followed", "members_not_changed", "former_data_not_set_aside"),
+}
+
+
+def test_every_failure_of_background_work_reaches_the_status() -> None:
+    events = read_documented_events().keys()
+    assert MAX_RETRY_SECONDS_BY_EVENT.keys() <= events
+    failures = {event for event in events if {"not", "failed"} & {*re.split("[_ ]", event)}}
+    others = FAILURES_OF_REQUESTS | FAILURES_LOGGED_ONCE | FAILURES_WITH_OWN_FINDING
+    assert failures - MAX_RETRY_SECONDS_BY_EVENT.keys() == others, "add the event to core/failing_work.py"

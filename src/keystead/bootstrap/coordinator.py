@@ -187,6 +187,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         format_levels.keep_format_level_file_updated(
             schema.SqlDataFormatLevelRepository(measured_database),
             HostDisk(Path(configuration.domain_directory), public=True),
+            partial(log.log_throttled, "warning"),
         )
     )
     stopped = asyncio.create_task(wait_for_stop_signal())

@@ -45,7 +45,7 @@ app = typer.Typer(
     name="backup",
     help="Back up the whole installation while it is running.\n\n"
     "Start with 'keystead backup setup --to TARGET --recovery-key recovery.key', "
-    "whose backups are automatic, encrypted and tested. "
+    "whose backups are automatic, encrypted and tested. To restore one, see 'keystead restore --help'. "
     "Without a command, the options below write a single file, which is unencrypted by default.",
 )
 

@@ -103,7 +103,8 @@ def detect_layout(data: Path) -> Layout | None:
         return None
     root = _find_root(resolved)
     front_end = root / production.CONFIGURATION_DIRECTORY.relative_to("/") / "cryptography.toml"
-    if resolved != root / _STATE_BELOW_ROOT or not os.path.lexists(front_end):
+    is_set_up = os.path.lexists(front_end) or os.path.ismount("/operator")  # a volume of Compose, even before init
+    if resolved != root / _STATE_BELOW_ROOT or not is_set_up:
         return None
     from keystead.admin.common.systemd_units import are_units_installed
 

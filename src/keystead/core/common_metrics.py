@@ -54,6 +54,9 @@ OPEN_FILE_DESCRIPTORS_METRIC: Final = _define_common_metric("gauge", "process_op
 PROCESS_START_TIME_METRIC: Final = _define_common_metric(
     "gauge", "process_start_time_seconds", "Process start time, as Unix time"
 )
+FAILING_WORK_METRIC: Final = _define_common_metric(
+    "gauge", "keystead_work_failing_seconds", "How long background work has kept failing, by its log event", "event"
+)
 CACHE_BUDGET_BYTES_METRIC: Final = _define_common_metric(
     "gauge", "keystead_cache_budget_bytes", "Memory that all caches may use together"
 )

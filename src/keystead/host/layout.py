@@ -13,12 +13,12 @@ from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
 ALL_MODULES: Final = "module"
 """Stands for every module, because the name of a member need not be that of its service."""
-_SERVICES_WITHOUT_OWN_POD: Final = frozenset({"audit", "archiver", "backup", "events", "fetcher", "link"})
+_SERVICES_WITHOUT_OWN_POD: Final = frozenset({"audit", "backup", "events", "fetcher", "link"})
 _COMMANDS_WITHOUT_FILES: Final = frozenset({"audit", "repository", "status", "upgrade"})
 
 
 class LayoutName(StrEnum):
-    """What runs the services."""
+    """The system that runs the services."""
 
     UP = "up"
     SYSTEMD = "systemd"
@@ -44,7 +44,7 @@ class Layout(ABC):
         return f"read its log: {self.locate_log(service)}"
 
     def format_program(self, _words: Sequence[object], /) -> str:
-        """Return what an operator types in front of the words of a command."""
+        """Return the program and options that precede the words of a command."""
         return "keystead"
 
 

@@ -192,6 +192,14 @@ groups:
           next_step: Follow "keystead status", or read the log of the backup job (docs/how-to/back-up-and-restore.md).
           runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
+      - alert: KeysteadWorkFailing
+        expr: keystead_work_failing_seconds > 600
+        labels: {severity: warning}
+        annotations:
+          summary: Background work on {{ $labels.instance }} keeps failing with {{ $labels.event }}.
+          next_step: Look for that event in the service's log (docs/reference/logs.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
+
       - alert: KeysteadFullBackupFailing
         expr: keystead_full_backup_failing == 1
         for: 15m

@@ -18,7 +18,8 @@ from keystead.errors import (
     UsageError,
 )
 from keystead.host import endpoint
-from keystead.host.advice import is_cluster_selected
+from keystead.host.advice import get_layout
+from keystead.host.layout import LayoutName
 from keystead.host.pem_files import HAS_MEMORY_FILES, open_memory_file
 from keystead.host.service_names import COORDINATOR_SERVICE, FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
 from keystead.host.small_files import read_small_file
@@ -93,7 +94,7 @@ def load_human_operator_key(data: Path, key: Path | None) -> OperatorKey:
 def find_default_key(data: Path) -> Path:
     """Return the file of the first operator's key; raises UsageError if a production host or cluster lacks it."""
     file = data.resolve() / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)
-    if is_cluster_selected() and not file.exists():
+    if get_layout().name in {LayoutName.KUBERNETES, LayoutName.COMPOSE} and not file.exists():
         raise UsageError("an operator must sign this command", "name your key with --key or --agent")
     if endpoint.is_production_directory(data) and not file.exists():
         raise UsageError(

@@ -21,8 +21,9 @@ from keystead.core.identities.session import format_iso_time
 from keystead.core.key_text import normalize_key
 from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS, KMIP_POLICY_NAME
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, RepositoryError, UsageError
-from keystead.host.advice import is_cluster_selected
+from keystead.host.advice import get_layout
 from keystead.host.data_directory import locate_repository
+from keystead.host.layout import LayoutName
 from keystead.host.safe_paths import sync_with_parent
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -319,7 +320,7 @@ def _print_missing_certificates(data: Path, server: ServerDescription, chain: by
         print_message(f"if the client needs {BUNDLE_FILE}, append the certificates of the CA that issued its own")
     if has_rsa_key(chain) and not has_rsa_key(server.certificate) and not read_rsa_certificate(data):
         step = f"have it trust the output of {format_command('kmip', 'add-rsa-certificate')}"
-        if is_cluster_selected():
+        if get_layout().name is LayoutName.KUBERNETES:
             step = "see docs/how-to/kmip.md#on-kubernetes"
         print_message(f"if the client cannot use ECDSA, {step}")
 

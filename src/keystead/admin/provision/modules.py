@@ -10,7 +10,6 @@ from typing import Final
 from msgspec import structs
 
 from keystead import errors
-from keystead.admin.common.systemd_units import format_unit_name
 from keystead.admin.domain import changes, documents, peers
 from keystead.admin.domain.requests import RequestOptions, create_request_to_add_module, request_change
 from keystead.admin.provision.changes.add_module import start_module
@@ -24,6 +23,7 @@ from keystead.core.protocols.module_session.messages import (
     expect_response,
 )
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.advice import get_layout
 from keystead.host.config import production, schema, supervised
 from keystead.host.config.module_schema import ROOT_SECRET_ID_BYTES, ROOT_SECRET_ID_FILE
 from keystead.host.service_names import (
@@ -67,7 +67,7 @@ def add_module(
     if directory is not None and endpoint.is_production_directory(data):
         with lock_state_directory(source.data):
             name, member = start_module(directory.parents[1], state, root_slot, hardware)
-        address, log = production.format_socket_address(name), f"journalctl -u {format_unit_name(name)}"
+        address, log = production.format_socket_address(name), get_layout().locate_log(name)
     else:
         name = member = _start_supervised_module(source.data, state, root_slot, hardware)
         address, log = format_socket_address(name), str(_get_log_path(name))

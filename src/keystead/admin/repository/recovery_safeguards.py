@@ -11,9 +11,10 @@ from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, OperatorError
-from keystead.host.advice import format_kubectl_command, is_cluster_selected
+from keystead.host.advice import format_kubectl_command, get_layout, is_cluster_selected
 from keystead.host.config import pods, production
 from keystead.host.data_directory import RECOVERY_COPY_DIRECTORY, SQLITE_FILE
+from keystead.host.layout import LayoutName
 from keystead.host.safe_paths import resolve_private_directory
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import fsync_directory
@@ -69,6 +70,8 @@ def _suggest_restore(data: Path) -> str:
         return "run this command as root to see how to restore them"
     if settings is None:
         return "start all hosts and recover on one that has these domain keys, or restore the newest full backup"
+    if get_layout().name is LayoutName.KUBERNETES:
+        return "do not accept the loss. Restore a backup from before the rollback (docs/how-to/kubernetes-restore.md)"
     target = settings.target
     if newer is not None:
         target = newer.choices.target
@@ -80,7 +83,7 @@ def _suggest_restore(data: Path) -> str:
         words += ["--s3-settings", "FILE"]
     place = "in a new directory"
     destination = Path(f"{data.resolve()}-restored")
-    if production.find_configuration_directory(data) is not None:
+    if get_layout().name is not LayoutName.UP:
         place = "on a new host"
         destination = production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY
     return (

@@ -104,7 +104,9 @@ def _merge_services(request: StatusRequest) -> facts.ServiceFacts:
         # Clients are served as long as one pod of a service works.
         if sum(found.components.values()) > sum(checks.get(pod.role, {}).values()):
             checks[pod.role] = found.components
-        for service, report in found.reports.items():
+        for directory, report in found.reports.items():
+            is_archiver = directory == production.ARCHIVER_SOCKET_DIRECTORY
+            service = service_names.AUDIT_ARCHIVER_SERVICE if is_archiver else directory
             if report is not None:  # its problem is reported with the pod
                 reports = processes.setdefault(service, {})
                 reports[pod.name if reports else service] = replace(report, problem="")

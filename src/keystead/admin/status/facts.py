@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin.backup.advice import format_backup_command, suggest_proved_backup
+from keystead.admin.backup.restore.start_advice import has_waiting_restore
 from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.common.differing_hosts import compare_with_hosts
@@ -79,6 +80,7 @@ _QUERIED_SERVICES: Final = (
     service_names.IDENTITY_SERVICE,
     service_names.AUDIT_ARCHIVER_SERVICE,
     service_names.EVENT_READER_SERVICE,
+    service_names.KEY_STORE_SERVICE,
 )
 _COORDINATOR_ADDRESS: Final = service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
 _ARCHIVER_POLL_SECONDS: Final = 0.25
@@ -175,6 +177,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     recovery_key_warnings: list[Finding] = []
     full_object_store: Path | None = None
     is_growing: bool = False
+    has_waiting_restore: bool = False
     missing: list[Finding] = []
     declared_disk_encryption: str = ""
     erasures: ErasuresReport | None = None
@@ -239,6 +242,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             ),
             recovery_key_warnings=recovery_key_warnings,
             is_growing=(directory / data_directory.GROWTH_DIRECTORY).exists(),
+            has_waiting_restore=has_waiting_restore(directory),
             full_object_store=_find_full_object_store(directory),
             missing=list(readiness.find_missing_items(directory, endpoint, has_proved_backup=has_proved_backup)),
             declared_disk_encryption=read_setup_record(directory).disk_encryption,

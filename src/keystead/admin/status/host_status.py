@@ -3,12 +3,16 @@
 import asyncio
 from pathlib import Path
 
+from keystead.admin.backup.restore.start_advice import format_start_command, has_waiting_restore
 from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.status import judging, printing
 from keystead.admin.status.cluster_status import fetch_status
 from keystead.admin.status.facts import HostFacts, collect_facts
 from keystead.admin.status.report import StatusReport
+from keystead.errors import NotFoundError
 from keystead.host import data_directory, terminal
+from keystead.host.config import production
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
 
 def show_status(data: Path, *, check: bool = False, as_json: bool) -> int:
@@ -30,6 +34,10 @@ def show_status(data: Path, *, check: bool = False, as_json: bool) -> int:
 
 
 def _examine_host(data: Path, *, check: bool) -> StatusReport:
+    state = production.STATE_DIRECTORY if data == DEFAULT_DATA_DIRECTORY else data
+    if has_waiting_restore(state) and not (data / data_directory.INSTALLATION_FILE).exists():
+        incoming = state / production.INSTALL_STAGING_DIRECTORY
+        raise NotFoundError(f"the data in {incoming} is not installed yet", f"run {format_start_command(incoming)}")
     facts = asyncio.run(collect_facts(data))
     return judging.build_checked_report(facts, _list_failing_regions(facts)) if check else judging.build_report(facts)
 

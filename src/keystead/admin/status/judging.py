@@ -20,6 +20,7 @@ from keystead.core.domain.change_preview import describe_state_risks
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.host import builtin_database, service_names
 from keystead.host.advice import format_command, get_layout
+from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.persistence.engines.engine import format_display_name, is_postgresql_url
 
 
@@ -144,17 +145,19 @@ def _describe_backup_gap(facts: HostFacts) -> str | None:
 def _find_problems(facts: HostFacts) -> Iterator[Finding]:
     services = facts.services
     components = dict(services.components)
-    if facts.emergency_mode_until:  # the missing primary is reported with the mode
-        components.pop("primary", None)
+    if facts.emergency_mode_until and components:
+        components["primary"] = False
     disconnected = [host.name for host in services.hosts if not host.connected]
     yield from volumes.find_space_problems(services.volumes)
     if any(volume.is_full and volume.name != volumes.ARCHIVE_VOLUME_NAME for volume in services.volumes):
         components.pop("modules", None)  # they answer, but cannot write their audit trails
     yield from facts.unit_findings
-    yield from next_steps.find_problems(
+    problems = next_steps.find_problems(
         components, services.domain, facts.data, disconnected, services.slow, facts.disconnected_services
     )
-    is_front_end_connected = components.get("repository") and components.get("primary", not facts.emergency_mode_until)
+    # Emergency mode has a finding of its own, which replaces that of the missing primary.
+    yield from (found for found in problems if not (facts.emergency_mode_until and found.code == "database-no-primary"))
+    is_front_end_connected = components.get("repository") and components.get("primary", True)
     if facts.database.error is not None and is_postgresql_url(facts.repository) and is_front_end_connected:
         yield next_steps.describe_database_problem(facts.database.error)
     if builtin_database.is_builtin_url(facts.repository):
@@ -196,6 +199,10 @@ def _find_recommendations(facts: HostFacts) -> Iterator[Finding]:
         step = clock.suggest_next_step(facts.clock, facts.data)
         yield Finding("clock-unconfirmed", Severity.NOTE, facts.clock.describe(), step)
     yield from database_servers.find_warnings(_list_database_servers(facts))
+    if facts.has_waiting_restore:
+        what = f"the data in {facts.data / INSTALL_STAGING_DIRECTORY} is not in use, because this host already has keys"
+        step = "repeat an interrupted init, or else move that directory to a new host (docs/how-to/restore.md)"
+        yield Finding("restore-not-installed", Severity.NOTE, what, step)
     yield from facts.backups.warnings
     yield from facts.recovery_key_warnings
     yield from kmip_status.find_deletion_warnings(facts.database.kmip_deletions, facts.now / 1000)

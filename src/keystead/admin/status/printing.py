@@ -80,7 +80,7 @@ def _describe_service(report: StatusReport) -> str:
         return f"{usable}, except for {len(report.usable_except)} that a rollback has blocked"
     if report.healthy:
         return usable
-    return "requests are served, but some keys cannot be used" if report.serving else "keys cannot be used"
+    return "requests are served, but some or all keys cannot be used" if report.serving else "keys cannot be used"
 
 
 def _describe_modules(report: StatusReport, live_count: int) -> str:

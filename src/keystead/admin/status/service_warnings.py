@@ -10,7 +10,7 @@ from keystead.admin.status.facts import HostFacts, read_values
 from keystead.admin.status.next_steps import suggest_log_or_start
 from keystead.core import metrics
 from keystead.core.clocks import MAX_HOST_SKEW_MS
-from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, Metric
+from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_WORK_METRIC, Metric
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.fetch_report import list_issuer_key_download_failures
 from keystead.core.identities.size_quotas import MAX_STORE_BYTES_FOR_OPERATORS, STORE_WARNING_BYTES
@@ -55,6 +55,16 @@ def find_faults(facts: HostFacts) -> Iterator[Finding]:
             yield from find_process_warnings(service, reports)
     yield from _find_identity_service_warnings(facts)
     yield from _find_audit_warnings(facts)
+    yield from _find_failing_work(facts)
+
+
+def _find_failing_work(facts: HostFacts) -> Iterator[Finding]:
+    for service in facts.services.processes:
+        for report in facts.services.list_reports(service):
+            for event in read_values(report, FAILING_WORK_METRIC.name):
+                what = f"background work of the {service} service keeps failing with the event '{event}'"
+                step = f"{get_layout().advise_log(service)}; docs/reference/logs.md explains the event"
+                yield Finding("background-work-failing", Severity.WARNING, what, step)
 
 
 def find_recommendations(facts: HostFacts) -> Iterator[Finding]:

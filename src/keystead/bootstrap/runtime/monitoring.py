@@ -9,6 +9,7 @@ from typing import Final
 
 from keystead.core import common_metrics
 from keystead.core.common_metrics import Sample
+from keystead.core.failing_work import FAILING_WORK
 from keystead.core.ports import Clock
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.primitives.cache import PROCESS_BUDGET
@@ -38,7 +39,9 @@ async def serve_monitoring(
 
     async def report() -> MonitoringReport:
         service_report = await read()
-        samples = (*service_report.samples, *_read_process_samples(started), *_read_cache_samples())
+        failures = FAILING_WORK.measure_failures(clock.monotonic())
+        failing = [common_metrics.FAILING_WORK_METRIC.sample(seconds, event) for event, seconds in failures.items()]
+        samples = (*service_report.samples, *failing, *_read_process_samples(started), *_read_cache_samples())
         return MonitoringReport(service_report.problem, samples)
 
     listener = None

@@ -21,6 +21,7 @@ import uvloop
 
 from keystead.bootstrap import ServiceName
 from keystead.core import failpoints, log_throttle, ports
+from keystead.core.failing_work import FAILING_WORK
 from keystead.core.printable import escape_unprintable_json
 from keystead.errors import OperatorError
 from keystead.host.clock import HostClock
@@ -75,6 +76,7 @@ class ServiceLog:
 
         The first occurrence is always logged. Later log lines include the number of suppressed occurrences.
         """
+        FAILING_WORK.observe_event(event, self._clock.monotonic())
         suppressed_before = self._throttle.admit_event((event, repr(fields)), self._clock.monotonic())
         if suppressed_before is not None:
             self._write(level, event, fields | ({"left_out": suppressed_before} if suppressed_before else {}))
@@ -90,6 +92,7 @@ class ServiceLog:
         return lambda reason: self.log_throttled(level, event, reason=reason)
 
     def _write(self, level: str, event: str, fields: dict[str, object]) -> None:
+        FAILING_WORK.observe_event(event, self._clock.monotonic())
         line = {"time": self._clock.now(), "level": level, "role": self._service, "event": event, **fields}
         content = escape_unprintable_json(msgspec.json.encode(line, enc_hook=repr)) + b"\n"
         with suppress(OSError):  # a full disk must not stop the service

@@ -89,10 +89,7 @@ class ReconfigurableModulePool(Protocol):
 async def watch_module_addresses(
     config: Path, kind: type[Configuration], use: Callable[[Configuration], None], report: Callable[[str], object]
 ) -> None:
-    """Reload the configuration file periodically and pass it to the callback ``use``, until cancelled.
-
-    An error in the file is passed to ``report`` only when it first appears.
-    """
+    """Reload the configuration file periodically and pass it to the callback ``use``, until cancelled."""
 
     async def reload() -> str:
         try:
@@ -113,7 +110,7 @@ class ReloadableFiles(Protocol):
 
 
 async def watch_identity_store(refresh: Callable[[], Awaitable[object]], report: Callable[[str], object]) -> None:
-    """Reload the identity store when it changes, until cancelled; report each new problem once."""
+    """Reload the identity store when it changes, until cancelled; report each failure."""
 
     async def reload() -> str:
         try:
@@ -128,7 +125,7 @@ async def watch_identity_store(refresh: Callable[[], Awaitable[object]], report:
 async def watch_certificate(
     certificate: ReloadableFiles, on_renewal: Callable[[], object], report: Callable[[str], object]
 ) -> None:
-    """Reload the certificate when its files change, until cancelled; report each new problem once."""
+    """Reload the certificate when its files change, until cancelled; report each failure."""
 
     async def reload() -> str:
         try:

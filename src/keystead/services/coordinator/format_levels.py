@@ -6,7 +6,6 @@ all coordinators of the domain share.
 
 import asyncio
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, get_required_format_level
@@ -62,11 +61,13 @@ class ConnectedModule(Protocol):
         """
 
 
-async def keep_format_level_file_updated(repository: FormatLevelStore, disk: Disk) -> None:
+async def keep_format_level_file_updated(repository: FormatLevelStore, disk: Disk, report: EventLogger) -> None:
     """Keep this host's format level file up to date, whether or not its coordinator is the leader."""
     while True:
-        with suppress(RepositoryError, OSError):  # processes that need a higher level wait for the next round
+        try:
             publish_data_format_level(disk, await repository.read_data_format_level())
+        except (RepositoryError, OSError) as error:  # processes that need a higher level wait for the next round
+            report("format_level_unknown", reason=str(error))
         await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
 

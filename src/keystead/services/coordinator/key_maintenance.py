@@ -15,6 +15,7 @@ from keystead.core.clock_gaps import ClockHistory
 from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.domain.change_request import DamagedKey, DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
+from keystead.core.failing_work import FAILING_WORK
 from keystead.core.keys.endings import Endings, find_endings
 from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
@@ -130,6 +131,7 @@ class KeySweeper:
                 self._report("sweep_failed", reason=str(error))
                 await asyncio.sleep(_MIN_DELAY_AFTER_FAILURE_SECONDS)
                 rest_seconds = 0.0
+            FAILING_WORK.end_sweep()
             await self._wait_for_next_sweep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0), rest_seconds)
 
     def _list_modules_with_schedules(self) -> list[ModuleControlConnection]:

@@ -117,9 +117,11 @@ class EventReader:
 
     async def _enforce_retention(self) -> None:
         while True:
-            with suppress(sqlite3.Error, OSError):  # retried in the next round
+            try:
                 while self.remove_expired_events():  # noqa: ASYNC110 - yields, and waits for nothing
                     await asyncio.sleep(0)
+            except (sqlite3.Error, OSError) as error:
+                self._report("index_not_maintained", reason=str(error))
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 
     def remove_expired_events(self) -> bool:
@@ -137,9 +139,12 @@ class EventReader:
         This runs in batches, so that queries can be served in between.
         """
         while True:
-            with suppress(sqlite3.Error, OSError):  # retried in the next round
+            try:
                 while self._index.backfill_event_counters():  # noqa: ASYNC110 - yields, and waits for nothing
                     await asyncio.sleep(0)
+            except (sqlite3.Error, OSError) as error:
+                self._report("index_not_maintained", reason=str(error))
+            else:
                 return
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 

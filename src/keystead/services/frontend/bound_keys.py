@@ -52,21 +52,15 @@ class KeyStateReporter:
         self._report = report
 
     async def run(self) -> None:
-        """Keep telling the key store service which of its KMS keys still exist, until cancelled.
-
-        A failure that repeats is logged only once.
-        """
+        """Keep telling the key store service which of its KMS keys still exist, until cancelled."""
         bindings: tuple[BackingKeyMapping, ...] = ()
-        failure = ""
         while True:
             await asyncio.sleep(KEY_STATE_REPORT_INTERVAL_SECONDS)
-            previous_failure, failure = failure, ""
             try:
                 bindings = await self.send_states_to_key_store_service(bindings)
             except KeysteadError as error:
-                bindings, failure = (), f"{type(error).__name__}: {error}"
-                if failure != previous_failure:
-                    self._report(failure)
+                bindings = ()
+                self._report(f"{type(error).__name__}: {error}")
 
     async def send_states_to_key_store_service(
         self, bindings: tuple[BackingKeyMapping, ...]

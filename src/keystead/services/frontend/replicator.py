@@ -68,7 +68,6 @@ class Replicator:
         """``report`` logs failures, once for each cause."""
         self._regions = regions
         self._report = report
-        self._reported: set[str] = set()
         self._due: dict[KeyId, None] = {}
         self._attempt_events: dict[KeyId, asyncio.Event] = {}
         self._has_due = asyncio.Event()
@@ -109,8 +108,6 @@ class Replicator:
         failed = [key_id for key_id in due if not await self._replicate(key_id)]
         for key_id in failed:
             self._queue_key_for_replication(key_id)
-        if not failed:
-            self._reported.clear()
         return not failed
 
     async def queue_keys_with_unreplicated_changes(self) -> bool:
@@ -144,12 +141,6 @@ class Replicator:
             await asyncio.sleep(backoff.next_delay())
             if await self.queue_keys_with_unreplicated_changes():
                 backoff = Backoff(POLL_INTERVAL_SECONDS, POLL_INTERVAL_SECONDS)
-
-    def _log_error_once(self, error: KeysteadError) -> None:
-        cause = f"{type(error).__name__}: {error}"
-        if cause not in self._reported:
-            self._reported.add(cause)
-            self._report(cause)
 
     def _queue_key_for_replication(self, key_id: KeyId) -> None:
         self._due[key_id] = None
@@ -192,7 +183,7 @@ class Replicator:
         try:
             return await step
         except KeysteadError as error:
-            self._log_error_once(error)
+            self._report(f"{type(error).__name__}: {error}")
             return None
 
     async def _request_replication_messages(

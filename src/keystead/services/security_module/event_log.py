@@ -5,6 +5,7 @@ from typing import Final, Literal, Protocol
 
 import msgspec
 
+from keystead.core.failing_work import FAILING_WORK
 from keystead.core.log_throttle import LogThrottle
 from keystead.core.ports import Clock
 from keystead.core.printable import escape_unprintable_json
@@ -37,6 +38,7 @@ class EventLog:
 
     def log_throttled(self, name: str, /, **fields: Value) -> None:
         """Log a failure that may repeat: at most every ten minutes, with the number of suppressed repeats."""
+        FAILING_WORK.observe_event(name, self._clock.monotonic())
         suppressed_before = self._repeats.admit_event((name, *fields.items()), self._clock.monotonic())
         if suppressed_before is not None:
             left_out: dict[str, Value] = {"left_out": suppressed_before} if suppressed_before else {}

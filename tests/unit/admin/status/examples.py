@@ -36,7 +36,7 @@ from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.clock_gaps import Gap
-from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, Sample
+from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_WORK_METRIC, Sample
 from keystead.core.domain.history_size import HistorySize
 from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainSettings, DomainState, RootSlotKind
 from keystead.core.domain_key_rotation.replicas import CURE_SEPARATOR
@@ -189,6 +189,8 @@ def report_alarming_metrics() -> Iterator[Finding]:
     expiring = metrics.CERTIFICATE_EXPIRY_METRIC.sample(in_a_week)
     yield from judge_report("cryptography", expiring, metrics.DATABASE_CLOCK_OFFSET_METRIC.sample(9))
     yield from judge_report("kmip", expiring)
+    for service in ("coordinator", "module-1", "events"):
+        yield from judge_report(service, FAILING_WORK_METRIC.sample(60, "sweep_failed"))
     yield from judge_report("events", metrics.EVENT_INDEX_LAG_METRIC.sample(601))
     yield from judge_report("identity", metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(0))
     yield from judge_report(
@@ -284,6 +286,7 @@ def neglect_regions_and_object_store() -> Iterator[Finding]:
 
 @occurs_in(SYSTEMD, COMPOSE)
 def skip_production_steps() -> Iterator[Finding]:
+    yield from judge(has_waiting_restore=True)
     with (
         supply(readiness.production, find_configuration_directory=Path("root/etc/keystead")),
         supply(readiness.disk_encryption.volumes, list_unencrypted=["DATA"]),

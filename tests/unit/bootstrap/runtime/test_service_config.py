@@ -32,8 +32,8 @@ def write_authentication_configuration(path: Path, modules: list[str], remote: l
     path.write_text(dump(configuration))
 
 
-def test_modules_are_reloaded_and_an_invalid_file_is_logged_once(tmp_path: Path) -> None:
-    """New addresses are used for the regions that are served. A wrong file is reported once."""
+def test_modules_are_reloaded_and_an_invalid_file_is_reported_each_time(tmp_path: Path) -> None:
+    """New addresses are used for the regions that are served."""
     path = tmp_path / "authentication.toml"
     used: list[tuple[list[str], list[str]]] = []
     pool = SimpleNamespace(set_addresses=lambda modules, remote: used.append((modules, remote)))
@@ -59,11 +59,11 @@ def test_modules_are_reloaded_and_an_invalid_file_is_logged_once(tmp_path: Path)
 
     simulate(story, 1)
     assert used == [(["unix:1"], []), (["unix:1", "unix:2"], ["unix:other/1"])]
-    assert len(complaints) == 3
+    assert len(complaints) == 5
     assert all(str(path) in one for one in complaints)
 
 
-def test_the_identity_store_is_polled_and_an_error_is_logged_once() -> None:
+def test_the_identity_store_is_polled_and_an_error_is_reported_each_time() -> None:
     """The service continues with the last valid register."""
     outcomes = iter([None, SealError("altered"), SealError("altered"), None, OSError("no disk"), *[None] * 5])
     complaints: list[str] = []
@@ -79,10 +79,10 @@ def test_the_identity_store_is_polled_and_an_error_is_logged_once() -> None:
         following.cancel()
 
     simulate(story, 1)
-    assert complaints == ["altered", "no disk"]
+    assert complaints == ["altered", "altered", "no disk"]
 
 
-def test_a_renewed_certificate_is_logged_and_an_invalid_pair_is_logged_once() -> None:
+def test_a_renewed_certificate_is_logged_and_an_invalid_pair_is_reported_each_time() -> None:
     """An unchanged pair is not reported."""
     outcomes = iter([False, True, OperatorError("no pair", "mend it"), OperatorError("no pair", "mend it"), True])
     told: list[str] = []
@@ -100,7 +100,7 @@ def test_a_renewed_certificate_is_logged_and_an_invalid_pair_is_logged_once() ->
         following.cancel()
 
     simulate(story, 1)
-    assert told == ["renewed", "no pair", "renewed"]
+    assert told == ["renewed", "no pair", "no pair", "renewed"]
 
 
 @pytest.mark.parametrize("text", ["", "xks.example.org", ":443", "xks.example.org:", "xks.example.org:https"])

@@ -66,14 +66,15 @@ def test_only_the_pinned_domain_is_accepted_as_a_partner(tmp_path: Path, domain:
     assert not partners.is_region_untrusted(NEAR)
 
 
-def test_a_module_keeps_running_without_partners_and_logs_the_error_once(tmp_path: Path) -> None:
+def test_a_module_keeps_running_without_partners_and_reports_each_failure(tmp_path: Path) -> None:
     """A missing file is not an error, since keys of a single region need no partners."""
     complaints: list[str] = []
     told = asyncio.Event()
 
     def complain(what: str) -> None:
         complaints.append(what)
-        told.set()
+        if len(complaints) > 1:
+            told.set()
 
     async def story() -> None:
         following = asyncio.create_task(watch_partner_domains(TrustedRegions(tmp_path / "none.toml"), complain))
@@ -86,7 +87,7 @@ def test_a_module_keeps_running_without_partners_and_logs_the_error_once(tmp_pat
         wrong.cancel()
 
     simulate(story)
-    assert [one.partition(":")[0] for one in complaints] == ["OperatorError"]
+    assert [one.partition(":")[0] for one in set(complaints)] == ["OperatorError"]
 
 
 WATCH_UNDER_SECCOMP = """

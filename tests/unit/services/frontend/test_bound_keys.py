@@ -40,7 +40,7 @@ class KeyStoreService:
 
 
 def test_the_key_store_service_gets_the_records_from_the_repository() -> None:
-    """The sealed head of a key, or nothing; it begins anew after trouble, which is reported once."""
+    """The sealed head of a key, or nothing; it begins anew after trouble, which is reported each time."""
     domain = ModuleDomain(1).install_domain_key()
     created = FrontEnd(domain).submit_one("CreateKey", b"{}").change
     assert created is not None
@@ -67,4 +67,4 @@ def test_the_key_store_service_gets_the_records_from_the_repository() -> None:
     simulate(story, 1)
     known = ((one, key.head), (missing, b""))
     assert service.told == [(), known, known, (), (), (), known]
-    assert reports == ["PeerUnavailable: the key store service is down"]
+    assert reports == ["PeerUnavailable: the key store service is down"] * 3

@@ -1,18 +1,27 @@
 """Advises the command that starts Keystead on restored data."""
 
+import os
 from pathlib import Path
 
 from keystead.backup.settings.value import SETTINGS_FILE, InstallationSettings, read_settings_file
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, get_layout
 from keystead.host.config import production
-from keystead.host.data_directory import find_main_data_directory
+from keystead.host.data_directory import INSTALLATION_FILE, find_main_data_directory
+from keystead.host.layout import LayoutName
 from keystead.host.terminal import print_message
+
+
+def has_waiting_restore(data: Path) -> bool:
+    """Return whether the staging directory of a production host has data that was not installed."""
+    return os.path.lexists(data / production.INSTALL_STAGING_DIRECTORY / INSTALLATION_FILE)
 
 
 def format_start_command(data: Path, recovery_key: Path = Path("FILE")) -> str:
     """Return ``keystead init`` for a production host's staging directory, and ``keystead up`` for any other."""
     if data.absolute() != production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY:
         return format_command("up", data=find_main_data_directory(data))
+    if get_layout().name is LayoutName.COMPOSE:
+        return get_layout().advise_start()
     settings = read_settings_file(data) or InstallationSettings()
     backups = () if settings.backups is None else ("--recovery-key", recovery_key)
     if settings.services:

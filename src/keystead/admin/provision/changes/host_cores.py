@@ -9,9 +9,10 @@ from keystead.admin.provision.changes import service_files
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import NotFoundError
 from keystead.host import cores, service_names
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, get_layout
 from keystead.host.config import production
 from keystead.host.config.reconfigure import reconfigure
+from keystead.host.layout import LayoutName
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 
@@ -55,7 +56,8 @@ def set_cpu_core_count(root: Path, number: int, *, as_json: bool) -> int:
     if not changed:
         print_message("nothing was changed, because the configuration already has this number of cores")
     else:
-        print_message(
-            "next: restart both services, such as with systemctl restart keystead-authentication keystead-cryptography"
-        )
+        restart = "systemctl restart keystead-authentication keystead-cryptography"
+        if get_layout().name is LayoutName.COMPOSE:
+            restart = "docker compose restart authentication cryptography"
+        print_message(f"next: restart both services, such as with {restart}")
     return ExitStatus.DONE

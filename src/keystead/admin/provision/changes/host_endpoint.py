@@ -17,7 +17,7 @@ from keystead.admin.provision.setup import certificate_checks
 from keystead.admin.provision.setup.certificate_choice import plan_pairs
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.state.continuous_files import request_full_backup
-from keystead.errors import ForbiddenError, UsageError
+from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host import certificate_store, endpoint, listener
 from keystead.host.advice import format_command
 from keystead.host.certificate_store import HTTPS_SERVICES, uses_generated_files
@@ -99,6 +99,8 @@ def _apply_options(root: Path, state: Path, options: EndpointOptions) -> None:
     for name, configuration in desired.items():
         if configuration.host != current[name].host:
             print_message(f"the {name} service now listens on {configuration.host} instead of {current[name].host}")
+        if configuration.port != current[name].port:
+            print_message(f"the {name} service now uses port {configuration.port} instead of {current[name].port}")
     certificate_store.publish_trust(root)
     if options.public_name:
         _record_public_name(state, options.public_name)
@@ -191,7 +193,11 @@ def _check_configurations(root: Path, current: Mapping[str, Any], desired: Mappi
             certificate_checks.require_readable_by_service(name, (configuration.tls_cert, configuration.tls_key), root)
     if root == Path("/") and not existing_host.is_in_containers(root):
         is_own_port = front_end.port == current[FRONT_END_SERVICE].port
-        listener.bind_listener(front_end.host, 0 if is_own_port else front_end.port).close()
+        try:
+            listener.bind_listener(front_end.host, 0 if is_own_port else front_end.port).close()
+        except OperatorError as error:
+            restart = "if you have edited the front end's port, restart it first, because it still holds the old one"
+            raise type(error)(error.problem, f"{error.next_step}; {restart}") from None
 
 
 def _require_trusted_file(root: Path, service: str, file: Path | None) -> None:

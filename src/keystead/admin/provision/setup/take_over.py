@@ -56,7 +56,7 @@ def start_and_take_over(options: HostOptions, identities: Sequence[age.Identity]
         if held is not None:
             _suggest_taking_over(held, options)
         elif identities:
-            print_message("--recovery-key was not used: there is no backup target to take over")
+            print_message("--recovery-key was not needed: this host has taken over its backup target, or has none")
         return ExitStatus.DONE
 
     try:

@@ -15,8 +15,10 @@ from keystead.admin.repository.clock import require_confirmed_clock, require_no_
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
+from keystead.host.advice import get_layout
 from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, DataDirectory, locate_repository
 from keystead.host.endpoint import is_development_data_directory
+from keystead.host.layout import LayoutName
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
@@ -125,10 +127,10 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     enter_data_directory(data.resolve())
     coordinator_level = _query_coordinator_level()
     if coordinator_level >= MAX_SUPPORTED_FORMAT_LEVEL:
-        raise errors.ForbiddenError(
-            "cannot undo the upgrade while the coordinator of this version is running",
-            "stop it first; keys stay usable without it",
-        )
+        step = "stop it first; keys stay usable without it"
+        if get_layout().name is LayoutName.KUBERNETES:  # where this command runs in the coordinator's container
+            step = "use helm rollback instead (docs/how-to/kubernetes-upgrade.md#go-back-before-you-finish)"
+        raise errors.ForbiddenError("cannot undo the upgrade while the coordinator of this version is running", step)
     if not coordinator_level:  # an older one holds nothing, and its running time would look like a gap
         require_confirmed_clock(Path.cwd())
         require_no_unused_key_held(Path.cwd())

@@ -11,6 +11,7 @@ from datetime import datetime
 from http import HTTPStatus
 from typing import Final
 
+from keystead.core.failing_work import FAILING_WORK
 from keystead.core.objects.amendments import METADATA_UPDATES_PREFIX
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.core.ports import Clock
@@ -48,6 +49,7 @@ class LeftoverMetadataCleaner:
                 except ServiceError as error:
                     if error.code != "NoSuchBucket":  # nobody has used the service yet
                         report(str(error))
+            FAILING_WORK.end_sweep()
             await asyncio.sleep(SWEEP_INTERVAL_SECONDS)
 
     async def delete_orphaned_amendments(self) -> None:
