@@ -27,6 +27,10 @@ class RetentionClock:
         """Return the running time between two times. This is an ``AgeMeter``."""
         return self._history.observe(now).measure_running_time(since)
 
+    def predict_expiry(self, since: int, max_age_ms: int) -> int:
+        """Return when something from ``since`` reaches an age, if the service's clock skips no more time."""
+        return self._history.seen + max_age_ms - self._history.measure_running_time(since)
+
     def has_gaps(self) -> bool:
         """Return whether the clock has skipped time that nobody has confirmed."""
         return bool(self._history.observe(self._clock.now()).gaps)

@@ -32,14 +32,13 @@ def read_retained_backups(data: Path, drop_version: int) -> list[RetainedBackup]
     if catalog is None or policy is None:
         return []
     retention = RetentionClock(HostDisk(data / COORDINATOR_SERVICE), HostClock(), last_ran=0)
-    now = HostClock().now()
     retained = []
     for number, entry in enumerate(catalog.entries, 1):
         if entry.domain_version < drop_version:
             newer = sum(later.is_usable for later in catalog.entries[number:])
             backup = RetainedBackup(
                 file=f"{entry.stream_id}/{entry.name}",
-                until=format_time(now + policy.keep_days * DAY_MS - retention.measure_age(entry.taken, now)),
+                until=format_time(retention.predict_expiry(entry.taken, policy.keep_days * DAY_MS)),
                 newer_backups_needed=max(0, policy.keep - newer),
                 needs_drill=not set(entry.recipients) <= set(policy.recipients),
             )

@@ -13,7 +13,7 @@ from keystead.output.formatting import format_time
 
 @pytest.mark.parametrize("skipped_days", [3, -365])
 def test_the_date_counts_only_running_time(tmp_path, monkeypatch, skipped_days):
-    now = HostClock().now()
+    now = HostClock().now() + 9 * DAY_MS  # the coordinator's record counts, not the command's clock
     taken = now - skipped_days * DAY_MS
     entry = SimpleNamespace(domain_version=1, stream_id="a", name="b", taken=taken, recipients=())
     policy = SimpleNamespace(keep=0, keep_days=7, recipients=())
