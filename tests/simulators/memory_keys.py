@@ -218,6 +218,9 @@ class MemoryKeyRepository(
             KeyToRewrap(listed_id, WrappedKeyRecord(record.head, dict(record.tokens))) for listed_id, record in records
         ]
 
+    async def filter_used_domain_keys(self, domain_keys):
+        return [key for key in domain_keys if await self.count_keys_under_domain_key(key) != RemainingKeyCounts(0, 0)]
+
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> RemainingKeyCounts:
         """Return how many records are under a domain key."""
         found = [self._classify_key(listed_id, domain_key) for listed_id in self._state.keys]

@@ -57,8 +57,11 @@ class MemoryRotationRepository(RotationRepository):
             if reported.operations >= before.operations and reported.refusals >= before.refusals:
                 self._usages[usage_key] = TotalDomainKeyUsage(reported.operations, reported.refusals)
 
-    async def get_usage(self, domain_key: DomainKeyId) -> TotalDomainKeyUsage:
+    async def list_usage(self, domain_keys: Sequence[DomainKeyId]) -> list[TotalDomainKeyUsage]:
         """Return the usage counts of all modules."""
+        return list(map(self._sum_usage, domain_keys))
+
+    def _sum_usage(self, domain_key: DomainKeyId) -> TotalDomainKeyUsage:
         usages = [usage for (_, _, key), usage in self._usages.items() if key == domain_key]
         return TotalDomainKeyUsage(sum(one.operations for one in usages), sum(one.refusals for one in usages))
 

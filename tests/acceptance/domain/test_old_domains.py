@@ -206,18 +206,19 @@ def test_after_200_rotations_the_advised_switch_ends_the_growth(site):
     assert site.list_verdicts(joined) == ["SHRED_COMPLETE"] * 5
 
 
-def test_piled_up_domain_keys_fail_the_check_until_one_command_has_dropped_them(site):
+def test_piled_up_domain_keys_are_reported_until_one_command_has_dropped_them(site):
     host = site.create_host("first")
-    site.user = site.provision(host, "--modules", "6")
-    StoppedDomain(host.state, site.key).rotate_without_drops(200)
+    site.user = site.provision(host, "--modules", "2")
+    StoppedDomain(host.state, site.key).rotate_without_drops(150)
     site.start(host)
     site.request(host, "change-parameters", "--retirement", "1s")
     site.set_up_backups(host.state)
-    assert any("--retired-keys" in failure for failure in list_failed_checks(host))
+    assert "--retired-keys" in str(run_on(host.state, "status")["warnings"])
 
     site.finish_erasures(host.state, "--retired-keys")
     assert len(read_domain(DomainDocumentLocation(data=host.state)).state.domain_keys) == 1
-    assert not any("history" in failure for failure in list_failed_checks(host))
+    assert "--retired-keys" not in str(run_on(host.state, "status")["warnings"])
+    assert measure_documents(host.state) < 1_000_000
     site.restore("restored")
 
 

@@ -69,6 +69,10 @@ class KeysToRewrapReader(Protocol):
     async def list_keys_left_behind(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         """Return a page of the keys that ``list_keys_under_domain_key`` omits as marked for shredding."""
 
+    async def filter_used_domain_keys(self, domain_keys: Sequence[DomainKeyId]) -> Sequence[DomainKeyId]:
+        """Leave out domain keys under which nothing is stored, as far as that saves queries."""
+        return domain_keys
+
     async def has_keys_under_domain_key(self, domain_key: DomainKeyId) -> bool:
         """Return whether any key under a domain key needs rewrapping."""
         return bool(await self.list_keys_under_domain_key(domain_key, KeyId(""), 1))
@@ -117,8 +121,8 @@ class RotationRepository(Protocol):
         A stored count never decreases.
         """
 
-    async def get_usage(self, domain_key: DomainKeyId) -> TotalDomainKeyUsage:
-        """Return the number of operations and rejected requests under a domain key, summed over all modules.
+    async def list_usage(self, domain_keys: Sequence[DomainKeyId]) -> list[TotalDomainKeyUsage]:
+        """Return the number of operations and rejected requests under each domain key, summed over all modules.
 
         The totals include counts from before a module restarted.
         """

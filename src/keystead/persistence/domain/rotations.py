@@ -34,8 +34,9 @@ ON CONFLICT (domain_key, module, incarnation)
 DO UPDATE SET operations = excluded.operations, refusals = excluded.refusals
 WHERE excluded.operations >= domain_key_usage.operations AND excluded.refusals >= domain_key_usage.refusals
 """
-SELECT_TOTAL_DOMAIN_KEY_USAGE: Final = """
-SELECT CAST(sum(operations) AS BIGINT), CAST(sum(refusals) AS BIGINT) FROM domain_key_usage WHERE domain_key = ?
+_SELECT_TOTAL_USAGE: Final = """
+SELECT domain_key, CAST(sum(operations) AS BIGINT), CAST(sum(refusals) AS BIGINT)
+FROM domain_key_usage WHERE domain_key IN ({keys}) GROUP BY domain_key
 """
 SELECT_DOMAIN_KEY_ADDED_TIME: Final = "SELECT added FROM domain_keys WHERE id = ?"
 SELECT_DOMAIN_KEYS_NEEDED_BY_BACKUPS: Final = (
@@ -70,10 +71,12 @@ class SqlRotationRepository(RotationRepository):
         with mark_durable_write(DurableWriteKind.USAGE):
             await self._database.write(partial(_save_domain_key_usage, module, incarnation, usages))
 
-    async def get_usage(self, domain_key: DomainKeyId) -> TotalDomainKeyUsage:
-        """Return the usage counts of a domain key, summed over all modules."""
-        ((operations, refusals),) = await self._database.fetch(SELECT_TOTAL_DOMAIN_KEY_USAGE, (domain_key,))
-        return TotalDomainKeyUsage(operations or 0, refusals or 0)
+    async def list_usage(self, domain_keys: Sequence[DomainKeyId]) -> list[TotalDomainKeyUsage]:
+        """Return the usage counts of each of these domain keys, summed over all modules."""
+        statement = _SELECT_TOTAL_USAGE.format(keys=", ".join("?" * len(domain_keys)))
+        rows = await self._database.scan(statement, domain_keys) if domain_keys else ()
+        found = {key: TotalDomainKeyUsage(operations, refusals) for key, operations, refusals in rows}
+        return [found.get(key, TotalDomainKeyUsage()) for key in domain_keys]
 
     async def get_domain_key_added_time(self, domain_key: DomainKeyId) -> int:
         """Return when the repository started to accept records under a domain key."""

@@ -66,6 +66,12 @@ SELECT id FROM domain_keys WHERE EXISTS (
 )
 """  # noqa: S608 - a constant of ours
 """Selects the domain keys under which key material is encrypted, ignoring keys that are left there to be shredded."""
+_FILTER_USED_DOMAIN_KEYS: Final = """
+SELECT column1 FROM (VALUES {rows}) AS listed
+WHERE (SELECT min(key_id) FROM keys WHERE head_domain_key = listed.column1) IS NOT NULL
+OR (SELECT min(key_id) FROM key_tokens WHERE domain_key = listed.column1) IS NOT NULL
+"""
+_MIN_DOMAIN_KEYS_TO_FILTER: Final = 10
 MARK_KEY_SKIPPED_BY_REWRAP_SQL: Final = """
 INSERT INTO keys_left_behind (domain_key, key_id, head_hash)
 SELECT DISTINCT key_tokens.domain_key, key_tokens.key_id, keys.head_hash
@@ -136,6 +142,13 @@ class SqlKeysToRewrapReader(repository.KeysToRewrapReader):
         """Return a page of the keys that the database lists as left under a domain key to be shredded."""
         rows = await self._database.scan(_SELECT_SKIPPED_KEYS_PAGE, (domain_key, after, limit))
         return [_build_key_to_rewrap(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
+
+    async def filter_used_domain_keys(self, domain_keys: Sequence[DomainKeyId]) -> Sequence[DomainKeyId]:
+        """Leave out the unused ones of many domain keys in one query. Automatic rotation can retire hundreds."""
+        if len(domain_keys) < _MIN_DOMAIN_KEYS_TO_FILTER:
+            return domain_keys
+        statement = _FILTER_USED_DOMAIN_KEYS.format(rows=build_placeholders(len(domain_keys), "BLOB"))
+        return [DomainKeyId(key) for (key,) in await self._database.scan(statement, domain_keys)]
 
     async def has_keys_under_domain_key(self, domain_key: DomainKeyId) -> bool:
         """Return whether any key under a domain key needs rewrapping."""

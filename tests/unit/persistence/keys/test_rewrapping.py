@@ -49,6 +49,7 @@ Script: TypeAlias = Callable[[Any], Awaitable[None]]
 START_MARKER = KeyId("")
 ROTATION = Rotation(number=1, cause=RotationCause.ORDER, begun=5, old=(OLD,))
 MODULE = ModuleId(bytes(16))
+UNUSED_DOMAIN_KEYS = [number.to_bytes(2) for number in range(900)]
 
 
 def run(ports: Any, script: Script) -> None:
@@ -102,8 +103,10 @@ def test_a_key_is_listed_as_long_as_any_of_its_tokens_is_there(ports: Any) -> No
         (one,) = await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
         assert one == KeyToRewrap(KEY, WrappedKeyRecord(b"head 2", {1: b"token 1"}))
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(1, 0)
+        assert OLD in await ports.resting.filter_used_domain_keys([OLD, NEW, *UNUSED_DOMAIN_KEYS])
         assert (await ports.rewrap.rewrap(1, [make_rewrapped_key(one)], 7)).replaced == 1
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(0, 0)
+        assert await ports.resting.filter_used_domain_keys([OLD, NEW, *UNUSED_DOMAIN_KEYS]) == [NEW]
 
     run(ports, script)
 
@@ -333,9 +336,9 @@ def test_operations_of_all_modules_and_starts_are_added_up(ports: Any) -> None:
         await count(MODULE, b"a" * 16, [DomainKeyUsage(OLD, 8, 2)])
         await count(MODULE, b"b" * 16, [DomainKeyUsage(OLD, 10, 0)])
         await count(ModuleId(b"m" * 16), b"a" * 16, [DomainKeyUsage(OLD, 100, 1)])
-        assert await ports.rotations.get_usage(OLD) == TotalDomainKeyUsage(117, 4)
-        assert await ports.rotations.get_usage(NEW) == TotalDomainKeyUsage(1, 0)
-        assert await ports.rotations.get_usage(b"unused") == TotalDomainKeyUsage(0, 0)
+        expected = [TotalDomainKeyUsage(117, 4), TotalDomainKeyUsage(1, 0), TotalDomainKeyUsage(0, 0)]
+        assert await ports.rotations.list_usage([OLD, NEW, b"unused"]) == expected
+        assert await ports.rotations.list_usage([]) == []
 
     run(ports, script)
 

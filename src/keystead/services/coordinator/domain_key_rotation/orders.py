@@ -61,7 +61,7 @@ class RotationCommandHandler:
         rotation = await self._rotations.get_latest()
         state, _ = self._ledger.installed
         listed = [DomainKeyId(entry.id) for entry in state.domain_keys]
-        usages = [(key, await self._rotations.get_usage(key)) for key in listed]
+        usages = zip(listed, await self._rotations.list_usage(listed), strict=True)
         pace = self._rewrapper.pace
         return coordination.RotationStatus(
             domain=state.domain_id,

@@ -248,7 +248,7 @@ class Rewrapper:
 
     async def is_complete(self, old: Sequence[DomainKeyId]) -> bool:
         """Whether no record under these domain keys needs rewrapping."""
-        for domain_key in old:
+        for domain_key in await self._reader.filter_used_domain_keys(old):
             if await self._reader.has_keys_under_domain_key(domain_key):
                 return False
         return True

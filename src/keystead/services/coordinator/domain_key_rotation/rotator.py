@@ -46,8 +46,6 @@ _MAX_CONFIRMATION_ATTEMPTS: Final = 3
 """Sessions with modules take a moment to begin, after a start or a jump of the clock."""
 POLL_INTERVAL_SECONDS: Final = 1.0
 """Polling detects changes that nothing signals, such as elapsed time and the number of remaining keys."""
-_RETIRED_KEYS_COUNTED_PER_POLL: Final = 20
-"""On average. Each takes four queries, and automatic rotation can leave hundreds. A drop checks all of them itself."""
 
 
 class RotationRepositories(msgspec.Struct, frozen=True, kw_only=True):
@@ -107,7 +105,6 @@ class Rotator:
         self._wake = asyncio.Event()
         self._reason = ""
         self._has_reported_pause = False
-        self._polls_until_recount = 0
         self._handlers: Mapping[RotationStage, Callable[[Rotation, DomainState], Awaitable[bool]]] = {
             RotationStage.PLANNED: self._add_domain_key,
             RotationStage.ADDED: self._block_writes_under_old_keys,
@@ -168,6 +165,7 @@ class Rotator:
             rotation = Rotation(number=number, cause=cause, begun=self._clock.now(), old=old, orders=orders)
             await self._rotations.begin(rotation)
             self.rotation = rotation
+            self.remaining = RemainingKeyCounts(0, 0)
             self._report("rotation_begun", number=number, cause=cause.name.lower())
         self._wake.set()
 
@@ -291,7 +289,7 @@ class Rotator:
         if not state.domain_keys:
             return False
         age = self._clock.now() - await self._rotations.get_domain_key_added_time(state.newest_key_id)
-        usage = await self._rotations.get_usage(state.newest_key_id)
+        (usage,) = await self._rotations.list_usage([state.newest_key_id])
         cause = self._policy.limits.get_reason_to_rotate(age, usage.operations)
         if cause is not None and self._must_pause_automatic_rotation():
             cause = None
@@ -353,16 +351,11 @@ class Rotator:
 
     async def _wait_until_old_keys_dropped(self, rotation: Rotation, state: DomainState) -> bool:
         del state
-        if self._polls_until_recount > 0:
-            self._polls_until_recount -= 1
-        elif await self._rewrapper.is_complete(rotation.old):
-            await self._count_remaining_keys(rotation)
-            self._polls_until_recount = len(rotation.old) // _RETIRED_KEYS_COUNTED_PER_POLL
-        else:
+        if not await self._rewrapper.is_complete(rotation.old):
             # When a shredded key's record changes, it counts as needing a rewrap again, until a module has confirmed
             # that its material may stay under the old domain key.
             await self._rewrap_once(rotation)
-            await self._count_remaining_keys(rotation)
+        await self._count_remaining_keys(rotation)
         return await self._begin_if_due(rotation)
 
     async def _rewrap_once(self, rotation: Rotation) -> bool:
@@ -407,7 +400,8 @@ class Rotator:
         return False
 
     async def _count_remaining_keys(self, rotation: Rotation) -> None:
-        counted = [await self._reader.count_keys_under_domain_key(domain_key) for domain_key in rotation.old]
+        used = await self._reader.filter_used_domain_keys(rotation.old)
+        counted = [await self._reader.count_keys_under_domain_key(domain_key) for domain_key in used]
         self.remaining = RemainingKeyCounts(
             sum(count.live for count in counted), sum(count.left_behind for count in counted)
         )

@@ -52,6 +52,9 @@ class FakeRepository:
         """Return whether any key under a domain key needs rewrapping."""
         return bool(await self.list_keys_under_domain_key(domain_key, KeyId(""), 1))
 
+    async def filter_used_domain_keys(self, domain_keys):
+        return domain_keys
+
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> RemainingKeyCounts:
         """Return the number of remaining keys."""
         assert domain_key == OLD

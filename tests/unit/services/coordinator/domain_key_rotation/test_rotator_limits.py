@@ -6,7 +6,6 @@ from unittest.mock import AsyncMock
 from keystead.core.domain import history_size
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.protocols.coordination import RotationAction
-from keystead.services.coordinator.domain_key_rotation import rotator
 from tests.simulators.bounded_domain import SWITCH
 from tests.simulators.coordination import run_coordination_scenario
 from tests.unit.services.coordinator.domain_key_rotation.rotation_scenario import start_rotation_scenario
@@ -15,6 +14,7 @@ from tests.unit.services.coordinator.domain_key_rotation.rotation_scenario impor
 async def retire_first_key(rotation):
     old = await rotation.install(AddDomainKey())
     await rotation.store_records()
+    await rotation.store_shredded_key()
     await rotation.send_command(RotationAction.BEGIN)
     await rotation.install(AddDomainKey())
     await rotation.wait_for_stage("resealed")
@@ -42,18 +42,6 @@ def test_near_the_limit_only_automatic_rotation_pauses_until_the_history_is_boun
     run_coordination_scenario(scenario)
 
 
-def test_many_retired_keys_are_not_counted_at_every_poll(monkeypatch):
-    monkeypatch.setattr(rotator, "_RETIRED_KEYS_COUNTED_PER_POLL", 1)
-
-    async def scenario(world):
-        await retire_first_key(await start_rotation_scenario(world))
-        count = world.keys.count_keys_under_domain_key = AsyncMock(wraps=world.keys.count_keys_under_domain_key)
-        await asyncio.sleep(20 * rotator.POLL_INTERVAL_SECONDS)
-        assert 9 <= count.await_count <= 11
-
-    run_coordination_scenario(scenario)
-
-
 def test_the_usage_of_a_dropped_key_is_not_stored_again():
     async def scenario(world):
         rotation = await start_rotation_scenario(world)
@@ -62,5 +50,15 @@ def test_the_usage_of_a_dropped_key_is_not_stored_again():
         await asyncio.sleep(10)
         stored = {usage.domain_key for call in record.await_args_list for usage in call.args[2]}
         assert stored == {world.state.newest_key_id}
+
+    run_coordination_scenario(scenario)
+
+
+def test_a_new_rotation_does_not_count_the_keys_that_the_last_one_erased():
+    async def scenario(world):
+        rotation = await start_rotation_scenario(world)
+        await rotation.drop(await retire_first_key(rotation))
+        assert (await rotation.wait_for_stage("dropped")).left_behind == 1
+        assert (await rotation.send_command(RotationAction.BEGIN)).left_behind == 0
 
     run_coordination_scenario(scenario)
