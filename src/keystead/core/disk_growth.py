@@ -70,7 +70,9 @@ def _compute_median_rate(readings: Sequence[_Reading], window_ms: int) -> float:
     first, middle, last = window[: start + 1], window[start : end + 1], window[end:]
     # A copy that crosses a border raises two thirds, so the middle one must also grow without either of its ends.
     if end - start <= _MAX_BURST_READINGS:
-        return min(map(_compute_rate, (first, middle, last)))
+        lowest, median, _ = sorted(map(_compute_rate, (first, middle, last)))
+        # If the readings are days apart, the lowest rate would let one clean-up hide the growth for days.
+        return median if middle[-1].time - middle[0].time > _SHORT_WINDOW_MS else lowest
     middle_rate = min(map(_compute_rate, (middle, middle[_MAX_BURST_READINGS:], middle[:-_MAX_BURST_READINGS])))
     return sorted((_compute_rate(first), middle_rate, _compute_rate(last)))[1]
 
