@@ -463,6 +463,11 @@ def verify_trails(
     accepted = list(map(gaps.parse_gap, accepted_breaks))
     ends = [] if directories else list(_read_known_ends(source.data))
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end, _ in ends]))
+    if archive and source.directory and not directories and _is_initialized_data_directory(source.data):
+        terminal.print_message(
+            f"warning: the trails in {source.data} are read too, and make up for files that the archive lacks",
+            "to verify the archive alone, name an empty directory with --data",
+        )
     # Checking that the signer belongs to the domain needs the domain's documents. Without them, the report for a copied
     # trail only names the signer.
     has_documents = source.directory is not None or not (

@@ -355,6 +355,14 @@ def test_audit_files_removed_from_the_disk_are_read_from_the_archive(shell: Shel
     assert shell.list_shown_requests("--archive", str(archive), "--since", "2027-01-15T08:00:07") == [8]
 
 
+def test_an_auditor_on_the_host_learns_that_its_trails_count_too(archive, data, tmp_path, capsys):
+    options = ["--archive", str(archive), "--domain-directory", str(data / "domain"), "--domain", DOMAIN]
+    (tmp_path / "empty").mkdir()
+    for directory in (data, tmp_path / "empty"):
+        assert run_cli(["audit", "verify", *options, "--data", str(directory)]) == ExitStatus.DONE
+        assert ("are read too" in capsys.readouterr().err) == (directory == data)
+
+
 def test_an_archive_is_verified_without_the_service(
     archive: Path, data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
