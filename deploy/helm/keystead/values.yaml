@@ -59,7 +59,7 @@ coordinator:
   # Without a size, an existing volume keeps its size and a new one gets 5Gi, enough for ten years of daily rotations.
   # "helm template" and Argo CD cannot tell these apart, and use 1Gi.
   storage: {size: "", storageClassName: ""}
-  resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1Gi}}
+  resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 2Gi}}
   annotations: {}
   env: []
   config: {}

@@ -9,7 +9,7 @@ from keystead.core.domain import lineage
 from keystead.core.domain.state import DomainState
 
 MAX_HISTORY_BYTES: Final = 128 * 1024 * 1024
-"""The first limit: the chart's default memory suffices for a history of this size."""
+"""The first limit: the chart's default memory is meant for a history of this size."""
 MAX_DROPPED_KEYS: Final = 13_000
 """Every token lists them, and would soon afterwards exceed ``encoding.MAX_READ_CALLS_PER_CBOR_DOCUMENT``."""
 _MAX_GROWING_FRACTION: Final = 1 / 4
