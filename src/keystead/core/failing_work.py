@@ -14,7 +14,7 @@ _EVENTS_RETRIED_AT_ONCE: Final = (
     *("key_use_not_stored", "key_use_not_written", "key_use_not_signed", "format_level_unknown", "no_module_found"),
     *("lifecycle_rules_not_checked", "write_locks_not_shared", "index_not_maintained", "part_not_removed"),
     *("documents_refused", "documents_not_written", "domain_forked", "partners not followed", "device failed"),
-    *("audit trail not signed", "audit trail not inspected", "results of changes not recorded"),
+    *("audit trail not signed", "audit trail not inspected", "results of changes not recorded", "database_task_failed"),
 )
 _EVENTS_RETRIED_EACH_MINUTE: Final = (
     *("history_not_pruned", "replication_failed", "bucket_records_not_renewed", "end_of_key_unfinished"),

@@ -62,6 +62,11 @@ def format_socket_address(name: str) -> str:
     return f"unix:{RUN_DIRECTORY / name}.sock"
 
 
+def locate_exit_marker(name: str) -> Path:
+    """Return the file that ``keystead up`` touches when a service exits, relative to its region's directory."""
+    return Path("run", f"{name}.exited")
+
+
 def format_monitoring_address(name: str) -> str:
     """Return the address of a service's monitoring socket, relative to its region's directory."""
     return format_socket_address(f"{name}.monitoring")

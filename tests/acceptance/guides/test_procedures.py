@@ -130,7 +130,7 @@ def test_lost_changes_are_recovered_and_the_recovery_is_undone(operator: Operato
     copy_database(tmp_path / "snapshot", database)
     operator.start()
     wait_until(lambda: "gone back in time" in operator.type("keystead repository losses"))
-    wait_until(lambda: "requests are served, but some keys" in operator.type("keystead status || test $? = 4"))
+    wait_until(lambda: "served, but some or all keys" in operator.type("keystead status || test $? = 4"))
     printed = operator.type(*pages.read_commands(LOST_CHANGES_PAGE, "Recover the changes"))
     assert "no changes are missing\ncheck passed" in printed
     operator.require_decrypted("keystead-data")

@@ -61,3 +61,17 @@ def test_the_agent_ends_the_mode(tmp_path: Path, left_ms: int, *, has_primary: b
 
     simulate(script)
     assert (tmp_path / EMERGENCY_FILE).exists() == is_kept
+
+
+def test_a_mode_that_cannot_be_ended_is_logged_at_each_attempt(tmp_path, monkeypatch):
+    (tmp_path / EMERGENCY_FILE).write_text("1")
+    monkeypatch.setattr(Path, "unlink", Mock(side_effect=PermissionError("read-only")))
+    log = Mock()
+
+    async def script():
+        ending = asyncio.create_task(end_emergency_mode_when_due(tmp_path, lambda: True, HostClock(), log))
+        await asyncio.sleep(2.5)
+        ending.cancel()
+
+    simulate(script)
+    assert [call.args[1] for call in log.log_throttled.call_args_list] == ["database_task_failed"] * 3

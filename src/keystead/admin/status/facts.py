@@ -27,6 +27,7 @@ from keystead.admin.status.domain_history import measure_directory
 from keystead.admin.status.erasures import ErasuresReport, check_erasures
 from keystead.admin.status.report import HostReport
 from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, list_volumes
+from keystead.bootstrap.supervisor.children import MAX_STARTUP_BACKOFF_SECONDS
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC, Sample
@@ -83,6 +84,8 @@ _QUERIED_SERVICES: Final = (
     service_names.KEY_STORE_SERVICE,
 )
 _COORDINATOR_ADDRESS: Final = service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
+_MAX_SECONDS_BETWEEN_RESTARTS: Final = 3 * MAX_STARTUP_BACKOFF_SECONDS
+"""With jitter, and the time that a start takes."""
 _ARCHIVER_POLL_SECONDS: Final = 0.25
 _MAX_ARCHIVER_POLLS: Final = 20
 
@@ -102,7 +105,7 @@ class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
     slow: set[str] = set()
     """As for ``next_steps.find_problems``."""
     silent: list[str] = []
-    """The services whose monitoring socket accepts connections, but sent no report."""
+    """The services that listen or keep exiting, and sent no report."""
     unarchived_files: Mapping[str, int] = {}
     """The number of audit files that each lagging archive or log collector lacks."""
     broken_trails: Mapping[str, str] = {}
@@ -290,11 +293,20 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
         rotation=None if domain is None else await _query_rotation_status(),
         format_levels=await query_format_levels(),
         slow=_find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0),
-        silent=[name for name in first if first[name] is None and is_listening(find_monitoring_address(name))],
+        silent=[name for name in first if first[name] is None and _should_report(name)],
         volumes=await _query_volumes(first),
         broken_trails={name: verify_command for name in first if list_broken_trails(first[name])},
         unarchived_files=await _count_unarchived_files(first[service_names.AUDIT_ARCHIVER_SERVICE]),
     )
+
+
+def _should_report(service: str) -> bool:
+    """Whether a service listens, or ``keystead up`` is still trying to restart it."""
+    with suppress(OSError):
+        exited = service_names.locate_exit_marker(service).stat().st_mtime
+        if abs(HostClock().now() / 1000 - exited) < _MAX_SECONDS_BETWEEN_RESTARTS:
+            return True
+    return is_listening(find_monitoring_address(service))
 
 
 async def _query_volumes(reports: Mapping[str, MonitoringReport | None]) -> list[VolumeReport]:

@@ -22,6 +22,7 @@ from keystead.core.log_throttle import LogThrottle
 from keystead.core.ports import Randomness
 from keystead.errors import OperatorError
 from keystead.host.plan import ProcessSpec
+from keystead.host.service_names import locate_exit_marker
 from keystead.host.terminal import read_startup_error
 
 _LISTENING_POLL_INTERVAL_SECONDS: Final = 0.05
@@ -146,6 +147,8 @@ class Supervisor:
                         self._handle_startup_error(child, refusal)
                 elif not self.startup_error.done():
                     self._count_startup_crash(child)
+            with suppress(OSError):  # only status reads it, and reports a full disk by itself
+                (spec.directory / locate_exit_marker(spec.log.stem)).touch(0o600)
             uptime = loop.time() - started
             if is_new and (not self.startup_error.done() or self.startup_error.cancelled()):
                 self._report(f"{spec.name} {event}; its log is {spec.log}")

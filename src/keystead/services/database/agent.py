@@ -23,7 +23,7 @@ from keystead.services.database.client_certificates import ClientCertificates
 from keystead.services.database.cluster_records import ClusterStateStore
 from keystead.services.database.etcd import Etcd
 from keystead.services.database.etcd_repair import EtcdRepairer
-from keystead.services.database.event_log import EventLog
+from keystead.services.database.event_log import EventLog, log_failure
 from keystead.services.database.grants import PrivilegeManager
 from keystead.services.database.health_monitor import HealthMonitor
 from keystead.services.database.skipped_timelines import PostgresqlTimelinePlaceholders
@@ -130,7 +130,7 @@ class Agent:
                 ",".join(host.signer.hex() for host in self._all_hosts),
                 ",".join(self._clients.list_revoked()),
             )
-            with suppress(RepositoryUnavailable):
+            with log_failure(self._log, "end revoked sessions", RepositoryUnavailable):
                 await server.fetch(_END_SESSIONS_OF_REVOKED_CLIENTS_SQL, (signers, POSTGRESQL_USER_NAME, revoked))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
@@ -152,7 +152,7 @@ class Agent:
         """Keep the services' database users up to date, and switch this host's services to them, until cancelled."""
         while True:
             standings = self.monitor.standings
-            with suppress(RepositoryUnavailable, OSError):
+            with log_failure(self._log, "maintain users", RepositoryUnavailable, OSError):
                 if await grants.grant_privileges_if_tables_changed():
                     self._log.info("grants_renewed")
                 if (

@@ -2,13 +2,12 @@
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from keystead.core.ports import Clock
 from keystead.persistence import emergency_switch
-from keystead.services.database.event_log import EventLog
+from keystead.services.database.event_log import EventLog, log_failure
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 
@@ -20,7 +19,7 @@ async def end_emergency_mode_when_due(
     while True:
         expires = emergency_switch.read_expiry(directory)
         if expires is not None and (has_primary() or clock.now() >= expires):
-            with suppress(OSError):  # tried again at the next poll
+            with log_failure(log, "end emergency mode", OSError):
                 (directory / emergency_switch.EMERGENCY_FILE).unlink()
                 log.info("emergency_mode_ended", reason="a primary is back" if has_primary() else "it has expired")
         await asyncio.sleep(POLL_INTERVAL_SECONDS)

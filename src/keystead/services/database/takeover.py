@@ -8,7 +8,6 @@ the leader key (``spec/own-database.md``, section 6).
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from typing import Final
 
 from keystead.core.database_health import ServerStatus
@@ -22,7 +21,7 @@ from keystead.core.database_takeover import (
 from keystead.errors import PeerUnavailable, RepositoryUnavailable
 from keystead.persistence.database import Queries
 from keystead.services.database.cluster_records import ClusterStateStore, EtcdSnapshot
-from keystead.services.database.event_log import EventLog
+from keystead.services.database.event_log import EventLog, log_failure
 from keystead.services.database.patroni import Patroni
 from keystead.services.database.skipped_timelines import PostgresqlTimelinePlaceholders
 
@@ -79,7 +78,7 @@ class TakeoverParticipant:
         """Poll until cancelled. ``server`` is this host's PostgreSQL."""
         while True:
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
-            with suppress(PeerUnavailable, RepositoryUnavailable, OSError):
+            with log_failure(self._log, "watch the primary", PeerUnavailable, RepositoryUnavailable, OSError):
                 await self.poll(list_hosts(), get_statuses(), server)
 
     async def poll(self, hosts: Collection[str], statuses: Mapping[str, ServerStatus], server: Queries) -> None:

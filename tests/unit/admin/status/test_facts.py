@@ -1,6 +1,7 @@
 """``keystead status`` tells an archive that lags from one that is just receiving a file."""
 
 import asyncio
+import os
 from itertools import chain, repeat
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -10,17 +11,21 @@ import pytest
 from keystead.admin.common.monitoring import find_monitoring_address
 from keystead.admin.status import facts
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.supervisor import children
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION, Endpoint, write_endpoint_file
+from keystead.host.plan import ProcessSpec
 from keystead.host.service_names import (
     AUDIT_ARCHIVER_SERVICE,
     COORDINATOR_SERVICE,
     format_monitoring_address,
     format_socket_address,
+    locate_exit_marker,
 )
 from keystead.host.system import HostClock
+from keystead.primitives.randomness import SystemRandomness
 
 
 def test_only_an_archive_that_does_not_catch_up_lags(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -58,3 +63,24 @@ def test_a_healthy_port_is_not_enough_under_keystead_up(tmp_path, monkeypatch, i
     monkeypatch.setattr(facts, "fetch_component_health", AsyncMock(return_value={"modules": True}))
     write_endpoint_file(tmp_path, Endpoint("http://127.0.0.1:0", "eu-central-1", isolation=isolation))
     assert asyncio.run(facts.collect_facts(tmp_path)).services.is_serving == is_serving
+
+
+def test_an_optional_service_that_keeps_exiting_is_missed(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(children, "KEYSTEAD_COMMAND", ("false",))
+    Path("run").mkdir()
+    write_endpoint_file(tmp_path, Endpoint("http://127.0.0.1:0", "eu-central-1", isolation=SEPARATE_USERS_ISOLATION))
+
+    async def crash():
+        exits = asyncio.Queue()
+        supervisor = children.Supervisor(exits.put_nowait, SystemRandomness())
+        supervisor.add(
+            ProcessSpec(name=AUDIT_ARCHIVER_SERVICE, arguments=(), log=Path(f"{AUDIT_ARCHIVER_SERVICE}.log"))
+        )
+        await exits.get()
+        await supervisor.stop()
+
+    asyncio.run(crash())
+    assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == [AUDIT_ARCHIVER_SERVICE]
+    os.utime(locate_exit_marker(AUDIT_ARCHIVER_SERVICE), (0, 0))
+    assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == []
