@@ -1,7 +1,9 @@
 """URLs as providers print them, against a real server whose certificate the system trusts."""
 
 import asyncio
+import gc
 import shutil
+import warnings
 
 import pytest
 
@@ -11,7 +13,19 @@ from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.postgresql import USER, running_server
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgresql-tls")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.xdist_group("postgresql-tls"),
+    pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning"),
+]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _collect_refused_connections():
+    """A refused TLS connection is still closing when its event loop ends. Its warning must not fail a later test."""
+    yield
+    with warnings.catch_warnings(action="ignore", category=ResourceWarning):
+        gc.collect()
 
 
 @pytest.fixture(scope="module")
