@@ -5,6 +5,8 @@ import sys
 import warnings
 from base64 import b64decode
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import cache, partial
 from getpass import GetPassWarning, getpass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -14,7 +16,7 @@ import msgspec
 from keystead import errors
 from keystead.client.connection import connect
 from keystead.client.key_names import build_new_alias, resolve_key
-from keystead.client.key_reports import build_report
+from keystead.client.key_reports import build_report, warn_of_recent_use
 from keystead.client.output_file import create_output_file, require_unused_path
 from keystead.client.state_advice import suggest_explanation
 from keystead.client.streams import read_file
@@ -114,7 +116,9 @@ def create_named_key(
             raise build_name_taken_error(key.name) from None
         if f"kms:CreateAlias on resource: {metadata['Arn']}" in str(error):
             # The service's message suggests an identity policy, which would let the caller name every key.
-            print_message("with only the job create, use the API as examples/tenants.py does, or ask an administrator")
+            print_message(
+                "if you have only --job create, use the API as in examples/tenants.py, or ask an administrator"
+            )
         raise
     except errors.OperatorError:
         print_message(f"{metadata['Arn']} was created, but may have no name")
@@ -203,6 +207,8 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
             if error.code != "NotFoundException":
                 raise
             print_message(f"{key} is not a live key; if it was deleted, its last policy must allow keystead:ShredKey")
+        with suppress(errors.ServiceError):  # a deleted key, for example, has no last use, but can be shredded
+            warn_of_recent_use(client, key, key_id)
         warning = "Nobody can undo this, and all data that is encrypted under the key is lost."
         _require_confirmation(f"Shred {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
         client.request("Keystead.ShredKey", KeyId=key_id)
@@ -284,13 +290,24 @@ def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, 
             f"{key_id} has not been suspended with --public-key",
             "if you suspended it with --sealed-key, use that option here too",
         )
+    read_passphrase = cache(partial(ask_passphrase, file))
     try:
-        return owner_keys.decrypt_suspension_key(private_key, b64decode(lock), lambda: ask_passphrase(file))
+        report_pkcs12_key(file, private_key, read_passphrase)
+        return owner_keys.decrypt_suspension_key(private_key, b64decode(lock), read_passphrase)
     except errors.Refusal as error:
         raise errors.ForbiddenError(
             f"cannot use {file}: {error}",
             "specify the private key that matches the --public-key of 'keystead key suspend'",
         ) from None
+
+
+def report_pkcs12_key(file: Path, content: bytes, read_passphrase: Callable[[], bytes]) -> None:
+    """If this is a PKCS #12 file, say which of its keys is read; raises FormatError."""
+    if chosen := owner_keys.describe_pkcs12_key(content, read_passphrase):
+        print_message(
+            f"took {chosen} from {file}",
+            "if a PKCS #12 file has several keys, only the first is read; export any other to a file of its own",
+        )
 
 
 def ask_passphrase(file: Path) -> bytes:

@@ -1,32 +1,23 @@
 """``keystead key delete`` and ``keystead key undelete``."""
 
-from typing import TYPE_CHECKING, Final
-
 from keystead import errors
 from keystead.client.connection import connect
 from keystead.client.key_changes import print_result
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name, resolve_key
-from keystead.client.key_reports import format_timestamp
+from keystead.client.key_reports import format_timestamp, warn_of_recent_use
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.clock import HostClock
-from keystead.host.terminal import confirm, print_message
-
-if TYPE_CHECKING:
-    from keystead.client.kms_client import KmsClient
-
-_RECENT_USE_SECONDS: Final = 90 * 86_400
-"""Long enough for a quarterly job."""
+from keystead.host.terminal import confirm
 
 
 def delete_key(options: ConnectionOptions, key: str, days: int, *, confirmed: bool, as_json: bool) -> int:
     """Schedule the deletion of a key. If it may be in use, warn, and ask a user who is at a terminal."""
     with connect(options) as client:
         key_id = resolve_key(client, key)
-        if warning := _describe_recent_use(client, key, key_id):
-            print_message(f"warning: {warning}", f"see by whom: {format_command('key', 'who', key, '--since', '90d')}")
-            if not confirmed and confirm(f"Requests with {key} will fail from now on. Delete it?") is False:
-                raise errors.ForbiddenError("nothing was changed, because you did not confirm", "type yes to delete")
+        may_be_in_use = warn_of_recent_use(client, key, key_id)
+        question = f"Requests with {key} will fail from now on. Delete it?"
+        if may_be_in_use and not confirmed and confirm(question) is False:
+            raise errors.ForbiddenError("nothing was changed, because you did not confirm", "type yes to delete")
         response = client.request("ScheduleKeyDeletion", KeyId=key_id, PendingWindowInDays=days)
     date = response.get("DeletionDate")
     when = f"{days} days after its last replica" if date is None else f"on {format_timestamp(date)}"
@@ -38,18 +29,6 @@ def delete_key(options: ConnectionOptions, key: str, days: int, *, confirmed: bo
         f"to undo this: {format_command('key', 'undelete', key_id)}",
         as_json=as_json,
     )
-
-
-def _describe_recent_use(client: "KmsClient", key: str, key_id: str) -> str:
-    try:
-        use = client.request("GetKeyLastUsage", KeyId=key_id).get("KeyLastUsage")
-    except errors.ServiceError as error:
-        if error.code != "AccessDeniedException":
-            raise
-        return f"{key} may be in use, which cannot be checked without kms:GetKeyLastUsage"
-    if not use or use["Timestamp"] < HostClock().now() / 1000 - _RECENT_USE_SECONDS:
-        return ""
-    return f"{key} was used recently, on {format_timestamp(use['Timestamp'])}"
 
 
 def undelete_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:

@@ -66,7 +66,7 @@ def import_key(
 def rotate_to_material(options: ConnectionOptions, key: str, file: Path, encoding: str | None, *, as_json: bool) -> int:
     """Import the next material of an imported key, and rotate the key to it."""
     _, material = _parse_file(file, read_file(file), specs.SYMMETRIC_DEFAULT, encoding)
-    finish = f"to rotate to material that waits, run {format_command('key', 'rotate', key)}"
+    finish = f"to rotate to the pending material, run {format_command('key', 'rotate', key)}"
     with connect(options) as client:
         metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
         arn, regions = metadata["Arn"], metadata.get("MultiRegionConfiguration", {})
@@ -78,7 +78,7 @@ def rotate_to_material(options: ConnectionOptions, key: str, file: Path, encodin
                 raise
             raise errors.ForbiddenError(f"{file} is not new: {error}", f"use other material; {finish}") from None
         if regions.get("ReplicaKeys"):
-            message = "the material waits: repeat this for each replica, and then rotate the primary key"
+            message = "the material is pending: repeat this for each replica, and then rotate the primary key"
             return key_changes.print_result(arn, "imported", message, as_json=as_json)
         try:
             client.request("RotateKeyOnDemand", KeyId=arn)
@@ -101,13 +101,8 @@ def _parse_file(file: Path, content: bytes, spec: str | None, encoding: str | No
             f"cannot import {file}: {error}",
             "use an RSA or elliptic curve private key, a symmetric key of 32 bytes, or an HMAC key with --spec",
         ) from None
-    if spec not in _SECRET_SIZES and (
-        chosen := owner_keys.describe_pkcs12_key(normalize_key(content), read_passphrase)
-    ):
-        print_message(
-            f"took {chosen} ({spec}) from {file}",
-            "if a PKCS #12 file has several keys, only the first is read; export any other to a file of its own",
-        )
+    if spec not in _SECRET_SIZES:
+        key_changes.report_pkcs12_key(file, normalize_key(content), read_passphrase)
     return spec, material
 
 

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 _ROLLED_BACK_STATE: Final = "RolledBack"
 _SEARCH_PAGE_SIZE: Final = 100
+_RECENT_USE_SECONDS: Final = 90 * 86_400
+"""Long enough for a quarterly job."""
 
 
 class KeyReport(msgspec.Struct, frozen=True):
@@ -278,6 +280,25 @@ def _list_items_unless_access_denied(
         if error.code == "UnsupportedOperationException":  # only symmetric keys have rotations
             return []
         raise
+
+
+def warn_of_recent_use(client: "KmsClient", key: str, key_id: str) -> bool:
+    """Print a warning if a key may be in use, and return whether it may; raises ServiceError."""
+    if warning := _describe_recent_use(client, key, key_id):
+        print_message(f"warning: {warning}", f"see by whom: {format_command('key', 'who', key, '--since', '90d')}")
+    return bool(warning)
+
+
+def _describe_recent_use(client: "KmsClient", key: str, key_id: str) -> str:
+    try:
+        use = client.request("GetKeyLastUsage", KeyId=key_id).get("KeyLastUsage")
+    except ServiceError as error:
+        if error.code != "AccessDeniedException":
+            raise
+        return f"{key} may be in use, which cannot be checked without kms:GetKeyLastUsage"
+    if not use or use["Timestamp"] < HostClock().now() / 1000 - _RECENT_USE_SECONDS:
+        return ""
+    return f"{key} was used recently, on {format_timestamp(use['Timestamp'])}"
 
 
 def format_timestamp(seconds: float) -> str:

@@ -81,21 +81,22 @@ def convert_private_key_to_der(encoded: bytes, read_passphrase: Callable[[], byt
 
 
 def describe_pkcs12_key(encoded: bytes, read_passphrase: Callable[[], bytes]) -> str | None:
-    """Say which key ``convert_private_key_to_der`` has read from a PKCS #12 file; None for other formats.
+    """Say which key is read from a PKCS #12 file; None for other formats. Raises FormatError.
 
     The library reads only the first key, and does not tell whether there are others.
     """
     if _PEM_MARKER in encoded or not _PKCS12_PATTERN.match(encoded):
         return None
+    spec, _ = convert_private_key_to_der(encoded, read_passphrase)
     try:
         entry = pkcs12.load_pkcs12(encoded, None).cert
     except ValueError:
         entry = pkcs12.load_pkcs12(encoded, read_passphrase()).cert
     if entry is None:
-        return "a key without a certificate"
+        return f"a key without a certificate ({spec})"
     if entry.friendly_name:
-        return f"the key named {entry.friendly_name.decode(errors='replace')}"
-    return f"the key of {entry.certificate.subject.rfc4514_string()}"
+        return f"the key named {entry.friendly_name.decode(errors='replace')} ({spec})"
+    return f"the key of {entry.certificate.subject.rfc4514_string()} ({spec})"
 
 
 def wrap_for_import(material: bytes, public_key: bytes) -> bytes:

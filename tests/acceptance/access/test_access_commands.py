@@ -166,8 +166,8 @@ def test_the_users_of_a_key_are_found_by_the_names_that_are_shown(run, key: str,
     for command in ("audit show", "usage"):
         assert "GenerateDataKey" in run(f"{command} --key {key} --principal {user}")
         printed = run(f"{command} --key {key} --principal misspelled")
-        assert "--principal misspelled names nothing" in printed
-        assert printed.count("names nothing") == 1
+        assert "--principal misspelled matches none" in printed
+        assert printed.count("matches none") == 1
         assert "has the name misspelled" in run(f"{command} --key misspelled", ExitStatus.NOT_FOUND)
 
 

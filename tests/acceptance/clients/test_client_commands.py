@@ -18,6 +18,7 @@ import psutil
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.serialization import pkcs12
 
 from keystead.cli.app import run_cli
 from keystead.client import files, key_changes, key_reports, messages
@@ -189,7 +190,12 @@ def test_a_key_is_suspended_with_a_key_pair_and_reinstated(shell: Shell, client,
     shell.run("key", "allow", name, "suspend")
     shell.run(*suspend, "public")
     assert "does not match the public key" in shell.run(*reinstate, "other", status=ExitStatus.REFUSED)
-    monkeypatch.setattr(key_changes, "getpass", lambda _: "words")
+    encryption = serialization.BestAvailableEncryption(b"words")
+    Path("keys.p12").write_bytes(pkcs12.serialize_key_and_certificates(None, other, None, None, encryption))
+    answers = iter(["wrong", "words", "words"])  # each command asks only once
+    monkeypatch.setattr(key_changes, "getpass", lambda _: next(answers))
+    assert "passphrase is wrong" in shell.run(*reinstate, "keys.p12", status=ExitStatus.REFUSED)
+    assert "only the first is read" in shell.run(*reinstate, "keys.p12", status=ExitStatus.REFUSED)
     shell.run(*reinstate, "owner")
     assert get_metadata(client, name)["KeyState"] == "Enabled"
 
@@ -448,6 +454,16 @@ def test_delete_warns_of_recent_use_and_the_advice_undoes_it(shell: Shell, clien
         shell.run("decrypt", "file", status=ExitStatus.REFUSED)
         shell.follow_advice()
     assert shell.run("decrypt", "file") == "kept"
+
+
+def test_shred_warns_of_recent_use_but_does_not_stop_a_script(shell: Shell, client, name: str, monkeypatch) -> None:
+    shell.run("key", "allow", name, "shred")
+    assert "used recently" not in shell.run("key", "shred", name, status=ExitStatus.REFUSED)
+    encrypt(client, name, b"")
+    wait_until(lambda: shell.read_json("key", "list", name, "--unused", "0") == [])
+    type_at_next_prompt(monkeypatch, "no")
+    assert "used recently" in shell.run("key", "shred", name, status=ExitStatus.REFUSED)
+    assert "shredded" in shell.read_json("key", "shred", name, "--yes").values()
 
 
 def test_the_advice_for_a_suspended_key_reinstates_it(shell: Shell, name: str) -> None:

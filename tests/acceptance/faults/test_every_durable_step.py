@@ -325,7 +325,7 @@ def test_no_audit_record_is_lost_despite_kills(tmp_path: Path) -> None:
     places = ("--data", str(roles.data), "--archive", str(archive))
     verified = run_keystead_command("audit", "verify", *places)
     assert verified.returncode == 0, verified.stderr
-    assert "before" not in verified.stdout
+    assert "not found" not in verified.stdout
     shown = run_keystead_command("audit", "show", "--json", *places).stdout.splitlines()
     assert answered <= {json.loads(line)["requestID"] for line in shown}
     assert not (roles.data / "module-1" / "audit" / "1.log").exists()

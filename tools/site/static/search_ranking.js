@@ -30,6 +30,36 @@ const SYNONYMS = {
     undelete: "(recover|restore)( an?)? deleted",
     setup: "set up",
 };
+/** Queries that lead to a page in docs, although other pages use these words more, or in another sense. */
+const KEYWORDS = {
+    "how-to/audit-trail": "compliance, splunk, syslog",
+    "how-to/back-up-and-restore": "snapshot, export keys",
+    "how-to/clients": "golang, python, java, javascript, nodejs, dotnet, library, integration",
+    "how-to/continuous-backup": "pitr, rpo, incremental",
+    "how-to/development-and-ci": "mock, emulator, testing, local",
+    "how-to/disaster-recovery": "dr",
+    "how-to/give-access": "permissions, api key, acl, access control, authorization, least privilege, multi tenant",
+    "how-to/health-and-metrics": "healthcheck, observability, dashboard, liveness",
+    "how-to/install": "air gapped, airgap, offline, download, setup",
+    "how-to/join-hosts": "cluster, scale out, scaling, replication, multi node",
+    "how-to/lost-hosts": "server died, dead server, dead host, host down, host failure, outage",
+    "how-to/operators-and-quorums": "four eyes, dual control, two person, approval",
+    "how-to/production": "hardening, deploy, deployment, best practices, checklist",
+    "how-to/sign-files": "code signing, signature",
+    "how-to/sign-in": "ldap, active directory, saml, mfa, 2fa, oauth",
+    "how-to/kmip": "vmware, vsphere, esxi, nas, tde",
+    "how-to/tls": "lets encrypt, let's encrypt, letsencrypt, acme, certbot, self signed",
+    "how-to/troubleshooting": "faq, not working, help, problem, crash, won't start",
+    "how-to/upgrade": "update, patch, new version",
+    "how-to/users-and-roles": "permissions, rbac, access control, authentication",
+    "how-to/who-used-a-key": "cloudtrail, key usage",
+    "how-to/wrong-clock": "ntp, time sync, clock skew",
+    "reference/command-line": "env vars, environment variables, flags",
+    "reference/configuration": "settings",
+    "reference/operations": "api, api reference, rest api",
+    "reference/systems": "os, supported os, platforms, prerequisites",
+};
+const KEYWORD_SCORE = 8;
 /** The first pattern that matches a page's name applies. Most readers look for a guide. */
 const PAGE_WEIGHTS = [
     [/^(docs\/adr\/|CHANGELOG|CONTRIBUTING|tests\/)|\/index$/, 0.45],
@@ -67,7 +97,8 @@ function indexPage(page) {
         ...section,
         fields: { heading: listStems(section.heading), text: texts[index] },
     }));
-    return { name: page.name, fields: shared, sections };
+    const keywords = KEYWORDS[page.name.replace("docs/", "")]?.split(", ") ?? [];
+    return { name: page.name, fields: shared, sections, keywords: keywords.map(listStems) };
 }
 
 /** Count a term, which is a list of consecutive words. Each word is the set of the stems that match it. */
@@ -98,12 +129,20 @@ function scoreFields(term, fields) {
     return score;
 }
 
-function findBestSection(page, terms) {
+/** A keyword counts for little in a longer query: "update key policy" is not about upgrades. */
+function scoreKeywords(page, query) {
+    const stems = listStems(query).filter((stem) => !["keystead", "how"].includes(stem));
+    const matches = page.keywords.filter((keyword) => keyword.every((stem) => stems.includes(stem)));
+    const share = Math.max(0, ...matches.map((keyword) => keyword.length)) / Math.max(1, stems.length);
+    return KEYWORD_SCORE * share ** 3;
+}
+
+function findBestSection(page, terms, keywordScore) {
     const [, pageWeight] = PAGE_WEIGHTS.find(([pattern]) => pattern.test(page.name));
     const pageScores = terms.map(({ term }) => scoreFields(term, page.fields));
     let best = { score: 0 };
     for (const section of page.sections) {
-        let score = 0;
+        let score = keywordScore;
         for (const [index, { term, weight }] of terms.entries()) {
             // The logarithm prefers a section that has all terms to one that is full of a single term.
             score += pageWeight * weight * Math.log1p(pageScores[index] + scoreFields(term, section.fields));
@@ -123,7 +162,9 @@ function formatResult({ page, section, score }) {
 Search._performSearch = (query) => {
     document.getElementById("search-progress")?.replaceChildren();
     const terms = listQueryTerms(query);
-    const matches = indexedPages.map((page) => findBestSection(page, terms)).filter(({ score }) => score > 0);
+    const matches = indexedPages
+        .map((page) => findBestSection(page, terms, scoreKeywords(page, query)))
+        .filter(({ score }) => score > 0);
     matches.sort((first, second) => first.score - second.score);
     return matches.slice(-MAX_RESULTS).map(formatResult);
 };

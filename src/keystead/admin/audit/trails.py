@@ -73,6 +73,9 @@ _ACCESS_KEY_PATTERN: Final = re.compile("A[KS]IA[A-Z0-9]{16}")
 _PLAIN_WORDING_BY_PATTERN: Final = {
     r"cut off: .* use (\d+)": r"truncated: the identity store refers to record \1, which is missing",
     r"the file of part (\d+) contains part": r"file \1 is a copy of file",
+    "does not go on where": "does not continue where",
+    "another process than the domain lists": "a key that the domain does not list for this trail",
+    "the module died while it wrote it and has done": "its writer crashed during a write and has recorded",
     r"\bpart\b": "file",
     r"\buse(s?)\b": r"record\1",
 }
@@ -390,7 +393,7 @@ class AuditSearch:
             terminal.print_message(
                 f"no record matches in the audit trails of {names}",
                 f"the period searched, in UTC, is from {start} to {end}",
-                *(f"{option} names nothing in the records that were searched" for option in self._unmatched_options),
+                *(f"{option} matches none of the records that were searched" for option in self._unmatched_options),
                 "check the spelling of the filters; other hosts and regions have their own audit trails",
             )
         shortened = self._format_writers([trail for trail in self._trails if trail.lacks_older_files])
@@ -778,12 +781,12 @@ def _format_verified_files(trail: StoredTrail) -> Iterator[str]:
         f"{report.trail}: {_format_number_range('file', report.first_part, report.last_part)}, {uses}, "
         f"signed up to {report.signed}"
     )
-    signer = "operator" if _is_identity_trail(report.trail) else "module"
-    yield f"  {signer} {report.module}"
+    yield f"  signer {report.module}"
     yield f"  head   {report.head}"
     lacks_start = any(verdict.is_start for verdict in trail.verdicts or ())
     if lacks_start and not is_covered(1, report.first_part - 1, report.breaks):
-        yield f"  before {_format_number_range('file', 1, report.first_part - 1)}, which must be in an archive"
+        missing = _format_number_range("file", 1, report.first_part - 1)
+        yield f"  start  {missing} not found; older files can be verified only with an --archive that has them"
         if trail.first_time:
             yield f"         records before {format_time(trail.first_time)} were not verified"
 

@@ -112,7 +112,7 @@ def _announce_wait(region: str) -> None:
     change = format_command("domain", "request", "change-parameters", "--retirement", "DURATION")
     print_message(
         f"the drop in {region} waits until the old domain keys have been retired for {period}",
-        "you can interrupt this command: the rotation goes on, and the same command continues from there",
+        "you can interrupt this command: the rotation continues, and you can run the same command to resume",
         f"a quorum sets that period: {change}",
     )
 
@@ -218,7 +218,7 @@ def _print_consequences(
         f"after the drop, the active modules of {options.region} can no longer recover these keys:",
         *doomed or ["(no shredded or deleted key depends on these domain keys)"],
     )
-    print_message("the same goes for older copies of ended or removed key material, and of suspended keys")
+    print_message("this also applies to older copies of expired or deleted key material, and of suspended keys")
     print_message(*copies.describe_replaced_secrets(state))
     print_message(*copies.describe_backups(copies.read_retained_backups(options.data, state.version + 1)))
     if refusals := sum(count.refusals for count in status.counts if count.domain_key in old):

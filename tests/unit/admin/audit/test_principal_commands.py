@@ -77,7 +77,7 @@ def test_a_truncated_trail_is_detected_through_the_identity_store(shell: Shell) 
     """The register knows how far the trail went at its last change."""
     for name in ("ada", "bob", "eve"):
         shell("principal", "put", f"user/{name}")
-    assert "authentication: file 1, records 1 to 3, signed up to 3\n  operator " in shell("audit", "verify")
+    assert "authentication: file 1, records 1 to 3, signed up to 3\n  signer " in shell("audit", "verify")
     folder = shell.data / "authentication" / format_audit_trail_directory_name(SERVICE.operator.id)
     reader, whole = TrailReader(), (folder / "1.log").read_bytes()
     assert not list(reader.read(whole[: whole.index(b"principal-put")]))
@@ -133,7 +133,7 @@ def test_another_operator_key_begins_another_trail(shell: Shell) -> None:
     other = make_person("new authentication").key
     HostDisk(shell.data / "authentication").write(OPERATOR_KEY_FILE, other.dump())
     shell("principal", "put", "user/bob")
-    assert "signed by another process than the domain lists" in shell("audit", "verify", ending=ExitStatus.FAILED)
+    assert "signed by a key that the domain does not list" in shell("audit", "verify", ending=ExitStatus.FAILED)
     former, new = shell.list_shown_events()
     assert former["additionalEventData"]["module"] == SERVICE.operator.id.hex()
     assert new["additionalEventData"]["module"] == derive_operator_id(other.public_key).hex()

@@ -205,7 +205,7 @@ def test_an_intact_audit_trail_passes_verification(shell: Shell) -> None:
     assert second["last_part"] == 1
     assert shell("verify").splitlines()[:3] == [
         "module-1: files 1 to 2, records 1 to 4, signed up to 4",
-        f"  module {first['module']}",
+        f"  signer {first['module']}",
         f"  head   {first['head']}",
     ]
 
@@ -276,13 +276,13 @@ def empty_first_file(directory: Path) -> None:
 BROKEN_TRAIL_CASES: dict[str, tuple[Callable[[Path], None], str]] = {
     "a change is told where it is": (
         make_byte_changer((3).to_bytes(16, "big")),
-        "module-1 is broken in file 1 after record 1: file 2 does not go on where file 1 ends",
+        "module-1 is broken in file 1 after record 1: file 2 does not continue where file 1 ends",
     ),
     "a part is missing": (remove_middle_file, "in file 1 after record 2: file 3 follows file 1: others are missing"),
-    "the trail is another module's": (substitute_other_trail, "signed by another process than the domain lists"),
+    "the trail is another module's": (substitute_other_trail, "signed by a key that the domain does not list"),
     "the end is no whole block": (
         truncate_last_block,
-        "in file 2 after record 4: what follows was changed, or the module died",
+        "in file 2 after record 4: what follows was changed, or its writer crashed",
     ),
     "a file is no part": (empty_first_file, "in file 1 after record 0: not a file"),
 }
@@ -343,14 +343,14 @@ def archive(data: Path, tmp_path: Path) -> Path:
 
 def test_audit_files_removed_from_the_disk_are_read_from_the_archive(shell: Shell, archive: Path) -> None:
     """The part that stayed continues the archived ones. Trails of other modules, or of other times, are kept apart."""
-    assert "before file 1, which must be in an archive" in shell("verify")
+    assert "start  file 1 not found" in shell("verify")
     first, second, restored = shell.verify_trails("--archive", str(archive))
     assert [(one["trail"], one["uses"], one["last_part"]) for one in (first, second, restored)] == [
         ("module-1", 4, 2),
         ("module-2", 2, 1),
         (f"{make_module_identity('module-1').id.hex()}-2", 1, 1),
     ]
-    assert "before" not in shell("verify", "--archive", str(archive))
+    assert "not found" not in shell("verify", "--archive", str(archive))
     assert shell.list_shown_requests("--archive", str(archive)) == [1, 2, 3, 4, 5, 6, 8]
     assert shell.list_shown_requests("--archive", str(archive), "--since", "2027-01-15T08:00:07") == [8]
 
@@ -376,7 +376,7 @@ def test_an_archive_is_verified_without_the_service(
         archive / make_module_identity("module-1").id.hex(), format_audit_file_name(1)
     )
     told = elsewhere("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
-    assert "is broken in file 1 after record 1: file 2 does not go on where file 1 ends" in told
+    assert "is broken in file 1 after record 1: file 2 does not continue where file 1 ends" in told
     assert "nowhere" in elsewhere("verify", "--archive", "nowhere", ending=ExitStatus.NOT_FOUND)
 
 

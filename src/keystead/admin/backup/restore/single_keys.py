@@ -126,7 +126,7 @@ async def _find_outdated_keys(data: Path, domain: str, key_ids: Sequence[KeyId])
         current = await _read_current_records(data, domain, key_ids, database) if key_ids else {}
     if unknown := [key_id for key_id in key_ids if not current[key_id]]:
         raise NotFoundError(
-            f"this host's coordinator knows no key with the ID {', '.join(unknown)}",
+            f"this host's coordinator has no record of a key with the ID {', '.join(unknown)}",
             f"check the ID with {format_command('repository', 'losses', data=data)}, or run this on another host",
         )
     keys = {key_id: _OutdatedKey(stored[key_id].get(key_id, NO_RECORD), current[key_id]) for key_id in key_ids}
