@@ -33,6 +33,7 @@ from keystead.admin.repository.move import move_repository
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.host.data_directory import DEFAULT_REGION, DataDirectory, list_region_directories, locate_repository
 from keystead.host.endpoint import build_client_environment
+from keystead.host.terminal import ExitStatus
 from keystead.persistence.database import Transaction, Value
 from keystead.persistence.engines.engine import is_postgresql_url, open_database_context
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -358,3 +359,10 @@ def read_status_json(data: Path) -> dict[str, Any]:
     """Return the output of ``keystead status --json``."""
     content: dict[str, Any] = json.loads(run_keystead_command("status", "--json", "--data", str(data)).stdout)
     return content
+
+
+def read_rotation(data: Path) -> dict[str, Any]:
+    """Return the status of the latest rotation, which may wait for a module that has only just started."""
+    result = run_keystead_command("rotation", "status", "--json", "--data", str(data))
+    assert result.returncode in {ExitStatus.DONE, ExitStatus.WAITING}, result.stderr
+    return json.loads(result.stdout)

@@ -150,7 +150,7 @@ def test_an_erasure_is_finished_with_keys_that_are_not_on_the_host(
 
     for _ in range(2):
         run(0, "rotation", "begin")
-        wait_until(lambda: run_json_command("rotation", "status", *data)["stage"] == "retired")
+        wait_until(lambda: '"retired"' in run_keystead_command("rotation", "status", "--json", *data).stdout)
     run(0, "rotation", "waive-backup")
     run(0, "shred", "finish", "--retired-keys", "--yes", "--key", "ben")
     assert len(run_json_command("rotation", "status", *data)["uses"]) == 1

@@ -10,7 +10,7 @@ import pytest
 
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import get_outcome, wait_until
-from tests.acceptance.service import call_extension_operation, run_keystead_command, running_keystead
+from tests.acceptance.service import call_extension_operation, read_rotation, run_keystead_command, running_keystead
 from tests.acceptance.shifted_clock import shift_clock
 from tests.simulators.policies import make_shreddable_policy
 
@@ -62,12 +62,12 @@ def test_nothing_is_destroyed_until_the_operator_confirms_the_clock(tmp_path):
         assert get_outcome(service.create_client().encrypt, KeyId=needed, Plaintext=b"x") == "NotFoundException"
         wait_until(lambda: needed in find_hold(data))
         run(data, "rotation", "begin")
-        wait_until(lambda: json.loads(run(data, "rotation", "status", "--json"))["stage"] == "resealed")
+        wait_until(lambda: read_rotation(data)["stage"] == "resealed")
 
     with running_keystead(data, *options) as service:
         assert service.create_client().decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"
         assert not find_hold(data)
-        wait_until(lambda: json.loads(run(data, "rotation", "status", "--json"))["number"] == 2)
+        wait_until(lambda: read_rotation(data)["number"] == 2)
 
     with running_ahead(data, 200, *options) as service:
         wait_until(lambda: find_hold(data))
