@@ -41,7 +41,7 @@ mv /etc/systemd/system/keystead.tmpfiles.conf /usr/lib/tmpfiles.d/keystead.conf
 systemd-sysusers
 chmod 0700 /root  # as on Debian
 """
-"""The last release has the same lock files as this version."""
+"""The last release accepts this version's locked packages."""
 
 
 def open_cached_disk(folder: Path, system: Path | None = None) -> Disk:

@@ -1,5 +1,8 @@
 """Tests for the strict MessagePack codec."""
 
+import subprocess
+import sys
+
 import msgspec
 import pytest
 from hypothesis import given
@@ -68,3 +71,33 @@ def test_a_non_canonical_encoding_is_refused(encoded: bytes) -> None:
     assert "a sample" in str(refusal.value)
     assert "secret" not in str(refusal.value)
     assert refusal.value.__cause__ is None
+
+
+DECODING_IN_TWO_THREADS = """
+import threading
+import msgspec
+from keystead.core.encoding import DocumentCodec
+
+def switch_threads():
+    if threading.current_thread() is threading.main_thread():
+        other.start()
+        other.join(timeout=1)  # msgspec may make it wait for this thread
+    return int
+
+class Inner(msgspec.Struct, array_like=True):
+    number: "switch_threads()"  # evaluated while msgspec prepares to decode Outer
+
+class Outer(msgspec.Struct, array_like=True):
+    inner: Inner
+
+def decode():
+    print(codec.decode(codec.encode(Outer(Inner(7)))).inner.number, end="")
+
+codec = DocumentCodec(Outer, "example", 1)
+other = threading.Thread(target=decode)
+decode()
+"""
+
+
+def test_two_threads_can_decode_a_type_for_the_first_time():
+    assert subprocess.check_output([sys.executable, "-c", DECODING_IN_TWO_THREADS]) == b"77"
