@@ -111,6 +111,6 @@ def start_rotation(
     )
     coordinator.check_installable = rotator.check_domain_change_is_safe
     handler = RotationCommandHandler(coordinator.ledger, rotator, rewrapping, slow_rotations, frame_client)
-    for part in (frame_client.run(), rotator.run(), handler.poll_domain_key_usage()):
+    for part in (frame_client.run(), rotator.run(), handler.poll_domain_key_usage(lambda _reason: None)):
         process.start(part)
     return handler

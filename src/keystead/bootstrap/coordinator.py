@@ -95,12 +95,12 @@ class DomainKeyRotationComponents(msgspec.Struct, frozen=True, kw_only=True):
     rotator: Rotator
     rollbacks: KeyRollbackMonitor
 
-    def start(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
+    def start(self, tasks: asyncio.TaskGroup, log: ServiceLog) -> list[asyncio.Task[None]]:
         """Start the components' background tasks in a task group, and return the tasks."""
-        return [
-            tasks.create_task(task)
-            for task in (self.frame_client.run(), self.rotator.run(), self.handler.poll_domain_key_usage())
-        ]
+        usage = self.handler.poll_domain_key_usage(
+            log.create_throttled_logger("domain_key_usage_not_stored", "warning")
+        )
+        return [tasks.create_task(task) for task in (self.frame_client.run(), self.rotator.run(), usage)]
 
 
 class MonitoredComponents(msgspec.Struct, eq=False):
@@ -404,7 +404,7 @@ class _LeaderComponents:
             self._update_module_addresses,
             self._log.create_throttled_logger("configuration_not_followed"),
         )
-        self._background_tasks = self._rotation.start(self._task_group)
+        self._background_tasks = self._rotation.start(self._task_group, self._log)
         self._background_tasks += map(
             self._task_group.create_task,
             (

@@ -18,11 +18,12 @@ _EVENTS_RETRIED_AT_ONCE: Final = (
 )
 _EVENTS_RETRIED_EACH_MINUTE: Final = (
     *("history_not_pruned", "replication_failed", "bucket_records_not_renewed", "end_of_key_unfinished"),
-    *("trail_not_archived", "events_not_delivered"),
+    *("trail_not_archived", "events_not_delivered", "domain_key_usage_not_stored"),
 )
 MAX_RETRY_SECONDS_BY_EVENT: Final[Mapping[str, float]] = {
     **dict.fromkeys(_EVENTS_RETRIED_AT_ONCE, 30.0),
     **dict.fromkeys(_EVENTS_RETRIED_EACH_MINUTE, 120.0),
+    "notice_dropped": 3600.0,  # only the next notification is another attempt
     **dict.fromkeys(SWEEP_EVENTS, inf),  # sweeps are hours apart, so each reports its end
 }
 """Work has succeeded if its event has not been repeated for this long."""

@@ -40,6 +40,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names
 from keystead.host.advice import get_layout
+from keystead.host.config import production
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     SHARED_USER_ISOLATION,
@@ -301,10 +302,12 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
 
 
 def _should_report(service: str) -> bool:
-    """Whether a service listens, or ``keystead up`` is still trying to restart it."""
+    """Whether a service listens, or ``keystead up`` or Docker is still trying to restart it."""
+    marker = service_names.locate_exit_marker(service)
+    if get_layout().name is LayoutName.COMPOSE:
+        marker = production.locate_start_marker(service)
     with suppress(OSError):
-        exited = service_names.locate_exit_marker(service).stat().st_mtime
-        if abs(HostClock().now() / 1000 - exited) < _MAX_SECONDS_BETWEEN_RESTARTS:
+        if abs(HostClock().now() / 1000 - marker.stat().st_mtime) < _MAX_SECONDS_BETWEEN_RESTARTS:
             return True
     return is_listening(find_monitoring_address(service))
 

@@ -162,6 +162,11 @@ def format_monitoring_address(service_name: str) -> str:
     return f"unix:{RUNTIME_DIRECTORY / directory / 'monitoring'}"
 
 
+def locate_start_marker(service_name: str) -> Path:
+    """Return the file that shows ``status`` under Compose that Docker is trying to start an optional service."""
+    return RUNTIME_DIRECTORY / service_name / "started"
+
+
 def locate_public_certificate(service_name: str) -> Path:
     """Return the file with a service's generated certificate chain, which every user may read."""
     if service_name == service_names.FRONT_END_SERVICE:

@@ -10,14 +10,13 @@
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Final
 
 from keystead.core.protocols.introductions import DatabaseHostAnnouncement
 from keystead.errors import PeerUnavailable
 from keystead.services.database.cluster_records import EtcdSnapshot
 from keystead.services.database.etcd import Etcd
-from keystead.services.database.event_log import EventLog
+from keystead.services.database.event_log import EventLog, log_failure
 from keystead.services.database.health_monitor import HealthMonitor
 
 POLL_INTERVAL_SECONDS: Final = 1.0
@@ -46,7 +45,7 @@ class EtcdRepairer:
         """Poll until cancelled."""
         while True:
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
-            with suppress(PeerUnavailable):
+            with log_failure(self._log, "watch the etcd leader", PeerUnavailable):
                 await self.poll(list_hosts())
 
     async def poll(self, hosts: Sequence[DatabaseHostAnnouncement]) -> None:

@@ -4,22 +4,26 @@ import asyncio
 import os
 from itertools import chain, repeat
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from keystead.admin.common.monitoring import find_monitoring_address
 from keystead.admin.status import facts
+from keystead.bootstrap import event_reader
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.supervisor import children
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import OperatorError
 from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION, Endpoint, write_endpoint_file
+from keystead.host.layout import ComposeLayout
 from keystead.host.plan import ProcessSpec
 from keystead.host.service_names import (
     AUDIT_ARCHIVER_SERVICE,
     COORDINATOR_SERVICE,
+    EVENT_READER_SERVICE,
     format_monitoring_address,
     format_socket_address,
     locate_exit_marker,
@@ -84,3 +88,16 @@ def test_an_optional_service_that_keeps_exiting_is_missed(tmp_path, monkeypatch)
     assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == [AUDIT_ARCHIVER_SERVICE]
     os.utime(locate_exit_marker(AUDIT_ARCHIVER_SERVICE), (0, 0))
     assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == []
+
+
+def test_an_event_reader_that_docker_keeps_restarting_is_missed(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(production, "RUNTIME_DIRECTORY", tmp_path)
+    monkeypatch.setattr(facts, "get_layout", ComposeLayout)
+    monkeypatch.setattr(event_reader, "harden_process", Mock())
+    Path(EVENT_READER_SERVICE).mkdir()
+    write_endpoint_file(tmp_path, Endpoint("http://127.0.0.1:0", "eu-central-1", isolation=SEPARATE_USERS_ISOLATION))
+    assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == []
+    with pytest.raises(OperatorError):
+        event_reader.serve(Path("missing.toml"))
+    assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == [EVENT_READER_SERVICE]

@@ -1,11 +1,12 @@
 """etcd gets a new leader when other hosts cannot work with the current one. ``tests/hosts`` shows that this helps."""
 
 import asyncio
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
 from keystead.core.database_hosts import EtcdMember, format_member_name, format_member_url
+from keystead.errors import PeerUnavailable
 from keystead.services.database.etcd import EtcdKeyValue
 from keystead.services.database.etcd_repair import MAX_POLLS_WITHOUT_RENEWAL, POLLS_BEFORE_TRANSFER, EtcdRepairer
 from tests.simulators.database_hosts import SimulatedHost
@@ -82,3 +83,12 @@ def test_missing_renewals_alone_move_no_leader(running: str, renewed: str, *, is
     agent = AgentOfHostA(is_leader=is_leader)
     agent.set_leases("abc", renewed)
     assert agent.poll(running, running) == []
+
+
+def test_failing_polls_are_logged() -> None:
+    etcd = AsyncMock(**{"is_leader.side_effect": [PeerUnavailable("no etcd"), asyncio.CancelledError]})
+    log = Mock()
+    repairer = EtcdRepairer("a", etcd, Mock(disks={}, statuses={"b": None}), log)
+    with patch("asyncio.sleep"), pytest.raises(asyncio.CancelledError):
+        asyncio.run(repairer.run(lambda: HOSTS))
+    assert log.log_throttled.call_args.args == ("warning", "database_task_failed")

@@ -1,13 +1,16 @@
 """Lets the coordinator request the changes that the quorum rules allow it to approve alone."""
 
+from collections.abc import Set as AbstractSet
 from typing import Final
 
 from keystead.core.domain import change_request, quorum
 from keystead.core.domain.change_request import REQUEST_KINDS, ApprovedRequest, ChangeRequest, DomainChange
+from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.coordination import sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
 from keystead.errors import PeerUnavailable, Refusal
+from keystead.identifiers import ModuleId
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.transport.modules.frame_client import ModuleBatchClient
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -43,10 +46,7 @@ class AutomaticChangeSubmitter:
         operator_id = self._identity.operator
         quorum.require_quorum(state.rules.get_rule(REQUEST_KINDS[type(change)]), {operator_id})
         # A change that waits for a lost module would block the removal of that module.
-        connected = {module.greeting.module for module in self._frame_client.modules if module.greeting is not None}
-        if connected and (missing := state.active_member_ids - connected):
-            names = ", ".join(sorted(state.members_by_id[member].name for member in missing))
-            raise PeerUnavailable(f"it waits until these modules are reachable or removed: {names}")
+        self.require_connected(state, state.active_member_ids)
         expires = self._clock.now() + REQUEST_LIFETIME_MS
         nonce = self._randomness.generate_bytes(_NONCE_BYTES)
         request = change_request.CODEC.encode(ChangeRequest(state.domain, position.hash, change, expires, nonce))
@@ -58,6 +58,13 @@ class AutomaticChangeSubmitter:
             ),
             (),
         )
+
+    def require_connected(self, state: DomainState, members: AbstractSet[ModuleId]) -> None:
+        """Raise PeerUnavailable, with their names, if some of these members are not connected."""
+        connected = {module.greeting.module for module in self._frame_client.modules if module.greeting is not None}
+        if connected and (missing := members - connected):
+            names = ", ".join(sorted(state.members_by_id[member].name for member in missing))
+            raise PeerUnavailable(f"it waits until these modules are reachable or removed: {names}")
 
     async def _get_domain_token_from_module(self, approved: bytes) -> bytes:
         failure: PeerUnavailable | Refusal = PeerUnavailable("no module is connected")

@@ -13,7 +13,7 @@ from keystead.core.protocols.module_session.rewrapping import (
     decode_domain_key_usage_response,
     encode_domain_key_usage_request,
 )
-from keystead.errors import KeysteadError, RotationDenied, WrongDomain
+from keystead.errors import KeysteadError, PeerUnavailable, RotationDenied, WrongDomain
 from keystead.identifiers import DomainKeyId, ModuleId, OperatorId
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper
 from keystead.services.coordinator.domain_key_rotation.rotator import Rotator
@@ -85,14 +85,16 @@ class RotationCommandHandler:
             ),
         )
 
-    async def poll_domain_key_usage(self) -> None:
+    async def poll_domain_key_usage(self, report_failure: Callable[[str], object]) -> None:
         """Collect the domain key usage of all modules until cancelled."""
         while True:
             for module in self._frame_client.modules:
                 try:
                     await self._collect_key_usage_from_module(module)
-                except (KeysteadError, TimeoutError):
+                except PeerUnavailable:
                     continue  # nothing is lost: modules report running totals since their start
+                except (KeysteadError, TimeoutError) as error:
+                    report_failure(str(error) or "a module does not answer")
             await asyncio.sleep(KEY_USAGE_POLL_INTERVAL_SECONDS)
 
     async def _collect_key_usage_from_module(self, module: ModuleClient) -> None:

@@ -389,6 +389,7 @@ class Rotator:
         """
         ledger = self._coordinator.ledger
         if ledger.newest[0] is not state:
+            self._operator.require_connected(state, state.active_member_ids & ledger.newest[0].active_member_ids)
             return ledger.installed[0] is not state
         try:
             await self._operator.submit_change(change)

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -19,7 +20,7 @@ from keystead.core.protocols.coordination import (
     RotationCommand,
     SignedRotationCommand,
 )
-from keystead.errors import DropDenied, NotPermitted, RotationDenied, SignatureError, WrongDomain
+from keystead.errors import DropDenied, NotPermitted, RepositoryUnavailable, RotationDenied, SignatureError, WrongDomain
 from keystead.identifiers import DomainId, DomainKeyId, KeyId
 from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_BATCH_WHILE_BUSY
 from keystead.services.coordinator.domain_key_rotation.rotator import POLL_INTERVAL_SECONDS
@@ -390,5 +391,37 @@ def test_a_rotation_proposes_nothing_that_would_wait_for_a_lost_module() -> None
         assert "reachable or removed" in (await rotation.handler.read_status()).trouble
         await world.start_module(1)
         await rotation.wait_for_stage("resealed")
+
+    run_coordination_scenario(scenario)
+
+
+def test_a_rotation_names_the_module_for_which_another_change_waits() -> None:
+    async def scenario(world: CoordinationWorld) -> None:
+        rotation = await start_rotation_scenario(world, alone=True)
+        await rotation.install(AddDomainKey())
+        list(world.modules.values())[1].kill()
+        installing = asyncio.ensure_future(rotation.install(AddDomainKey()))
+        await asyncio.sleep(1)
+        await rotation.send_command(RotationAction.BEGIN)
+        await asyncio.sleep(1)
+        assert world.coordinator.ledger.installation_in_progress is not None
+        assert "reachable or removed" in (await rotation.handler.read_status()).trouble
+        await world.start_module(1)
+        await installing
+
+    run_coordination_scenario(scenario)
+
+
+def test_a_failure_to_store_the_usage_is_reported(monkeypatch) -> None:
+    async def scenario(world: CoordinationWorld) -> None:
+        rotation = await start_rotation_scenario(world, alone=True)
+        await rotation.install(AddDomainKey())
+        failure = AsyncMock(side_effect=RepositoryUnavailable("read-only"))
+        monkeypatch.setattr(rotation.handler._rotations, "record_usage", failure)  # noqa: SLF001
+        reasons = []
+        polling = asyncio.ensure_future(rotation.handler.poll_domain_key_usage(reasons.append))
+        await asyncio.sleep(20)
+        polling.cancel()
+        assert set(reasons) == {"read-only"}
 
     run_coordination_scenario(scenario)
