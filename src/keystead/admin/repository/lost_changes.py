@@ -17,9 +17,10 @@ from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
-from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
+from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL, find_affected_keys
 from keystead.core.recovery_plan import RecoveryPlan
-from keystead.errors import ForbiddenError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError
+from keystead.errors import ForbiddenError, KeysteadError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError
+from keystead.host import service_names
 from keystead.host.advice import get_layout
 from keystead.host.data_directory import (
     DataDirectory,
@@ -27,7 +28,7 @@ from keystead.host.data_directory import (
     locate_repository,
 )
 from keystead.host.layout import LayoutName
-from keystead.host.service_names import AUTHENTICATION_SERVICE
+from keystead.host.service_names import AUTHENTICATION_SERVICE, COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
@@ -39,10 +40,12 @@ from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.history import lost_changes, rolled_back_keys
 from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_copy import build_copy_path
 from keystead.persistence.history.journal_pending import has_journal
 from keystead.persistence.history.lost_changes import DataLossSummary
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.digest import sha256
+from keystead.transport import unix
 
 T = TypeVar("T")
 LOST_CHANGES_DOCS_PATH: Final = "docs/how-to/recover-lost-changes.md"
@@ -115,9 +118,11 @@ async def _suggest_alternative_to_recovery(data: Path, database: Database) -> st
 
 def print_lost_changes(data: Path, *, as_json: bool) -> int:
     """Print the committed changes that the database has lost, and the affected keys; raises OperatorError."""
-    report = _run_on_database(data, partial(_read_report, as_json=as_json))
+    report = _run_on_database(data, partial(_read_report, data, as_json=as_json))
     if as_json:
         print_json(report)
+    elif report.changes and not report.reported_by:
+        print_message(f"next: start Keystead, and then run this again: {get_layout().advise_start()}")
     elif report.changes:
         alternative = _run_on_database(data, partial(_suggest_alternative_to_recovery, data))
         print_message(alternative or f"next: {format_command('repository', 'recover', data=data)}")
@@ -273,7 +278,7 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
 
     This starts a new epoch of the change journal, in which the hosts' older copies are ignored.
     """
-    report = _run_on_database(data, partial(_read_report, as_json=as_json))
+    report = _run_on_database(data, partial(_read_report, data, as_json=as_json))
     question = (
         "Keys created by the missing changes will be lost, along with all data encrypted under them. "
         "Keys that were disabled and grants that were revoked will work again. Accept this?"
@@ -329,29 +334,52 @@ async def _accept_losses(database: Database) -> int:
     return epoch
 
 
-async def _read_report(database: Database, *, as_json: bool) -> LossReport:
+async def _read_report(data: Path, database: Database, *, as_json: bool) -> LossReport:
     """Summarize the changes that the database has lost, and print the summary unless the output is JSON."""
     losses = await lost_changes.summarize_losses(database)
     keys = tuple(sorted(await lost_changes.count_changes_by_key(database)))
     rolled_back = tuple(await rolled_back_keys.list_keys(database))
+    report = LossReport(*losses, keys) if losses else await _find_unreported_losses(data, database)
     if not as_json:
         if losses is not None:
             print_lines(describe_losses(losses))
+        elif report.changes:
+            print_lines(f"the database lacks {report.changes} of the changes in this host's journal")
         elif not rolled_back:
             print_lines("no changes are missing")
         for key_id in rolled_back:
             print_lines(f"rolled back or deleted key: {key_id}")
-        for key_id in keys:
-            print_lines(f"affected key: {key_id}")
-    return LossReport(rolled_back_keys=rolled_back) if losses is None else LossReport(*losses, keys, rolled_back)
+        for affected in report.keys:
+            print_lines(f"affected key: {affected}")
+    return msgspec.structs.replace(report, rolled_back_keys=rolled_back)
 
 
-async def _compare_with_file(database: Database, copy: Path, preview: Callable[[bytes], None] | None = None) -> None:
+async def _find_unreported_losses(data: Path, database: Database) -> LossReport:
+    """Compare the database with this host's journal, if its coordinator is stopped and so cannot do that."""
+    installation = DataDirectory(data).read_installation()
+    socket = data / unix.parse_socket_path(service_names.format_socket_address(COORDINATOR_SERVICE))
+    if installation is None or unix.is_listening(f"unix:{socket}"):
+        return LossReport()
+    copy = build_copy_path(data / service_names.locate_operator_key(COORDINATOR_SERVICE), installation.domain)
+    affected: list[frozenset[KeyId]] = []
+    try:
+        if copy.exists():
+            await _compare_with_file(
+                database, copy, lambda content: affected.append(find_affected_keys(content)), any_epoch=False
+            )
+    except (KeysteadError, OSError) as error:
+        print_message(f"warning: the database was not compared with this host's journal {copy}: {error}")
+    return LossReport(changes=len(affected), keys=tuple(sorted(frozenset().union(*affected))))
+
+
+async def _compare_with_file(
+    database: Database, copy: Path, preview: Callable[[bytes], None] | None = None, *, any_epoch: bool = True
+) -> None:
     with sqlite.open_read_only(copy) as connection:
         sqlite.require_unmodified_schema(connection)
     async with open_database_context(str(copy)) as evidence:
         await lost_changes.compare_with_journal_copy(
-            database, SqlJournal(evidence), copy.name, any_epoch=True, preview=preview
+            database, SqlJournal(evidence), copy.name, any_epoch=any_epoch, preview=preview
         )
 
 

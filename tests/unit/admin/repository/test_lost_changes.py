@@ -18,10 +18,13 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.journal import encode_rewrapped_key_changes
 from keystead.core.keys.record import KeyTransaction
 from keystead.errors import ChangesStopped, KeyRolledBack
+from keystead.host.data_directory import DataDirectory
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_copy import build_copy_path
 from keystead.persistence.history.journal_pending import INSERT_PENDING_CHANGE
 from keystead.persistence.history.journal_replay import replay_change
+from keystead.persistence.history.lost_changes import accept_losses
 from keystead.primitives.randomness import SystemRandomness
 from tests.unit.admin.backup import shipping_host
 from tests.unit.persistence.keys.key_changes import make_metadata_change
@@ -115,6 +118,28 @@ def test_nothing_changes_until_the_plan_is_confirmed_on_a_terminal(host, capsys,
     assert (list_keys(host.data), host.count_lost()) == ("a", 0)
     assert run_repository_command(host, *command) == ExitStatus.DONE
     assert list_keys(host.data) == "ab"
+
+
+def test_a_stopped_host_lists_the_losses_in_its_own_journal(host, capsys):
+    host.take_snapshot()
+    host.create("b")
+    copy_repository(host.data, host.folder / "journal.sqlite")
+    host.return_to_snapshot()
+    domain = DataDirectory(host.data).read_installation().domain
+    copy = build_copy_path(host.data / "coordinator" / "operator_key", domain)
+    copy.parent.mkdir(parents=True, exist_ok=True)
+    shutil.copy(host.folder / "journal.sqlite", copy)
+    for command, status in (("losses", ExitStatus.DONE), ("accept-loss", ExitStatus.REFUSED)):
+        assert run_repository_command(host, command) == status
+        assert "this host's journal\naffected key: b" in capsys.readouterr().out
+    assert host.count_lost() == 0
+
+    host.run(accept_losses(host.database, 1))
+    run_repository_command(host, "losses")
+    assert "no changes are missing" in capsys.readouterr().out
+    copy.write_bytes(b"damaged" * 1000)
+    assert run_repository_command(host, "losses") == ExitStatus.DONE
+    assert "was not compared" in capsys.readouterr().err
 
 
 def test_the_database_is_saved_first_and_the_copy_undoes_the_recovery(host, capsys):
