@@ -54,6 +54,11 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
     run_command("restore", str(backup), "--data", str(restored), "--against", str(data))
     assert "moved 1 keys" in run_command("repository", "move", other, "--data", str(restored))
     (restored / "repository.sqlite").unlink()
+    extended = other + ("&" if "?" in other else "?")
+    for refused in (url, other, f"{extended}channel_binding=require"):
+        assert run_keystead_command("repository", "move", refused, "--data", str(restored)).returncode
+    run_command("repository", "move", f"{extended}connect_timeout=10", "--data", str(restored))
+    assert "connect_timeout=10" in (restored / "installation.toml").read_text()
     with running_keystead(restored) as service:
         assert service.create_client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
         assert service.create_client().describe_key(KeyId="alias/kept")["KeyMetadata"]["KeyId"] == key

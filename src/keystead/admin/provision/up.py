@@ -333,8 +333,9 @@ def _choose_databases(directory: DataDirectory, regions: Sequence[str], options:
     for region, installation in installations.items():
         if installation is not None and requested.get(region) not in (None, installation.repository):
             raise ForbiddenError(
-                f"the keys of {region} are not stored in the database that you specified",
-                f"first move the keys to that database with {format_command('repository', 'move')}",
+                f"the keys of {region} are not stored under the database URL that you specified",
+                "omit --database; to move keys from SQLite, or to change the URL's parameters, first run "
+                + format_command("repository", "move", "URL"),
             )
     created = {region: requested.get(region) for region, installation in installations.items() if installation is None}
     existing = [installation.repository for installation in installations.values() if installation is not None]

@@ -12,20 +12,22 @@ from keystead.host.advice import format_command
 from keystead.host.data_directory import SQLITE_FILE, DataDirectory
 from keystead.host.endpoint import is_production_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.persistence.engines import copying, engine, sqlite
+from keystead.identifiers import DomainId
+from keystead.persistence.engines import copying, engine, preflight, sqlite
 
 
 def move_repository(url: str, data: Path, *, as_json: bool) -> int:
     """Copy all keys to an empty PostgreSQL database, and switch to it; raises OperatorError.
 
     The switch is the last step, so Keystead keeps using the SQLite file if the move is interrupted.
+    If the keys are in that database already, only the URL's user and parameters change.
     """
     check_database_url(url)
     directory = DataDirectory(data.resolve())
     installation = directory.read_installation() if directory.path.is_dir() else None
     if installation is None:
         raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
-    if installation.repository is not None:
+    if installation.repository is not None and not _is_other_url_of_same_database(url, installation.repository):
         raise ForbiddenError(
             f"the keys are already in {engine.format_display_name(installation.repository)}",
             f"see {format_command('status')}",
@@ -37,10 +39,16 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
             "move its keys with keystead host grow: see docs/how-to/systemd.md#postgresql",
         )
     lock = directory.lock()
+    source = directory.path / SQLITE_FILE
     try:
-        source = directory.path / SQLITE_FILE
-        sqlite.upgrade(source)
-        keys = asyncio.run(copying.move_to_postgresql(source, url))
+        if installation.repository is None:
+            sqlite.upgrade(source)
+            keys = asyncio.run(copying.move_to_postgresql(source, url))
+            outcome = f"the new database: take a backup, then delete {source} and {source.name}-*"
+        else:
+            asyncio.run(preflight.require_usable_database(url, DomainId(bytes.fromhex(installation.domain))))
+            keys = 0
+            outcome = "the new URL of the same database"
         directory.replace_installation_record(replace(installation, repository=url))
     except RepositoryUnavailable as error:
         raise OperatorError(
@@ -52,5 +60,9 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
         print_json({"keys": keys, "repository": url})
     else:
         print_lines(f"moved {keys} keys to {engine.format_display_name(url)}")
-    print_message(f"keystead up now uses the new database: take a backup, then delete {source} and {source.name}-*")
+    print_message(f"keystead up now uses {outcome}")
     return ExitStatus.DONE
+
+
+def _is_other_url_of_same_database(url: str, stored: str) -> bool:
+    return url != stored and engine.format_display_name(url) == engine.format_display_name(stored)

@@ -592,8 +592,8 @@ async def connect(url: str) -> Connection:
         ) from None
     except ssl.SSLError as error:
         raise OperatorError(
-            f"the database server's certificate cannot be verified: {error.reason}",
-            "check sslmode and sslrootcert in the database URL: see docs/how-to/postgresql.md",
+            f"the database server's certificate cannot be verified: {getattr(error, 'verify_message', error.reason)}",
+            "check the host, sslmode and sslrootcert in the database URL: see docs/how-to/postgresql.md",
         ) from None
     except (*TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
         if "rejected SSL upgrade" in str(error):  # asyncpg has no type for it

@@ -117,7 +117,7 @@ def test_each_region_has_a_database_of_its_own(tmp_path: Path) -> None:
     assert list_planned_databases(directory, both, ONE, OTHER) == {"us-east-1": OTHER}
     with pytest.raises(OperatorError, match="each region needs its own database"):
         list_planned_databases(directory, both)
-    with pytest.raises(OperatorError, match="the keys of eu-west-1 are not stored in the database that you specified"):
+    with pytest.raises(OperatorError, match="the keys of eu-west-1 are not stored under the database URL"):
         list_planned_databases(directory, (), OTHER)
 
 

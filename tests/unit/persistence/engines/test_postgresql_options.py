@@ -74,7 +74,7 @@ def connect(tls_server, monkeypatch, tmp_path):
 )
 def test_the_systems_authorities_verify_the_name_and_the_issuer(connect, query, monkeypatch, tmp_path):
     assert connect(query) == "TLSv1.3"
-    with pytest.raises(OperatorError, match="cannot be verified"):
+    with pytest.raises(OperatorError, match="cannot be verified: IP address mismatch"):
         connect(query, "127.0.0.1")
     monkeypatch.setenv("SSL_CERT_FILE", str(create_localhost_certificate(tmp_path)[0]))
     with pytest.raises(OperatorError, match="cannot be verified"):
