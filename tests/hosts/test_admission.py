@@ -84,6 +84,13 @@ def test_an_admission_resumes_after_the_new_host_has_rebooted(site: Site, laptop
     first.copy("operator_key", laptop)
     site.add_serving_host(first)
     adding = f"keystead host add --via root@host-a.example --key operator_key --yes {_JOIN_OPTIONS} root@host-b.example"
+    second.run("mv /opt/keystead-patroni /opt/hidden")
+    refused = laptop.try_run(adding)
+    assert refused.returncode
+    assert "deploy/systemd/install patroni" in refused.stdout
+    assert not second.run("find /etc /var/lib -path '*/keystead/*' -type f")
+    second.run("mv /opt/hidden /opt/keystead-patroni")
+
     laptop.write("pausing", _PAUSING_SSH, 0o755)
     laptop.run(f"systemd-run --unit adding --same-dir -p StandardError=file:$PWD/log {adding} --ssh ./pausing")
     wait_until(lambda: not laptop.try_run("test -p pipe").returncode)

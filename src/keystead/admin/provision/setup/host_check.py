@@ -13,6 +13,7 @@ from keystead.admin.provision.database import database_setup
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.errors import OperatorError
+from keystead.host import pem_files
 from keystead.host.config import production
 from keystead.host.state_volume import require_state_volume
 from keystead.persistence.engines import sqlite
@@ -47,6 +48,7 @@ def _list_checks(options: HostOptions) -> Iterator[Callable[[], object]]:
         yield partial(require_state_volume, options.root)
     if options.root != Path("/"):  # the services will run on another machine
         return
+    yield _require_memory_files
     if target.has_units and not systemd_units.are_units_installed():
         yield systemd_units.require_visible_program
     if options.start:
@@ -54,6 +56,14 @@ def _list_checks(options: HostOptions) -> Iterator[Callable[[], object]]:
     # Existing configuration files are kept, so the option does not apply to them.
     if options.strict and not any(production.CONFIGURATION_DIRECTORY.glob("module-*.toml")):
         yield partial(_require_protections, has_units=target.has_units)
+
+
+def _require_memory_files() -> None:
+    if not pem_files.HAS_MEMORY_FILES:
+        raise OperatorError(
+            "this Python was built without os.memfd_create, which the services need",
+            "install Keystead with your distribution's Python",
+        )
 
 
 def _require_protections(*, has_units: bool) -> None:
