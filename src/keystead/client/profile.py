@@ -169,7 +169,7 @@ def _find_malformed(settings: Mapping[str, Any]) -> Iterator[str]:
 
 
 def suggest_new_login(profile: str) -> str:
-    """Return what to do if the credentials of one side of a migration fail."""
+    """Return the advice for failed source or destination credentials."""
     command = f"aws sts get-caller-identity --profile {shlex.quote(profile)}"
     return f"sign in again or correct the profile, and check it with: {command}"
 

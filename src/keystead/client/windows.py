@@ -1,4 +1,4 @@
-"""What client commands must do differently on Windows. On other systems, these functions add nothing."""
+"""Windows support for the client commands. These functions have no effect on other systems."""
 
 import ctypes
 import glob

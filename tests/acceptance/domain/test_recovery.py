@@ -59,7 +59,8 @@ class Operator:
         """Write, sign and install the next request of a recovery, and return the modules that join."""
         request = self.folder / f"{number}-recover.request"
         self.run_successfully("recovery", "begin", "--data", self.data, "--output", request)
-        self.run_successfully("operator", "sign", request, "--key", self.data / "operator" / "operator_key")
+        signed = run_keystead_command("operator", "sign", str(request), "--key", f"{self.data}/operator/operator_key")
+        assert f"operator gather {request} {request}.sig" in signed.stderr
         self.run_successfully("operator", "gather", request, f"{request}.sig", "--data", self.data)
         medium = (self.folder / "medium", "--passphrase-file", self.folder / "passphrase")
         report = self.run_successfully(

@@ -59,8 +59,9 @@ def sign_request(request: Path, key: Path | None, agent_key: Path | None, output
     files.write_signature(target, signature)
     if as_json:
         print_json({"signature": str(target), "signer": read_signer_public_key(SSHSIG_NAMESPACE, signature).to_line()})
-    install_command = format_command("domain", "install", request, target)
-    print_message(f"signed: {target}; next, with the signatures of a quorum: {install_command}")
+    # A recovery has no module that could install the request.
+    words = ("operator", "gather") if isinstance(decoded.change, RecoverDomain) else ("domain", "install")
+    print_message(f"signed: {target}; next, with the signatures of a quorum: {format_command(*words, request, target)}")
     return ExitStatus.DONE
 
 

@@ -99,7 +99,7 @@ def find_default_key(data: Path) -> Path:
     if endpoint.is_production_directory(data) and not file.exists():
         raise UsageError(
             "this command needs an operator's key, and this host has none",
-            "run it on your own computer with --via USER@HOST, and specify yours with --key or --agent",
+            "run it on your own Linux computer with --via USER@HOST, and specify yours with --key or --agent",
         )
     return file
 

@@ -1,4 +1,4 @@
-"""What commands say about keys that are held, due soon by a rule, or pending deletion after a restore."""
+"""Messages about keys that are held, due soon by a rule, or pending deletion after a restore."""
 
 import asyncio
 from pathlib import Path

@@ -198,7 +198,7 @@ def _find_host_problems(disconnected_hosts: Collection[str], data: Path, *, has_
     lost = format_command("domain", "request", "remove-host", "--lost", *names, data=data)
     if get_layout().name is LayoutName.SYSTEMD:
         remove = format_remote_command("host", "remove", "--lost", *names, "--via", "USER@HOST", "--key", "FILE")
-        lost = f"{remove} on your own computer, which also gets past a rotation; or without SSH: {lost}"
+        lost = f"{remove} on your own Linux computer, which also gets past a rotation; or without SSH: {lost}"
     if not has_database:
         lost = f"a removal needs the database, so follow {LOST_HOSTS_DOCS_PATH}"
     if len(names) == 1:

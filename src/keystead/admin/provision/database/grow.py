@@ -82,7 +82,7 @@ def grow_host(name: str, address: str, database: str | None, password: Path | No
         print_json(GrowthReport(name, address, engine.format_display_name(database)))
     via = f"root@{parse_tcp_address(address)[0]}"
     adding = format_remote_command("host", "add", "--via", via, "--key", "FILE", "root@HOST")
-    print_message(f"{name} is ready for other hosts", f"next, on your own computer: {adding}")
+    print_message(f"{name} is ready for other hosts", f"next, on your own Linux computer: {adding}")
     return ExitStatus.DONE
 
 
