@@ -68,7 +68,7 @@ def test_new_values_get_their_defaults_and_chosen_values_are_kept(run, archive, 
     destinations = yaml.safe_load((tmp_path / "keystead" / "values.yaml").read_text())["networkPolicy"]
     # Reused values keep an earlier default, as they should. Setting it makes the two kinds of upgrade comparable.
     ranges = [f"networkPolicy.{name}.cidr=" for name, value in destinations.items() if isinstance(value, dict)]
-    for values in (["image=keystead:new"], [*ALL_FEATURES, *ranges]):
+    for values in (["image=keystead:new", "coordinator.resources.limits.memory=2Gi"], [*ALL_FEATURES, *ranges]):
         options = [f"--set={value}" for value in values]
         expected = upgrade(run, CHART, "--reset-then-reuse-values", "--dry-run=server", *options)
         assert upgrade(run, CHART, "--reuse-values", *options) == expected

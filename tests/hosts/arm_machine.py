@@ -16,6 +16,8 @@ busybox mount -t proc proc /proc
 busybox --install -s
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
+mkdir /dev/shm
+mount -t tmpfs shm /dev/shm
 mount -t tmpfs tmp /tmp
 ip link set lo up
 hostname localhost

@@ -62,7 +62,7 @@ def require_objects_outlast_a_power_cut(site: Site, host: Machine) -> None:
     host.lose_power()
     host.boot()
     assert retry_until_success(lambda: s3.get_object(Bucket="kept", Key="old"))["Body"].read() == b"content"
-    assert "next:" not in wait_for_status(host, "keys can be used")
+    assert "problem:" not in wait_for_status(host, "keys can be used")
 
 
 def test_a_host_is_set_up_with_a_storage_service(site_with_object_store: Site) -> None:

@@ -80,7 +80,7 @@ def test_the_data_of_a_trial_goes_into_production_and_then_to_postgresql(site: S
     link = "/var/lib/keystead/link/operator_key.pub"
     approve(site, host, f"keystead domain request add-operator host-a {link} --permission link", OPERATOR_KEYS)
     site.type_command(host, "keystead host invite invitation.json")
-    assert "next:" not in wait_for_status(host, "db.example")
+    assert "problem:" not in wait_for_status(host, "db.example")
 
 
 def test_a_host_gets_an_archiver_and_an_identity_service_later(site: Site) -> None:
@@ -102,4 +102,4 @@ def test_a_host_gets_an_archiver_and_an_identity_service_later(site: Site) -> No
         site.type_command(
             host, find_printed_command(wait_for_status(host, f"{unit} does not answer"), f"systemctl start {unit}")
         )
-    wait_until(lambda: "next:" not in host.try_run("keystead status").stdout)
+    wait_until(lambda: "problem:" not in host.try_run("keystead status").stdout)

@@ -262,6 +262,8 @@ def test_hosts_run_only_beside_light_units(other):
 
 RELEASE_KINDS = {
     "the year": "acceptance/faults/test_year.py",
+    "the domain of ten years": "acceptance/domain/test_old_domains.py::test_after_ten_years",
+    "the full installation": "acceptance/backup/test_full_installation.py",
     "the life of new hosts": "hosts/test_whole_life.py::test_a_new",
     "the life of upgraded hosts": "hosts/test_whole_life.py::test_an_upgraded",
     "the life of new pods": "cluster/test_life_of_pods.py::test_a_new",

@@ -82,6 +82,7 @@ def test_an_expired_login_is_tried_once(file, monkeypatch, capfd, setting, respo
     file.write_bytes(file.read_bytes().replace(b"us-east-1", b"us-west-2"))
     config = file.with_name("config")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(config))
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")  # newer versions of botocore repeat the request within one login
     with serve_responses([response]) as (url, requests):
         config.write_text(
             "[profile base]\naws_access_key_id = a\naws_secret_access_key = b\n"
