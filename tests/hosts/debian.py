@@ -69,11 +69,13 @@ def bootstrap(codename: str) -> Path:
     """Return the cached root file system of a minimal Debian release."""
     _CACHE.mkdir(parents=True, exist_ok=True)
     system, unfinished = _CACHE / codename, _CACHE / f"{codename}.unfinished"
-    if not system.exists():
-        options = ("--quiet", "--variant=apt", f"--include={_BASE_PACKAGES}", "--dpkgopt=force-unsafe-io")
-        subprocess.run(["rm", "--recursive", "--force", "--one-file-system", unfinished], check=True)
-        subprocess.run(["unshare", "--mount", "mmdebstrap", *options, codename, unfinished], check=True)
-        unfinished.rename(system)
+    with (_CACHE / f"{codename}.bootstrap.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not system.exists():
+            options = ("--quiet", "--variant=apt", f"--include={_BASE_PACKAGES}", "--dpkgopt=force-unsafe-io")
+            subprocess.run(["rm", "--recursive", "--force", "--one-file-system", unfinished], check=True)
+            subprocess.run(["unshare", "--mount", "mmdebstrap", *options, codename, unfinished], check=True)
+            unfinished.rename(system)
     return system
 
 

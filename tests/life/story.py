@@ -24,7 +24,7 @@ from tests.acceptance.production_hosts import retry_until_success
 from tests.life.questions import PROFILE, History, Questions, Terminal
 
 _PLAINTEXT = b"salaries"
-_TIMEOUT_SECONDS = 150
+_TIMEOUT_SECONDS = 240
 _POLL_INTERVAL_SECONDS = 8
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from tests.soak.record import Result, Run, append_run
 from tests.soak.source import compute_source_digest, describe_commit
-from tests.soak.units import LONG_STORIES, Unit
+from tests.soak.units import Unit, get_timeout_factor
 
 MAX_UNIT_SECONDS = 20 * 60
 SHUTDOWN_SECONDS = 20
@@ -38,7 +38,7 @@ class Job:
     def __init__(self, workspace: Workspace, unit: Unit, seed: int) -> None:
         self.unit = unit
         self._workspace = workspace
-        self._timeout_seconds = workspace.timeout_seconds * (2 if unit.name.startswith(LONG_STORIES) else 1)
+        self._timeout_seconds = workspace.timeout_seconds * get_timeout_factor(unit.name)
         directory = STATE_DIRECTORY / re.sub(r"\W+", "-", unit.name)
         self._directory = workspace.checkout / directory
         self._directory.mkdir(parents=True, exist_ok=True)

@@ -1,7 +1,7 @@
 """Decides from the recorded runs which units are due, and in which order."""
 
 from tests.soak.record import Result, Run
-from tests.soak.units import Unit
+from tests.soak.units import EMULATED_MACHINES, Unit
 
 DURATION_MARGIN = 1.2
 EXCLUSIVE_DIRECTORIES = ("cluster/", "containers/", "hosts/")
@@ -49,7 +49,11 @@ def plan_queue(units: list[Unit], runs: dict[str, list[Run]], source: str, times
     return [unit for _, unit in sorted(queue, key=lambda entry: entry[0])]
 
 
+def is_exclusive(name: str) -> bool:
+    return name.startswith(EXCLUSIVE_DIRECTORIES) and not name.startswith(EMULATED_MACHINES)
+
+
 def can_run_together(first: Unit, second: Unit) -> bool:
     """A unit cannot run next to itself, because it has only one temporary directory."""
-    are_exclusive = first.name.startswith(EXCLUSIVE_DIRECTORIES) and second.name.startswith(EXCLUSIVE_DIRECTORIES)
+    are_exclusive = is_exclusive(first.name) and is_exclusive(second.name)
     return first.name != second.name and not are_exclusive

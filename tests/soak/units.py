@@ -54,13 +54,13 @@ LONG_STORIES = (
     "containers/",
     "cluster/test_emergencies.py",
     "cluster/test_life_of_pods.py",
-    "hosts/test_arm.py",
-    "hosts/test_debian_kernel.py",
     "hosts/test_whole_life.py",
     "hosts/test_upgrades.py",
     "acceptance/faults/test_year.py",
 )
 """These tests share a slow setup, or each step needs all earlier ones. They get twice the time instead of a split."""
+EMULATED_MACHINES = ("hosts/test_arm.py", "hosts/test_debian_kernel.py")
+"""These get four times the time. They use one core, and other jobs do not disturb their clocks."""
 IN_MEMORY_DIRECTORIES = ("model/", "properties/", "simulation/")
 POSTGRESQL_DIRECTORIES = ("acceptance/", "conformance/", "operators/", "scenarios/")
 MAX_FUZZING_INPUTS_PER_UNIT = 400_000
@@ -126,6 +126,12 @@ class FuzzingUnit:
 
 
 Unit = PytestUnit | FuzzingUnit
+
+
+def get_timeout_factor(name: str) -> int:
+    if name.startswith(EMULATED_MACHINES):
+        return 4
+    return 2 if name.startswith(LONG_STORIES) else 1
 
 
 def _derive_seed(name: str, seed: int) -> int:

@@ -290,7 +290,7 @@ def test_the_release_selection_names_existing_units_of_every_kind():
     assert [kind for kind, pattern in kinds.items() if not any(re.match(pattern, name) for name in names)] == []
     minutes = list(map(release.read_estimated_minutes().get, names))
     assert minutes == sorted(minutes, reverse=True)
-    is_exclusive = [name.startswith(schedule.EXCLUSIVE_DIRECTORIES) for name in names]
+    is_exclusive = map(schedule.is_exclusive, names)
     minutes_with_two_jobs = max(sum(compress(minutes, is_exclusive)), sum(minutes) / 2)
     assert minutes_with_two_jobs * schedule.DURATION_MARGIN <= release.MAX_RELEASE_MINUTES
     with pytest.raises(LookupError, match="test_year"):
