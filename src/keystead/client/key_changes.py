@@ -207,8 +207,9 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
             if error.code != "NotFoundException":
                 raise
             print_message(f"{key} is not a live key; if it was deleted, its last policy must allow keystead:ShredKey")
-        with suppress(errors.ServiceError):  # a deleted key, for example, has no last use, but can be shredded
-            warn_of_recent_use(client, key, key_id)
+        if not confirmed:  # afterwards, nobody could act on the warning
+            with suppress(errors.ServiceError):  # a deleted key, for example, has no last use, but can be shredded
+                warn_of_recent_use(client, key, key_id)
         warning = "Nobody can undo this, and all data that is encrypted under the key is lost."
         _require_confirmation(f"Shred {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
         client.request("Keystead.ShredKey", KeyId=key_id)

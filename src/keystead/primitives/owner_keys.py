@@ -135,7 +135,10 @@ def _parse_private_key(encoded: bytes, passphrase: bytes | None) -> PrivateKeyTy
     except UnsupportedAlgorithm as error:
         raise FormatError(f"its algorithm is not supported: {error}") from None
     if key is None:
-        raise FormatError("it is a PKCS #12 file without a private key")
+        raise FormatError(
+            "it is a PKCS #12 file without a private key, and symmetric keys cannot be read from that format "
+            "(see docs/how-to/encrypt-files.md)"
+        )
     return key
 
 

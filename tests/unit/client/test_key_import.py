@@ -110,3 +110,10 @@ def test_the_key_from_a_keystore_is_named(name, has_certificate, expected, encod
     printed = capsys.readouterr().err
     assert expected in printed
     assert "only the first is read" in printed
+
+
+def test_a_keystore_without_a_private_key_names_the_limit_for_symmetric_keys(tmp_path):
+    certificate = x509.load_pem_x509_certificate(create_localhost_certificate(tmp_path)[0].read_bytes())
+    content = pkcs12.serialize_key_and_certificates(None, None, certificate, None, NoEncryption())
+    with pytest.raises(FormatError, match="symmetric keys cannot be read"):
+        parse_material(content, None, None, pytest.fail)

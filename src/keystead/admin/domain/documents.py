@@ -64,7 +64,7 @@ def _parse_domain_id(digits: str) -> DomainId:
         raise UsageError(
             f"{digits!r} is not a domain id",
             "status prints only the beginning of the id; all 64 hexadecimal digits are in the first line of "
-            f"{format_remote_command('domain', 'show')} on the host",
+            f"{format_remote_command('domain', 'show')} on the host; ask an operator if you have no access",
         )
     return DomainId(domain)
 
