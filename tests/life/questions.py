@@ -105,6 +105,7 @@ class Questions:
             yield f"counts {count} of {self._history.uses[key]} uses, and names no gap"
 
     def _judge_unused_keys(self, report: Any) -> Iterator[str]:
+        """A life must end within an hour: after that, a key that was used can count as unused for 0 days."""
         listed = {key["id"] for key in report}
         if used := listed - self._history.unused_keys:
             yield f"lists the used keys {sorted(used)}"
