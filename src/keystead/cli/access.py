@@ -60,7 +60,7 @@ def grant(
             "--job",
             metavar="JOB",
             help="encrypt, decrypt, reencrypt, sign, verify, generate-mac or verify-mac; for a prefix, also create; "
-            "or, for all keys, view or admin. Can be repeated.",
+            "or, for all keys, view or admin. Re-encrypting files needs encrypt and decrypt. Can be repeated.",
             show_default="both jobs that the key is for; with a new profile, those granted before",
         ),
     ] = None,

@@ -204,7 +204,10 @@ def check_health(
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Check one service. Exits with 0 if it is healthy, 6 if it is not ready, and 4 if it does not respond."""
+    """Check one service. Exits with 0 if it is healthy, 6 if it is not ready, and 4 if it does not respond.
+
+    To check a whole installation, use keystead status.
+    """
     from keystead.admin.common.health import show_health
 
     raise typer.Exit(show_health(config, live=live, newest_domain=newest_domain, as_json=as_json))

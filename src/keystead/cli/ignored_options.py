@@ -20,9 +20,8 @@ NEEDED_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     },
     "init": _SERVICE_OPTIONS,
     "join": _SERVICE_OPTIONS,
-    "": {"--domain": ("--domain-directory",)},
 }
-"""By command, each option that has an effect only together with one of some others. ``""`` stands for all commands."""
+"""By command, each option that has an effect only together with one of some others."""
 OVERRIDING_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     "login": {"--port": ("--device",), "--redirect-uri": ("--device",)},
     **{command: {"--data": ("--trail",)} for command in ("audit show", "usage")},
@@ -32,7 +31,7 @@ OVERRIDING_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     },
     "": {"--output": ("--sign-with",), "--data": ("--via",)},
 }
-"""By command, each option that has no effect together with one of some others."""
+"""By command, each option that has no effect together with one of some others. ``""`` stands for all commands."""
 
 
 def list_given_options(context: typer.Context) -> frozenset[str]:
@@ -87,7 +86,7 @@ def find_ignored_options(root: Any, arguments: Sequence[str]) -> Iterator[str]: 
 
 
 def _find_options_without_effect(command: str, typed: Sequence[str]) -> Iterator[str]:
-    for option, others in {**NEEDED_OPTIONS[""], **NEEDED_OPTIONS.get(command, {})}.items():
+    for option, others in NEEDED_OPTIONS.get(command, {}).items():
         if option in typed and not any(other in typed for other in others):
             yield f"{option} has no effect without {others[0]}"
     for option, others in {**OVERRIDING_OPTIONS[""], **OVERRIDING_OPTIONS.get(command, {})}.items():

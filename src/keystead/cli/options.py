@@ -81,7 +81,9 @@ DomainDirectoryOption = Annotated[
 ]
 DomainIdOption = Annotated[
     str | None,
-    typer.Option("--domain", help="Domain ID in hexadecimal. Required with --domain-directory."),
+    typer.Option(
+        "--domain", help="The ID that the domain must have, in hexadecimal. Required with --domain-directory."
+    ),
 ]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 DevicesOption = Annotated[

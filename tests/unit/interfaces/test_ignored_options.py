@@ -14,7 +14,7 @@ COMMANDS = build_cli()
         ("up --port 1 --port=2", "--port was given 2 times, and only the last value is used"),
         ("domain request -o a --output b abandon", "--output was given 2 times, and only the last value is used"),
         ("up --storage-port 1", "--storage-port has no effect without --storage"),
-        ("shred verify receipt --domain ab", "--domain has no effect without --domain-directory"),
+        ("shred verify receipt --domain ab", None),
         ("module add -o a --sign-with key", "--output has no effect together with --sign-with"),
         ("backup --to a verify b", "--to has no effect in front of verify"),
         ("up --storage --storage-port 1 --region a --region b --dev --dev --identity-port 1", None),

@@ -473,9 +473,8 @@ def verify_trails(
         )
     # Checking that the signer belongs to the domain needs the domain's documents. Without them, the report for a copied
     # trail only names the signer.
-    has_documents = source.directory is not None or not (
-        directories or (archive and not _is_initialized_data_directory(source.data))
-    )
+    is_copy = directories or (archive and not _is_initialized_data_directory(source.data))
+    has_documents = source.directory is not None or source.domain is not None or not is_copy
     _read_whole_trails(trails)
     if has_documents:
         _check_signers(trails, source)

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from contextlib import AbstractContextManager, chdir, nullcontext
 from pathlib import Path
 
 import msgspec
@@ -60,17 +61,31 @@ def _complete_advice(problem: str, config: Path) -> str:
     """Name the data directory in advised commands, if the configuration is in one, as under ``keystead up``."""
     from keystead.host import advice, data_directory  # noqa: PLC0415 - the probe of a healthy service needs neither
 
-    data = config.absolute().parent.parent
-    if not os.path.lexists(data / data_directory.INSTALLATION_FILE):
+    data = _find_data_directory(config)
+    if data is None:
         return problem
     selection = advice.Selection(data=data, main_data=data_directory.find_main_data_directory(data))
     with advice.select_installation(selection):
         return advice.complete_commands(problem)
 
 
+def _find_data_directory(config: Path) -> Path | None:
+    from keystead.host.data_directory import INSTALLATION_FILE  # noqa: PLC0415 - a probe in production rarely needs it
+
+    data = config.resolve().parent.parent
+    return data if os.path.lexists(data / INSTALLATION_FILE) else None
+
+
+def _enter_working_directory(config: Path, address: str) -> AbstractContextManager[None]:
+    """Under ``keystead up``, addresses are relative to the data directory."""
+    data = None if address.startswith("unix:/") else _find_data_directory(config)
+    return chdir(data) if data else nullcontext()
+
+
 def _describe_missing_response(config: Path) -> str:
-    address = read_monitoring_address(config)
-    return "running, but does not answer in time" if address and is_listening(address) else "not running"
+    address = _require_monitoring_address(config)
+    with _enter_working_directory(config, address):
+        return "running, but does not answer in time" if is_listening(address) else "not running"
 
 
 def read_monitoring_address(config: Path) -> str | None:
@@ -80,13 +95,20 @@ def read_monitoring_address(config: Path) -> str | None:
 
 def query_health(config: Path) -> HealthReport:
     """Query the service that uses this configuration; raises OperatorError if it has no monitoring socket."""
+    address = _require_monitoring_address(config)
+    with _enter_working_directory(config, address):
+        return asyncio.run(_query_all_processes(address))
+
+
+def _require_monitoring_address(config: Path) -> str:
     address = read_monitoring_address(config)
     if address is None:
         raise UsageError(
             f"{config} does not configure a monitoring socket",
-            'add a line such as monitoring = "unix:PATH", and restart the service',
+            'if it is the file of a service, add a line such as monitoring = "unix:PATH", and restart that service; '
+            "the command status checks a whole installation",
         )
-    return asyncio.run(_query_all_processes(address))
+    return address
 
 
 async def _query_all_processes(address: str) -> HealthReport:

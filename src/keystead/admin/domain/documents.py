@@ -17,18 +17,25 @@ _DOMAIN_ID_HEX_DIGITS: Final = 64
 
 
 class DomainDocumentLocation(msgspec.Struct, frozen=True, kw_only=True):
-    """Where to read a domain's documents: a data directory, or a copy in ``directory`` with the ID ``domain``."""
+    """Where to read a domain's documents: a data directory, or a copy in ``directory``."""
 
     data: Path
     directory: Path | None = None
     domain: str | None = None
+    """The ID that the domain must have. A copy needs it."""
 
 
 def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
     """Return the domain, of which every version since its genesis is verified; raises OperatorError."""
     if source.directory is None:
         data = source.data.resolve()
-        return _verify_documents(data / DOMAIN_DIRECTORY, _read_pinned_domain_id(data), is_own=True)
+        pin = _read_pinned_domain_id(data)
+        if source.domain is not None and _parse_domain_id(source.domain) != pin:
+            raise ForbiddenError(
+                f"the installation in {data} has the domain {pin.hex()}, but --domain is {source.domain}",
+                "check the id, or name that domain's documents with --data or --domain-directory",
+            )
+        return _verify_documents(data / DOMAIN_DIRECTORY, pin, is_own=True)
     if source.domain is None:
         raise UsageError(
             "the domain's id is needed to verify the files in --domain-directory",

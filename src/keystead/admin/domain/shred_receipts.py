@@ -110,11 +110,14 @@ def sign_receipt(
 
 def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, as_json: bool) -> int:
     """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it."""
+    if source.directory is None and source.domain is not None:
+        source = _select_region(source, source.domain.lower())
     domain = documents.read_domain(source)
     try:
         encoded = files.read_document(receipt)
-        if source.directory is None:
-            domain = _find_domain_of_receipt(source.data, encoded) or domain
+        if source.domain is None:
+            claimed = receipts.decode_receipt_body(receipts.RECEIPT_CODEC.decode(encoded).body)
+            domain = documents.read_domain(_select_region(source, claimed.domain.hex()))
         body = verify_against_domain(encoded, domain)
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
@@ -141,13 +144,12 @@ def verify_against_domain(encoded: bytes, domain: DomainDirectory) -> ShreddingR
     return receipts.verify_receipt(encoded, states)
 
 
-def _find_domain_of_receipt(data: Path, encoded: bytes) -> DomainDirectory | None:
-    """Return the domain that an unverified receipt names, but only if it is that of one of this host's regions."""
-    claimed = receipts.decode_receipt_body(receipts.RECEIPT_CODEC.decode(encoded).body).domain
-    for directory, installation in read_host_installations(data).items():
-        if installation.domain == claimed.hex():
-            return documents.read_domain(documents.DomainDocumentLocation(data=directory))
-    return None
+def _select_region(source: documents.DomainDocumentLocation, domain_id: str) -> documents.DomainDocumentLocation:
+    """Return the location of this host's region with that domain, or else ``source``."""
+    for directory, installation in read_host_installations(source.data).items():
+        if installation.domain == domain_id:
+            return msgspec.structs.replace(source, data=directory)
+    return source
 
 
 async def _read_key_record(key_id: KeyId) -> KeyRecord:

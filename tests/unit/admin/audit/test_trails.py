@@ -235,6 +235,7 @@ def test_audit_files_in_another_directory_can_be_verified(shell: Shell, data: Pa
     assert (copy["module"], copy["last_part"]) == (make_module_identity("module-1").id.hex(), 1)
     documents = ("--domain-directory", str(data / "domain"), "--domain", DOMAIN)
     assert shell.verify_trails("--trail", str(tmp_path / "copy"), *documents) == [copy]
+    shell("verify", "--trail", str(tmp_path / "copy"), "--domain", "ab" * 32, ending=ExitStatus.REFUSED)
     assert shell.list_shown_requests("--trail", str(tmp_path / "copy")) == [1, 3]
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from keystead.__main__ import main
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.terminal import ExitStatus
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork
@@ -75,3 +76,24 @@ def test_a_configuration_without_a_socket_is_reported(
     monkeypatch.setattr(sys, "argv", ["keystead", "health", "--config", str(tmp_path / "role.toml")])
     assert main() == ExitStatus.USAGE
     assert "does not configure a monitoring socket" in capsys.readouterr().err
+
+
+def test_a_service_of_a_data_directory_is_found_from_any_working_directory(tmp_path, monkeypatch):
+    data = tmp_path / "data"
+    (data / "run").mkdir(parents=True)
+    (data / INSTALLATION_FILE).touch()
+    (data / "run/role.toml").write_text('monitoring = "unix:socket"\n')
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "argv", ["keystead", "health", "--config", "data/run/role.toml"])
+
+    async def read():
+        return MonitoringReport("", ())
+
+    async def check_beside_service():
+        listener = await UnixNetwork().listen(f"unix:{data}/socket", lambda: ReportSender(read))
+        try:
+            return await asyncio.to_thread(main)
+        finally:
+            await listener.close()
+
+    assert asyncio.run(check_beside_service()) == ExitStatus.DONE

@@ -23,10 +23,11 @@ from keystead.errors import NoDomain, NotShredded, OperatorError, PeerUnavailabl
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain.domain_directory import format_token_file_name
+from keystead.persistence.domain.domain_directory import format_token_file_name, publish_genesis_document
 from tests.simulators.bounded_domain import SWITCH, BoundedDomain
 from tests.simulators.modules import ACCOUNT
 from tests.simulators.shredded_key import ShreddedKey
+from tests.unit.core.domain.example_domain import PARTIES
 
 Answers = Mapping[str, ShreddingReceiptResponse | Refusal | PeerUnavailable]
 
@@ -220,3 +221,20 @@ def test_a_customer_is_told_that_a_pending_erasure_is_not_complete(tmp_path, cap
     source = DomainDocumentLocation(data=tmp_path, directory=tmp_path, domain=domain.state.domain.hex())
     assert verify_receipt(source, tmp_path / "receipt", as_json=False) == ExitStatus.WAITING
     assert "is NOT complete" in capsys.readouterr().out.splitlines()[1]
+
+
+def test_a_receipt_must_be_from_the_expected_domain_among_the_regions(shredded_key, tmp_path):
+    domain, europe = shredded_key.domain, tmp_path / "regions" / "eu-west-1"
+    own_id, other_id = domain.state.domain.hex(), PARTIES.state.domain.hex()
+    publish_genesis_document(HostDisk(tmp_path / "domain", public=True), PARTIES.genesis)
+    DataDirectory(tmp_path).complete_initialization(Installation(ACCOUNT, "us-east-1", other_id))
+    europe.mkdir(parents=True)
+    for version in range(domain.state.version + 1):
+        domain.publish(HostDisk(europe / "domain", public=True), version)
+    DataDirectory(europe).complete_initialization(Installation(ACCOUNT, "eu-west-1", own_id))
+    (tmp_path / "receipt").write_bytes(shredded_key.collect_signed_receipt())
+    command = ["shred", "verify", str(tmp_path / "receipt"), "--data", str(tmp_path)]
+    assert run_cli(command) == ExitStatus.DONE
+    assert run_cli([*command, "--domain", own_id.upper()]) == ExitStatus.DONE
+    assert run_cli([*command, "--domain", other_id]) == ExitStatus.REFUSED
+    assert run_cli([*command, "--domain", "ab" * 32]) == ExitStatus.REFUSED

@@ -103,3 +103,11 @@ def test_no_module_is_started_in_the_directory_of_another_user(data, monkeypatch
     give_to_another_user(data, monkeypatch)
     with pytest.raises(ForbiddenError, match="belongs to another user"):
         modules._chdir_to_data_directory(data)  # noqa: SLF001 - its callers would start a module
+
+
+@pytest.mark.parametrize("command", ["domain show", "domain history", "domain request add-domain-key"])
+def test_an_installation_must_have_the_expected_domain(data, command, capsys):
+    group, name, *arguments = command.split()
+    for domain_id, status in (("ab" * 32, ExitStatus.REFUSED), ("", ExitStatus.USAGE), (DOMAIN_ID, ExitStatus.DONE)):
+        assert run_cli([group, name, "--data", str(data), "--domain", domain_id, *arguments]) == status
+    assert f"has the domain {DOMAIN_ID}, but --domain is abab" in capsys.readouterr().err
