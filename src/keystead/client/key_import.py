@@ -96,6 +96,12 @@ def _parse_file(file: Path, content: bytes, spec: str | None, encoding: str | No
         raise errors.ForbiddenError(
             f"cannot import {file}: {error}", "correct this and try again; delete any decrypted copy afterwards"
         ) from None
+    except owner_keys.NoPrivateKeyError as error:
+        raise errors.ForbiddenError(
+            f"cannot import {file}: {error}",
+            "to extract a symmetric key, write the result of Java's KeyStore.getKey(alias, password).getEncoded() "
+            "to a file; import that file, and delete it",
+        ) from None
     except errors.FormatError as error:
         raise errors.ForbiddenError(
             f"cannot import {file}: {error}",
@@ -140,7 +146,7 @@ def parse_material(
     try:
         found, material = owner_keys.convert_private_key_to_der(normalize_key(content), read_passphrase)
     except errors.FormatError as error:
-        if b"-----BEGIN" in content or isinstance(error, owner_keys.EncryptedKeyError):
+        if b"-----BEGIN" in content or isinstance(error, owner_keys.EncryptedKeyError | owner_keys.NoPrivateKeyError):
             raise
         raise errors.FormatError(f"{error} (it has {_describe_size(readings)})") from None
     if found not in specs.ALGORITHMS or spec not in {None, found}:

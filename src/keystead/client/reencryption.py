@@ -94,7 +94,8 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
     if failures:
         count = sum(bool(result.error) for result in results)
         raise type(failures[0])(
-            f"{count} of {len(names)} files were not re-encrypted", "keep their keys, and try these files again"
+            f"{count} of {len(names)} files were not re-encrypted",
+            "keep their old keys, correct the errors, and try again",
         )
     return terminal.ExitStatus.DONE
 

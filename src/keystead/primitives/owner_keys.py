@@ -37,6 +37,10 @@ class EncryptedKeyError(FormatError):
     """A file has a private key, but it could not be decrypted."""
 
 
+class NoPrivateKeyError(FormatError):
+    """A PKCS #12 file has only certificates or symmetric keys."""
+
+
 def convert_public_key_to_der(encoded: bytes) -> bytes:
     """Convert an RSA public key from PEM or DER to a DER-encoded SubjectPublicKeyInfo; raises FormatError."""
     load = serialization.load_pem_public_key if _PEM_MARKER in encoded else serialization.load_der_public_key
@@ -135,9 +139,8 @@ def _parse_private_key(encoded: bytes, passphrase: bytes | None) -> PrivateKeyTy
     except UnsupportedAlgorithm as error:
         raise FormatError(f"its algorithm is not supported: {error}") from None
     if key is None:
-        raise FormatError(
-            "it is a PKCS #12 file without a private key, and symmetric keys cannot be read from that format "
-            "(see docs/how-to/encrypt-files.md)"
+        raise NoPrivateKeyError(
+            "it is a PKCS #12 file without a private key, and symmetric keys cannot be read from that format"
         )
     return key
 

@@ -387,6 +387,7 @@ def test_erasures_of_a_second_region_need_no_data_option(tmp_path):
         host.follow_advice()
         assert host.run("shred finish --yes").count("SHRED_COMPLETE") == 2
         assert "unrecoverable" not in host.messages
+        assert "The erasure is complete" in host.follow_advice()
         assert not host.operator.state.dropped
         assert "backups and copies of disks" in host.run(f"shred verify receipts/eu-west-1/{replicable}.receipt")
 
@@ -398,6 +399,8 @@ def test_a_switched_installation_prunes_its_history_and_keeps_its_receipts(tmp_p
         host.run("upgrade finish")
         host.follow_advice()
         (request,) = tmp_path.rglob("*-change-parameters.request")
+        advised_key = host.messages.partition("the first operator's is ")[2].strip()
+        host.run(f"operator sign {request} --key {advised_key}")
         assert "first upgrade partner regions" in " ".join(host.run(f"operator show {request}").split())
         host.change("change-parameters --bounded-history")
         assert host.operator.state.parameters.retirement_ms == 0

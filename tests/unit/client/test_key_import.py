@@ -115,5 +115,6 @@ def test_the_key_from_a_keystore_is_named(name, has_certificate, expected, encod
 def test_a_keystore_without_a_private_key_names_the_limit_for_symmetric_keys(tmp_path):
     certificate = x509.load_pem_x509_certificate(create_localhost_certificate(tmp_path)[0].read_bytes())
     content = pkcs12.serialize_key_and_certificates(None, None, certificate, None, NoEncryption())
-    with pytest.raises(FormatError, match="symmetric keys cannot be read"):
-        parse_material(content, None, None, pytest.fail)
+    with pytest.raises(ForbiddenError, match="symmetric keys cannot be read") as refusal:
+        _parse_file(Path("keys.p12"), content, None, None)
+    assert "KeyStore.getKey" in refusal.value.next_step

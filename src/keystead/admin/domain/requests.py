@@ -1,5 +1,6 @@
 """Creates domain change requests, and validates requests and their signatures."""
 
+import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeAlias
@@ -20,6 +21,7 @@ from keystead.core.domain.hosts import EMPTY_HOST_HISTORY
 from keystead.core.domain.state import DomainState, MemberRole, derive_operator_id
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_message
 from keystead.output.formatting import create_console, format_command, format_time, parse_duration
@@ -200,8 +202,15 @@ def write_request(
             host_removal.require_remaining_members_reachable(domain, change, source.data, timeout_seconds=0)
         except UnreachableError as error:
             print_message(error.problem, error.next_step)
-    print_message(f"written: {target}; next: {format_command('operator', 'sign', target, '--key', 'FILE')}")
+    _advise_signing(source, target)
     return ExitStatus.DONE
+
+
+def _advise_signing(source: documents.DomainDocumentLocation, request: Path) -> None:
+    print_message(f"written: {request}; next: {format_command('operator', 'sign', request, '--key', 'FILE')}")
+    first_key = source.data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)
+    if source.directory is None and os.path.lexists(first_key):
+        print_message(f"FILE is an operator's private key; the first operator's is {first_key}")
 
 
 def _print_changed_restrictions(preview: ChangePreview) -> None:

@@ -21,8 +21,8 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_module_name, format_short_id
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import receipt as receipts
-from keystead.host.advice import complete_commands, format_command, select_region
-from keystead.host.data_directory import read_region_installations
+from keystead.host.advice import complete_commands, format_command, format_remote_command, select_region
+from keystead.host.data_directory import DOMAIN_DIRECTORY, read_region_installations
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -101,10 +101,19 @@ def finish_erasures(
                 raise type(error)(
                     label + complete_commands(error.problem), complete_commands(error.next_step)
                 ) from None
+        if report.receipts and not as_json:
+            _advise_verification(report.receipts[0], directory)
         total.receipts += report.receipts
         total.backups += report.backups
         total.waiting_for += [label + step for step in report.waiting_for]
     return print_outcome(total, ", ".join(regions.values()), output, as_json=as_json)
+
+
+def _advise_verification(receipt: WrittenReceipt, data: Path) -> None:
+    directory = data / DOMAIN_DIRECTORY
+    options = ("--domain-directory", directory, "--domain", require_installation(data).domain)
+    command = format_remote_command("shred", "verify", receipt.file, *options)
+    print_message(f"anyone with a copy of the public documents in {directory} can verify a receipt: {command}")
 
 
 def _build_options(data: Path, region: str, approval: Approval, *, wait: bool, retired_keys: bool) -> drop.Options:
