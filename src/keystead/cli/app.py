@@ -206,6 +206,7 @@ def check_health(
 ) -> None:
     """Check one service. Exits with 0 if it is healthy, 6 if it is not ready, and 4 if it does not respond.
 
+    The configuration files are in keystead-data/run, or in /etc/keystead on a production host.
     To check a whole installation, use keystead status.
     """
     from keystead.admin.common.health import show_health

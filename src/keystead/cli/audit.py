@@ -10,7 +10,12 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 TrailsOption = Annotated[
     list[Path] | None,
-    typer.Option("--trail", metavar="DIRECTORY", help="Directory with a copy of one audit trail. Can be repeated."),
+    typer.Option(
+        "--trail",
+        metavar="DIRECTORY",
+        help="Directory with a copy of one audit trail, such as module-1/audit or authentication/trail-ID "
+        "from the data directory. Can be repeated.",
+    ),
 ]
 
 ArchiveOption = Annotated[

@@ -23,6 +23,7 @@ _PEM_MARKER: Final = b"-----BEGIN "
 _OPENSSH_MARKER: Final = b"BEGIN OPENSSH PRIVATE KEY"
 _PKCS12_PATTERN: Final = re.compile(rb"\x30.{1,5}\x02\x01\x03\x30", re.DOTALL)
 """A sequence that starts with the version 3 (RFC 7292, section 4)."""
+_JAVA_KEYSTORE_MARKERS: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 _RSA_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 _AES_KEY_BYTES: Final = 32
 _SPECS_BY_CURVE: Final = {
@@ -146,6 +147,8 @@ def _parse_private_key(encoded: bytes, passphrase: bytes | None) -> PrivateKeyTy
 
 
 def _describe_unreadable_file(encoded: bytes) -> str:
+    if encoded.startswith(_JAVA_KEYSTORE_MARKERS):
+        return "it is a JKS or JCEKS keystore; convert it to PKCS #12 with keytool's -importkeystore first"
     if labels := re.findall(r"-----BEGIN ([A-Z0-9 ]{1,64})-----", encoded.decode("latin-1")):
         return f"it has a PEM block of the type {', '.join(dict.fromkeys(labels))}, but no readable private key"
     for kind, load in (

@@ -118,3 +118,9 @@ def test_a_keystore_without_a_private_key_names_the_limit_for_symmetric_keys(tmp
     with pytest.raises(ForbiddenError, match="symmetric keys cannot be read") as refusal:
         _parse_file(Path("keys.p12"), content, None, None)
     assert "KeyStore.getKey" in refusal.value.next_step
+
+
+@pytest.mark.parametrize("header", ["feedfeed00000002", "cececece00000002"])
+def test_an_older_java_keystore_is_recognized(header):
+    with pytest.raises(FormatError, match="JKS or JCEKS keystore; convert it"):
+        parse_material(bytes.fromhex(header) + bytes(500), None, None, pytest.fail)

@@ -64,7 +64,7 @@ def test_a_moved_file_gets_a_new_mode_but_not_the_access_list_of_its_directory(f
 def test_a_directory_is_not_blamed_on_permissions(file, capfd):
     with pytest.raises(OperatorError):
         move(file.parent)
-    assert f"{file.parent}/*.enc, which omits subdirectories" in capfd.readouterr().err
+    assert f"such as {file.parent}/*.enc, and {file.parent}/*/*.enc" in capfd.readouterr().err
 
 
 @pytest.mark.parametrize(

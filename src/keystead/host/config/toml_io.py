@@ -25,6 +25,8 @@ def load(path: Path, schema_type: type[Configuration]) -> Configuration:
         content = read_small_file(path)
     except FileNotFoundError:
         raise NotFoundError(f"there is no configuration file {path}", "check the path after --config") from None
+    except IsADirectoryError:
+        raise OperatorError(f"cannot read {path}: it is a directory", "name a TOML file; see --help") from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}", "check its permissions") from None
     return decode(content, path, schema_type)

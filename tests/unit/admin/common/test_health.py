@@ -97,3 +97,9 @@ def test_a_service_of_a_data_directory_is_found_from_any_working_directory(tmp_p
             await listener.close()
 
     assert asyncio.run(check_beside_service()) == ExitStatus.DONE
+
+
+def test_a_directory_is_not_blamed_on_permissions(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(sys, "argv", ["keystead", "health", "--config", str(tmp_path)])
+    assert main() == ExitStatus.FAILED
+    assert "name a TOML file" in capsys.readouterr().err
