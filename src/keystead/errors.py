@@ -388,7 +388,7 @@ class MaterialLost(RecordError):
 
 
 class OutdatedRecord(RecordError):
-    """The record is not rewrapped, because the key has changed since."""
+    """The record is not used or rewrapped, because the key has changed since."""
 
     number = 85
 

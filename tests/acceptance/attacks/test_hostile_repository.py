@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.services.security_module.requests.records import OUTDATED_RECORD_GRACE_PERIOD_MS
+from keystead.services.security_module.requests.records import ROLLBACK_ALARM_DELAY_MS
 from tests.acceptance.service import Service, only_sqlite
 
 pytestmark = [
@@ -320,7 +320,7 @@ def test_restoring_old_rows_does_not_enable_a_disabled_key(service: Service, sto
     stored_keys.disable()
     with restore_rows_afterwards(service):
         restore_rows(service, enabled)
-        limit = time.monotonic() + OUTDATED_RECORD_GRACE_PERIOD_MS / 1000 + DETECTION_TIMEOUT_SECONDS
+        limit = time.monotonic() + ROLLBACK_ALARM_DELAY_MS / 1000 + DETECTION_TIMEOUT_SECONDS
         while count_notifications(service, reason) == before:
             with pytest.raises(ClientError) as refused:
                 stored_keys.encrypt()

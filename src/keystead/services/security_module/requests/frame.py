@@ -42,6 +42,7 @@ from keystead.errors import (
     NoDomain,
     NotInDevice,
     NotReady,
+    OutdatedRecord,
     RecordError,
     Refusal,
     ServiceError,
@@ -190,7 +191,7 @@ class RequestExecutor:
         """Raise RecordError if the module has seen a newer state of the key."""
         try:
             self.rollback_guard.check(metadata, now)
-        except ServiceError:
+        except (ServiceError, OutdatedRecord):
             raise RecordError("the supplied key record is outdated: the module has seen a newer one") from None
 
     def execute_frame(self, content: Buffer, audience: OperatorId, client_level: int, now: int) -> bytearray:

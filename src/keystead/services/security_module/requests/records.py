@@ -31,10 +31,12 @@ from keystead.services.security_module.vault.vault import DomainVault
 MAX_KEYS_IN_ROLLBACK_GUARD: Final = 16_384
 """Number of keys whose generation is tracked. Beyond this, the least recently seen key is evicted."""
 OUTDATED_RECORD_GRACE_PERIOD_MS: Final = 10_000
-"""How long an honest front end may still send an outdated record.
+"""How long an honest front end may still send an outdated record that it read from the primary database.
 
 A front end caches records for one second, retries for two, and may have to wait for a custom key store.
 """
+ROLLBACK_ALARM_DELAY_MS: Final = OUTDATED_RECORD_GRACE_PERIOD_MS + 60_000
+"""The same for a record from a standby, which may lag by the largest ``standby_seconds``."""
 MAX_KEYS_PER_REQUEST: Final = 2
 """Number of keys that a request can name. A request with more records is a page of a listing."""
 THROTTLE_COST_PER_DECRYPTED_RECORD: Final = 32
@@ -57,7 +59,7 @@ class RollbackGuard:
         """Start with no keys tracked."""
         self._generations: OrderedDict[KeyId, _SeenRecord] = OrderedDict()
         self.rollback_count = 0
-        """Number of records that were too old to come from a front end's cache."""
+        """Number of records that were too old to come from a front end's cache or from a standby."""
 
     def check(self, metadata: KeyMetadata, now: int, *, is_committed: bool = False) -> None:
         """Reject a key record if the module has seen a newer one of that key; otherwise remember its generation.
@@ -67,8 +69,8 @@ class RollbackGuard:
         make the module reject the stored record until it restarts.
 
         If the newer record appeared recently, this raises ServiceError with OUTDATED_RECORDS_ERROR_CODE, so that the
-        front end reads the record again. If it appeared longer ago, the repository was rolled back, and this raises
-        RecordError.
+        front end reads the record again. After that, it raises OutdatedRecord while a lagging standby can be the cause.
+        Any later, the repository was rolled back, and this raises a plain RecordError, which sets off the tamper alarm.
         """
         newest_seen = self._generations.get(metadata.key_id)
         if newest_seen is None or metadata.generation > newest_seen.generation:
@@ -81,11 +83,13 @@ class RollbackGuard:
             self._generations.popitem(last=False)
         # Stops the replay of a record from before a key was disabled or its policy was tightened.
         if metadata.generation < newest_seen.generation:
-            if now - newest_seen.first_seen > OUTDATED_RECORD_GRACE_PERIOD_MS:
+            if now - newest_seen.first_seen > ROLLBACK_ALARM_DELAY_MS:
                 self.rollback_count += 1
                 raise RecordError(
                     f"the record is older than another one of this key that the module has seen: {metadata.arn}"
                 )
+            if now - newest_seen.first_seen > OUTDATED_RECORD_GRACE_PERIOD_MS:
+                raise OutdatedRecord(f"the record lacks a recent change, perhaps on a lagging standby: {metadata.arn}")
             raise ServiceError(OUTDATED_RECORDS_ERROR_CODE)
 
     def require_current_state(self, metadata: KeyMetadata) -> None:

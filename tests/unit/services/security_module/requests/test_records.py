@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from msgspec.inspect import type_info
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import DamagedKey, DiscardDamagedKeys
@@ -12,12 +13,14 @@ from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import ErrorResponse
 from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_ERROR_CODE
 from keystead.errors import RecordError, ServiceError
+from keystead.host.config.schema import ServedRegionConfiguration
 from keystead.identifiers import KeyId, key_arn
 from keystead.primitives.digest import sha256
 from keystead.services.security_module.monitoring import build_report
 from keystead.services.security_module.requests import records as newest
 from keystead.services.security_module.requests.records import (
     OUTDATED_RECORD_GRACE_PERIOD_MS,
+    ROLLBACK_ALARM_DELAY_MS,
     UNCOMMITTED_CHANGE_WINDOW_MS,
     RollbackGuard,
 )
@@ -74,13 +77,26 @@ def test_a_recently_replaced_record_is_requested_again() -> None:
     assert owner.count_altered_records() == owner.count_rollback_alerts() == 0
 
 
+def test_a_record_from_a_lagging_standby_is_refused_without_an_alarm():
+    """In a one-way partition, a module hears of changes that its host's standby does not receive."""
+    (max_lag_seconds,) = (
+        field.type.le for field in type_info(ServedRegionConfiguration).fields if field.name == "standby_seconds"
+    )
+    owner = Owner()
+    owner.front_end.announce_written_metadata(owner.record.head)
+    for elapsed_ms in (OUTDATED_RECORD_GRACE_PERIOD_MS + 1, max_lag_seconds * 1000 - 1):
+        owner.domain.clock.time += elapsed_ms
+        assert owner.try_encrypt(owner.enabled) == INTERNAL_ERROR_CODE
+        assert owner.count_altered_records() == owner.count_rollback_alerts() == 0
+
+
 def test_a_record_that_was_replaced_long_ago_raises_an_alarm() -> None:
     """No front end caches that long: the repository was rolled back."""
     owner = Owner()
     owner.front_end.announce_written_metadata(owner.record.head)
     for _ in range(2):
         assert owner.try_encrypt(owner.record) == "DisabledException"
-        owner.domain.clock.time += OUTDATED_RECORD_GRACE_PERIOD_MS // 2 + 1
+        owner.domain.clock.time += ROLLBACK_ALARM_DELAY_MS // 2 + 1
     assert owner.try_encrypt(owner.enabled) == INTERNAL_ERROR_CODE
     assert owner.count_altered_records() == owner.count_rollback_alerts() == 1
 
