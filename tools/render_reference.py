@@ -121,7 +121,7 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 
 | Feature | Notes |
 | --- | --- |
-| Customer-provided keys (SSE-C), dual-layer encryption, and a client's own encryption context | every object is encrypted with a KMS key (`aws:kms`); `AES256` means the bucket's default key |
+| Customer-provided keys (SSE-C), dual-layer encryption, and a client's own encryption context | every object is encrypted with a KMS key (`aws:kms`); `AES256` means the bucket's default key, unless the request also has the ARN of a key |
 | Access control lists that grant access | `BucketOwnerEnforced` is the only object ownership; use policies instead |
 | Event notifications, replication, access logs, transfer acceleration, Requester Pays, inventories, metrics, GetBucketPolicyStatus, appending to an object | |
 | HTML form uploads, S3 Select, torrents, website hosting, archive storage classes (`GLACIER`, `DEEP_ARCHIVE`) in uploads and lifecycle rules, S3 Express | |

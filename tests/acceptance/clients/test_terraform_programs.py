@@ -67,6 +67,29 @@ data "aws_kms_key" "found" {
 
 output "arns" { value = distinct([for key in data.aws_kms_key.found : key.arn]) }
 """
+OBJECT = """
+terraform {
+  required_providers {
+    aws = { source = "PROVIDER" }
+  }
+}
+
+provider "aws" {
+  s3_use_path_style           = true
+  skip_credentials_validation = true
+  skip_metadata_api_check     = true
+  skip_requesting_account_id  = true
+}
+
+variable "content" {}
+
+resource "aws_s3_object" "file" {
+  bucket                 = "state"
+  key                    = "NAME"
+  content                = var.content
+  server_side_encryption = "AES256"
+}
+"""
 
 
 class Keys:
@@ -174,3 +197,12 @@ def test_the_data_source_finds_an_older_key_only_by_its_alias(program: Program, 
     assert "must be a KMS Key ID" in look_up_keys(program, keys.old["KeyId"]).stderr
     found = look_up_keys(program, keys.follow_advice_for_old_key())
     assert keys.old["Arn"] in found.stdout.partition("Outputs:")[2], found.stderr
+
+
+def test_an_object_with_aes256_can_be_changed(program: Program, keys: Keys) -> None:
+    """The second apply also sends the key that the first has read back."""
+    name = uuid4().hex
+    configuration = OBJECT.replace("PROVIDER", PROVIDER).replace("NAME", name)
+    applied = program.run(configuration, *[f"apply -auto-approve -var content={text}" for text in ("old", "new")])
+    assert applied.returncode == 0, applied.stderr
+    assert keys.service.create_s3_client().get_object(Bucket="state", Key=name)["Body"].read() == b"new"

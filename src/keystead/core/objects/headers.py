@@ -14,6 +14,7 @@ from msgspec import json
 
 from keystead.core.objects.attributes import ATTRIBUTES_HEADER, PART_MARKER_HEADER, PARTS_PAGE_SIZE_HEADER
 from keystead.errors import ServiceError
+from keystead.identifiers import key_id_from_arn
 
 AMZ_HEADER_PREFIX: Final = "x-amz-"
 COPY_SOURCE_HEADER: Final = "x-amz-copy-source"
@@ -163,6 +164,17 @@ def _is_default_context(encoded: str, object_arn: str) -> bool:
 def is_default_key_requested(headers: Mapping[str, str]) -> bool:
     """Whether a request asks for ``AES256``, which stands for the bucket's default key."""
     return headers.get(ENCRYPTION_HEADER) == "AES256"
+
+
+def prefer_named_key(headers: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the headers with ``aws:kms`` in place of ``AES256`` if they also have the ARN of a key.
+
+    Amazon S3 rejects that combination, but never reports a key for ``AES256``. Keystead does, and Terraform sends it
+    back. Policies see ``aws:kms`` too, so one that requires the default key is not satisfied with another.
+    """
+    if is_default_key_requested(headers) and key_id_from_arn(headers.get(KMS_KEY_HEADER, "")) is not None:
+        return {**headers, ENCRYPTION_HEADER: "aws:kms"}
+    return headers
 
 
 def check_headers(operation: str, headers: Mapping[str, str]) -> None:

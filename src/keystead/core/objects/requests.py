@@ -13,6 +13,7 @@ from keystead.core.objects.headers import (
     KMS_KEY_HEADER,
     add_headers_from_query_string,
     check_headers,
+    prefer_named_key,
     remove_neutral_headers,
 )
 from keystead.core.objects.operations import ObjectOperation, Scope, find_operation
@@ -92,6 +93,7 @@ def parse_s3_request(method: str, path: bytes, query: bytes, headers: Mapping[st
         check_bucket_name(bucket)
     target = ObjectName(bucket, key, parameters.get("versionId", ""))
     headers = remove_neutral_headers(operation.name, target.arn, headers)
+    headers = prefer_named_key(headers)
     check_headers(operation.name, headers)
     return ObjectRequest(
         operation=operation,

@@ -514,6 +514,21 @@ def test_parts_inherit_the_encryption_of_their_upload(service, encryption):
     assert service.expect_allowed("POST", "/bucket/a/key?uploadId=x", record=record, data_keys=(DATA_KEY,))
 
 
+def test_aes256_with_the_arn_of_a_key_is_authorized_as_a_request_for_that_key(service):
+    """Terraform sends both. A policy that requires the default key must not let another one pass."""
+    key_header, key = "x-amz-server-side-encryption-aws-kms-key-id", DATA_KEY.key_arn
+    headers = {"x-amz-server-side-encryption": "AES256", key_header: key}
+    only_kms, only_default = (
+        make_record_with_deny_policy(service, {"StringNotEquals": {ENCRYPTION_CONDITION_KEY: encryption}})
+        for encryption in ("aws:kms", "AES256")
+    )
+    (generate,) = service.expect_allowed("PUT", "/bucket/key", headers=headers, record=only_kms).key_requests
+    assert json.loads(generate.body)["KeyId"] == key
+    assert service.expect_denied("PUT", "/bucket/key", headers=headers, record=only_default) == "AccessDenied"
+    by_alias = {**headers, key_header: "alias/mine"}
+    assert service.expect_denied("PUT", "/bucket/key", headers=by_alias, record=only_kms) == "InvalidArgument"
+
+
 def test_parts_have_the_access_control_list_of_their_upload(service):
     """Buckets that others write to often demand one, together with encryption."""
     acl = {"StringNotEquals": {"s3:x-amz-acl": "bucket-owner-full-control"}}
