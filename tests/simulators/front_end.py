@@ -25,10 +25,11 @@ def make_http_request(
     headers: Mapping[str, str], body: bytes, *, method: str = "POST", path: str = "/", secure: bool = False
 ) -> HttpRequest:
     """Return the request that the HTTP server would pass to the application."""
+    path, _, query = path.partition("?")
     return HttpRequest(
         method=method.encode(),
         path=path.encode(),
-        query=b"",
+        query=query.encode(),
         names=parse_header_names(";".join(headers).encode()),
         values=tuple(map(str.encode, headers.values())),
         body=body,

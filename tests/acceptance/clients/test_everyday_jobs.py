@@ -1,5 +1,6 @@
 """Unmodified programs do their everyday jobs. Each job is a script in ``tests/clients/jobs`` that checks its result."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -7,6 +8,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import boto3
 import pytest
 from cryptography import x509
 
@@ -87,6 +89,31 @@ def test_a_program_that_names_its_key(storage: Service, program: str, directory:
 @pytest.mark.parametrize("program", ["gdal", "restic", "sccache", "tensorstore"])
 def test_a_program_that_relies_on_the_default_key(storage: Service, program: str, directory: Path) -> None:
     run_storage_job(storage, program, directory, needs_default_key=True)
+
+
+def test_gdal_assumes_the_role_of_a_profile(tmp_path: Path) -> None:
+    """GDAL sends AssumeRole as a signed GET. Only the role may read the object."""
+    options = ("--storage", "--storage-port", "0", "--identity", "--identity-port", "0")
+    with running_keystead(tmp_path / "data", *options) as service:
+        variables = service.environment
+        iam = boto3.client(
+            "iam",
+            endpoint_url=variables["AWS_ENDPOINT_URL_IAM"],
+            region_name=variables["AWS_DEFAULT_REGION"],
+            aws_access_key_id=variables["AWS_ACCESS_KEY_ID"],
+            aws_secret_access_key=variables["AWS_SECRET_ACCESS_KEY"],
+        )
+        user = iam.create_user(UserName="alice")["User"]["Arn"]
+        trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": user}, "Action": "sts:AssumeRole"}}
+        role = iam.create_role(RoleName="maps", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
+        reading = {"Statement": {"Effect": "Allow", "Action": ["s3:GetObject", "s3:ListBucket"], "Resource": "*"}}
+        iam.put_role_policy(RoleName="maps", PolicyName="read", PolicyDocument=json.dumps(reading))
+        key = iam.create_access_key(UserName="alice")["AccessKey"]
+        s3 = service.create_s3_client()
+        s3.create_bucket(Bucket="maps")
+        s3.put_object(Bucket="maps", Key="legend", Body=b"river")
+
+        run_job(service, "gdal_role", tmp_path, ROLE=role, KEY_ID=key["AccessKeyId"], SECRET=key["SecretAccessKey"])
 
 
 def test_hadoop(storage: Service, directory: Path) -> None:

@@ -28,7 +28,6 @@ from keystead.core.identities.operations.operation import (
     IdentityOperation,
 )
 from keystead.core.identities.operations.session_token import GET_SESSION_TOKEN
-from keystead.core.identities.operations.web_identity import ASSUME_ROLE_WITH_WEB_IDENTITY
 from keystead.core.identities.request_quotas import (
     AUDITED_DENIALS_QUOTA,
     USER_SESSIONS_QUOTA,
@@ -120,10 +119,10 @@ class IdentityRequestHandler:
         self._verifier = verifier
         self._templates = {
             decoding.STS_SERVICE_NAME: RequestTemplateCache(
-                frozenset({*regions, _JAVA_SDK_GLOBAL_REGION}), decoding.STS_SERVICE_NAME
+                frozenset({*regions, _JAVA_SDK_GLOBAL_REGION}), decoding.STS_SERVICE_NAME, b"GET"
             ),
             decoding.IAM_SERVICE_NAME: RequestTemplateCache(
-                frozenset({*regions, _IAM_SIGNING_REGION, _JAVA_SDK_GLOBAL_REGION}), decoding.IAM_SERVICE_NAME
+                frozenset({*regions, _IAM_SIGNING_REGION, _JAVA_SDK_GLOBAL_REGION}), decoding.IAM_SERVICE_NAME, b"GET"
             ),
         }
         self._lock_store = lock_store
@@ -151,7 +150,7 @@ class IdentityRequestHandler:
         try:
             form = decoding.decode(request.body or request.signed.query)
             service = form.service
-            _reject_query_string_and_target_header(request, form)
+            _reject_ambiguous_request(request)
             await self._credentials.load_newest()
             self._require_current_store()
             quota_charge = RequestQuotaMeter(self._limiter)
@@ -416,15 +415,14 @@ async def _skip_key_refresh(_: str) -> bool:
     return False
 
 
-def _reject_query_string_and_target_header(request: IdentityRequest, form: decoding.DecodedQueryRequest) -> None:
-    """Raise ServiceError if the request has an X-Amz-Target header, or a query string where none is allowed.
+def _reject_ambiguous_request(request: IdentityRequest) -> None:
+    """Raise ServiceError if the request has both a query string and a body, or an X-Amz-Target header.
 
-    Only AssumeRoleWithWebIdentity may use a query string, and only without a body. Otherwise the query parameters would
-    be ignored, although the client might rely on them to restrict the request. With an X-Amz-Target header, the signed
-    request could also pass as a KMS request.
+    Next to a body, the query parameters would be ignored, although the client might rely on them to restrict the
+    request. With an X-Amz-Target header, the signed request could also pass as a KMS request.
     """
     signed = request.signed
-    if signed.query and (request.body or form.action != ASSUME_ROLE_WITH_WEB_IDENTITY.name):
+    if signed.query and request.body:
         raise decoding.build_validation_error("Send parameters in the request body, not in the query string.")
     if _TARGET_HEADER in index_header_names(signed.names).indexes:
         raise ServiceError("InvalidAction", "STS and IAM requests must not have an X-Amz-Target header.")

@@ -80,6 +80,8 @@ class IdentityApplication:
             client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
         elif not _is_form_post(request) and not _has_only_query_parameters(request):
             self._send_error(client, "InvalidAction", "Send a form with POST to the path /.")
+        elif _is_signed_post_with_query(request):
+            self._send_error(client, "ValidationError", "Send parameters in the request body, or in the URL of a GET.")
         elif self._is_signed_for_other_host(request):
             host = request.get_header(request.names.host)[:_MAX_SHOWN_HOST_BYTES].decode("ascii", "replace")
             message = f"The request is signed for the host '{host}', which is not a name of this identity service."
@@ -98,9 +100,8 @@ class IdentityApplication:
         # A front end that got an AssumeRole request by mistake could forward it here, and read the credentials in the
         # response. Checking the Host header stops that. The authentication service accepts no signature that omits
         # Host, so the front end cannot change this header.
-        is_signed = b"authorization" in request.names.text.split(b";")
         host = _normalize_host(request.get_header(request.names.host))
-        return bool(self._names) and is_signed and host not in self._names
+        return bool(self._names) and _is_signed(request) and host not in self._names
 
     async def _forward(self, request: HttpRequest, client: Responder) -> None:
         await ensure_task()
@@ -156,7 +157,19 @@ def _is_form_post(request: HttpRequest) -> bool:
 
 
 def _has_only_query_parameters(request: HttpRequest) -> bool:
-    """Whether all parameters are in the URL, which is allowed only for AssumeRoleWithWebIdentity."""
     return (
         request.method in {b"GET", b"POST"} and request.path == _API_PATH and bool(request.query) and not request.body
     )
+
+
+def _is_signed(request: HttpRequest) -> bool:
+    return b"authorization" in request.names.text.split(b";")
+
+
+def _is_signed_post_with_query(request: HttpRequest) -> bool:
+    """Whether the signature would be reported as wrong, because it is verified as that of a GET.
+
+    The signature of AssumeRoleWithWebIdentity is never verified.
+    """
+    needs_signature = bool(request.query) and b"Action=AssumeRoleWithWebIdentity" not in request.query
+    return request.method == b"POST" and needs_signature and _is_signed(request)

@@ -4,6 +4,9 @@ import asyncio
 from datetime import UTC, datetime
 
 import pytest
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
@@ -74,12 +77,41 @@ def test_a_signature_is_for_one_service(service):
     assert (status, read["Error"]["Code"]) == (400, "InvalidAction")
 
 
-def test_parameters_in_the_url_are_refused(service):
+def test_parameters_in_the_url_are_refused_next_to_a_body(service):
     """A session policy there would restrict nothing."""
     request = make_signed_identity_request("sts", "Action=GetCallerIdentity")
     request = replace(request, signed=replace(request.signed, query=b"Policy=a"))
     answer = asyncio.run(service.requests.handle(request, DEFAULT_TIME_MS))
     assert (answer.status, b"ValidationError" in answer.body) == (400, True)
+
+
+def send_query(service, name, signed_query, sent_query, method="GET", delay_seconds=0):
+    """Return the status of a request whose parameters are in the URL. As in GDAL, the only signed header is Host."""
+    signed_time, sent_time = (
+        datetime.fromtimestamp(DEFAULT_TIME_MS / 1000 + delay, UTC).strftime("%Y%m%dT%H%M%SZ")
+        for delay in (0, delay_seconds)
+    )
+    request = AWSRequest(method, f"https://localhost/?{signed_query}", {"host": "localhost"})
+    request.context["timestamp"] = signed_time
+    signer = SigV4Auth(Credentials(*service.root), name, "eu-central-1")
+    signature = signer.signature(signer.string_to_sign(request, signer.canonical_request(request)), request)
+    authorization = f"AWS4-HMAC-SHA256 Credential={signer.scope(request)},SignedHeaders=host,Signature={signature}"
+    headers = {"host": "localhost", "x-amz-date": sent_time, "authorization": authorization}
+    forwarded = make_identity_request(b"", headers)
+    forwarded = replace(forwarded, signed=replace(forwarded.signed, query=sent_query.encode()))
+    return asyncio.run(service.requests.handle(forwarded, DEFAULT_TIME_MS)).status
+
+
+def test_the_signature_of_a_get_covers_its_method_time_and_parameters(service):
+    identify = "Version=2011-06-15&Action=GetCallerIdentity"
+    assert send_query(service, "sts", identify, identify) == 200
+    assert send_query(service, "sts", identify, identify, "PUT") == 403
+    assert send_query(service, "sts", identify, identify, delay_seconds=1) == 403
+    create = "Action=CreateUser&Version=2010-05-08&UserName="
+    assert send_query(service, "iam", f"{create}ben", f"{create}eve") == 403
+    assert send_query(service, "iam", f"{create}ben", f"{create}ben&Path=%2Fa%2F") == 403
+    assert send_query(service, "iam", f"{create}ben", f"{create}ben") == 200
+    assert [one.name[2] for one in service.credentials.identities][1:] == ["ben"]
 
 
 def test_a_change_is_stored_before_the_response(service):

@@ -100,6 +100,16 @@ def test_only_form_encoded_requests_are_forwarded(given):
     asyncio.run(script())
 
 
+def test_a_signed_request_with_its_parameters_in_the_url_must_be_a_get():
+    def send(method, query):
+        headers = {"Host": "localhost", "Authorization": "AWS4-HMAC-SHA256"}
+        return asyncio.run(World().send_request(b"", headers, method=method, path=f"/?{query}")).body
+
+    assert send("GET", "Action=AssumeRole") == b"near"
+    assert b"in the URL of a GET" in send("POST", "Action=AssumeRole")
+    assert send("POST", "Action=AssumeRoleWithWebIdentity") == b"near"
+
+
 def test_another_host_answers_when_this_one_cannot():
     """The next request finds the service of this host again."""
 

@@ -73,7 +73,7 @@ def sign_post_request(
 
 
 class SignedRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A ``POST /`` as received, and not verified yet. There are no requests with another method or path."""
+    """A request for the path ``/`` as received, and not verified yet. ``RequestTemplateCache`` infers its method."""
 
     query: bytes
     """As received, without the question mark."""
@@ -149,21 +149,24 @@ class RequestTemplate(msgspec.Struct, frozen=True, gc=False):
 
 
 def build_request_template(
-    authorization: Authorization, path: bytes, query: bytes, indexes: Mapping[str, int]
+    authorization: Authorization, path: bytes, query: bytes, indexes: Mapping[str, int], method: bytes = b"POST"
 ) -> RequestTemplate:
-    """Precompute the constant parts of the SigV4 string to sign, for reuse across similar POST requests.
+    """Precompute the constant parts of the SigV4 string to sign, for reuse across similar requests.
 
-    ``indexes`` has the position of each signed header. At least two headers must be signed.
+    ``indexes`` has the position of each signed header.
     """
     names = [_escape_percent(name.encode("ascii")) for name in authorization.signed_headers]
-    target = b"\n".join((b"POST", _canonicalize_path(path), _canonicalize_query(query)))
+    target = b"\n".join((method, _canonicalize_path(path), _canonicalize_query(query)))
     headers = b"".join([name + b":%b\n" for name in names])
+    positions = [indexes[name] for name in authorization.signed_headers]
+    # With a single index, itemgetter would return the value instead of a tuple.
+    select_signed = itemgetter(*positions) if len(positions) > 1 else itemgetter(slice(positions[0], positions[0] + 1))
     return RequestTemplate(
         authorization=authorization,
         algorithm=authorization.algorithm.encode(),
         scope=authorization.scope.encode("latin-1"),
         canonical=b"\n".join((_escape_percent(target), headers, b";".join(names), b"%b")),
-        select_signed=itemgetter(*[indexes[name] for name in authorization.signed_headers]),
+        select_signed=select_signed,
     )
 
 

@@ -58,8 +58,12 @@ _MAX_CACHED_TIMESTAMPS: Final = 64
 class RequestTemplateCache:
     """Caches what the requests of a client have in common. Owned by one thread."""
 
-    def __init__(self, regions: frozenset[str], service: str = STS_SIGNING_NAME) -> None:
-        """Accept signatures for these regions; ``service`` is that of requests without ``X-Amz-Target``."""
+    def __init__(self, regions: frozenset[str], service: str = STS_SIGNING_NAME, query_method: bytes = b"POST") -> None:
+        """Accept signatures for these regions; ``service`` is that of requests without ``X-Amz-Target``.
+
+        A request with a query string must be signed for ``query_method``, and any other for POST.
+        """
+        self._query_method = query_method
         self._regions = regions
         self._service = service
         self._cache: Cache[tuple[bytes, bytes, bytes], RequestTemplate] = Cache("request_templates")
@@ -102,8 +106,11 @@ class RequestTemplateCache:
         # The request itself determines its service, so that no signature for one service is valid for the other.
         service = KMS_SIGNING_NAME if _TARGET_HEADER in indexes else self._service
         _check_scope(authorization, service, self._regions)
-        _check_signed_headers(authorization.signed_headers, indexes, _REQUIRED_SIGNED_HEADERS[service])
-        return build_request_template(authorization, b"/", request.query, indexes), signature
+        method = self._query_method if request.query else b"POST"
+        # GDAL's GET does not list the date as signed. The signature covers it anyway, as part of the string to sign.
+        covered = (*authorization.signed_headers, "x-amz-date") if method == b"GET" else authorization.signed_headers
+        _check_signed_headers(covered, indexes, _REQUIRED_SIGNED_HEADERS[service])
+        return build_request_template(authorization, b"/", request.query, indexes, method), signature
 
 
 def _build_missing_token_error() -> ServiceError:

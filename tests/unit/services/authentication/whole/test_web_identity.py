@@ -267,12 +267,13 @@ def test_a_key_that_changed_under_the_same_id_is_fetched(world: World) -> None:
     world.assume_role(make_signed_token(claims, HEADER, 2))
 
 
-def test_only_this_operation_takes_parameters_in_the_url_and_never_next_to_a_body(world: World) -> None:
+def test_parameters_may_be_in_the_url_but_never_next_to_a_body(world: World) -> None:
     form = build_form(make_github_token())
     assert world.send(form, {}).status == 200
+    for query in ({"DurationSeconds": "900"}, form):
+        assert b"not in the query string" in world.send(query, form).body
     other = {"Action": "GetCallerIdentity", "Version": "2011-06-15"}
-    for query, body in (({"DurationSeconds": "900"}, form), (form, form), (other, {})):
-        assert b"not in the query string" in world.send(query, body).body
+    assert b"MissingAuthenticationToken" in world.send(other, {}).body
 
 
 def test_the_audit_trail_says_why_a_signed_token_was_rejected(world: World) -> None:
