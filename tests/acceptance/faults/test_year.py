@@ -156,9 +156,12 @@ def fill_the_disk(host: AgingHost) -> None:
     host.start(has_archive=False)
     host.run("backup", "setup", "--to", host.target, "--recovery-key", host.recovery_key)
     host.wait_for_check()
-    while not any("the disk of" in failure for failure in host.list_failed_checks()):
+    # Near the limit, the warning can come and go with temporary files, so one answer must have all of it.
+    while not (warnings := [failure for failure in host.list_failed_checks() if "the disk of" in failure]):
         host.serve_for()
-    host.wait_for_check("will be full in", "archive")
+        host.wait_for_backup()
+    assert "will be full in" in warnings[0]
+    assert "archive" in warnings[0]
     for _ in range(7):
         host.serve_for()
     host.wait_for_check("the disk of")
