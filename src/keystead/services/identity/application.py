@@ -79,7 +79,10 @@ class IdentityApplication:
         elif cross_origin.is_preflight(request):
             client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
         elif not _is_form_post(request) and not _has_only_query_parameters(request):
-            self._send_error(client, "InvalidAction", "Send a form with POST to the path /.")
+            self._send_error(client, "InvalidAction", "Send a form with POST, or parameters with GET, to the path /.")
+        elif b"x-amz-signature=" in request.query.lower():
+            message = "Presigned requests are not supported. Put the signature in the Authorization header."
+            self._send_error(client, "ValidationError", message)
         elif _is_signed_post_with_query(request):
             self._send_error(client, "ValidationError", "Send parameters in the request body, or in the URL of a GET.")
         elif self._is_signed_for_other_host(request):
@@ -171,5 +174,5 @@ def _is_signed_post_with_query(request: HttpRequest) -> bool:
 
     The signature of AssumeRoleWithWebIdentity is never verified.
     """
-    needs_signature = bool(request.query) and b"Action=AssumeRoleWithWebIdentity" not in request.query
+    needs_signature = _has_only_query_parameters(request) and b"AssumeRoleWithWebIdentity" not in request.query
     return request.method == b"POST" and needs_signature and _is_signed(request)

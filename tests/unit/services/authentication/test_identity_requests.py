@@ -114,6 +114,13 @@ def test_the_signature_of_a_get_covers_its_method_time_and_parameters(service):
     assert [one.name[2] for one in service.credentials.identities][1:] == ["ben"]
 
 
+def test_a_plus_sign_in_the_url_is_signed_as_a_space(service):
+    invalid_name = "Action=GetUser&Version=2010-05-08&UserName=b%20n"
+    unchanged = send_query(service, "iam", invalid_name, invalid_name)
+    assert send_query(service, "iam", invalid_name, invalid_name.replace("%20", "+")) == unchanged != 403
+    assert send_query(service, "iam", invalid_name, invalid_name.replace("%20", "%2B")) == 403
+
+
 def test_a_change_is_stored_before_the_response(service):
     """Under the lock of the register. Policies decide who may make it."""
     allow = '{"Statement":{"Effect":"Allow","Action":"iam:CreateUser","Resource":"arn:aws:iam::*:user/b*"}}'

@@ -106,6 +106,7 @@ def test_a_signed_request_with_its_parameters_in_the_url_must_be_a_get():
         return asyncio.run(World().send_request(b"", headers, method=method, path=f"/?{query}")).body
 
     assert send("GET", "Action=AssumeRole") == b"near"
+    assert b"Presigned requests are not supported" in send("GET", "Action=GetCallerIdentity&X-Amz-Signature=0")
     assert b"in the URL of a GET" in send("POST", "Action=AssumeRole")
     assert send("POST", "Action=AssumeRoleWithWebIdentity") == b"near"
 

@@ -107,10 +107,13 @@ class RequestTemplateCache:
         service = KMS_SIGNING_NAME if _TARGET_HEADER in indexes else self._service
         _check_scope(authorization, service, self._regions)
         method = self._query_method if request.query else b"POST"
-        # GDAL's GET does not list the date as signed. The signature covers it anyway, as part of the string to sign.
-        covered = (*authorization.signed_headers, "x-amz-date") if method == b"GET" else authorization.signed_headers
+        query, covered = request.query, authorization.signed_headers
+        if method == b"GET":
+            query = query.replace(b"+", b"%20")  # botocore sends a space in the first way, and signs it in the second
+            # GDAL does not list the date as signed. The signature covers it anyway, as part of the string to sign.
+            covered = (*covered, *indexes.keys() & {"x-amz-date"})
         _check_signed_headers(covered, indexes, _REQUIRED_SIGNED_HEADERS[service])
-        return build_request_template(authorization, b"/", request.query, indexes, method), signature
+        return build_request_template(authorization, b"/", query, indexes, method), signature
 
 
 def _build_missing_token_error() -> ServiceError:
