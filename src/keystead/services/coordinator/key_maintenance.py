@@ -123,8 +123,7 @@ class KeySweeper:
         """Sweep periodically until cancelled. A failed sweep is reported."""
         now = asyncio.get_running_loop().time
         while True:
-            while not self._list_modules_with_schedules():  # noqa: ASYNC110 - no event announces a module's level
-                await asyncio.sleep(_MODULE_POLL_SECONDS)
+            await self._wait_for_module_with_schedules()
             began = now()
             try:
                 await self.sweep()
@@ -135,6 +134,10 @@ class KeySweeper:
                 rest_seconds = 0.0
             FAILING_WORK.end_sweep()
             await self._wait_for_next_sweep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0), rest_seconds)
+
+    async def _wait_for_module_with_schedules(self) -> None:
+        while not self._list_modules_with_schedules():  # noqa: ASYNC110 - no event announces a module's level
+            await asyncio.sleep(_MODULE_POLL_SECONDS)
 
     def _list_modules_with_schedules(self) -> list[ModuleControlConnection]:
         modules = [module for module in self._modules if self.get_newest_level(module) >= SCHEDULES_FORMAT_LEVEL]
@@ -190,6 +193,8 @@ class KeySweeper:
 
     async def end_key_unless_held(self, key_id: KeyId) -> None:
         """Sweep one key, so that its undeletion does not depend on when the sweep runs; raises KeysteadError."""
+        with suppress(TimeoutError):  # just after a start, no module has reported its level yet
+            await asyncio.wait_for(self._wait_for_module_with_schedules(), _NOT_READY_RETRY_SECONDS)
         record = await self._read_current_record(key_id)
         if record is not None:
             await self._delete_due_keys_in_page([(key_id, record.head)], HeldKeys())

@@ -1,5 +1,6 @@
 """A quorum revives keys that are past their end date but not marked. The coordinator and modules are real."""
 
+import asyncio
 import json
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from keystead import errors
 from keystead.core.domain.change_request import DeletedKey
 from keystead.core.keys.metadata import ShreddingRule, get_destruction_date
+from keystead.services.coordinator.format_levels import SYNC_INTERVAL_SECONDS
 from tests.simulators.deleted_keys import OwnedKey, run
 from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd
 from tests.simulators.signers import Signer
@@ -69,6 +71,23 @@ def test_a_module_that_would_remove_aliases_is_asked_last():
     key.undeleter.get_newest_level = lambda module: 9 if module.host is newest else 8
     revive(key)
     assert [host for host in key.domain.hosts if host.event_log.find_events("key undeleted")] == [newest]
+
+
+def test_an_undeletion_just_after_a_start_waits_briefly_for_the_levels_of_the_modules():
+    key = OwnedKey()
+    key.delete(swept=False)
+    key.undeleter.check_key = key.sweeper.end_key_unless_held
+
+    async def undelete(seconds_until_report):
+        now = asyncio.get_running_loop().time
+        reported = now() + seconds_until_report
+        key.sweeper.get_newest_level = lambda _: 9 if now() >= reported else 0
+        await key.undeleter.undelete_keys(key.approve())
+
+    with pytest.raises(errors.PeerUnavailable, match="no security module"):
+        run(undelete(seconds_until_report=60))
+    run(undelete(seconds_until_report=SYNC_INTERVAL_SECONDS))
+    assert key.call("DescribeKey")["KeyMetadata"]["KeyState"] == "Disabled"
 
 
 @pytest.mark.parametrize("end", ["disuse", "age", "deletion"])
