@@ -22,18 +22,22 @@ _CHECK_INTERVAL_SECONDS: Final = 0.25
 
 
 def rotate_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
-    """Give a key new material now. The status is ``WAITING`` while a multi-Region key may still use the old one."""
+    """Give a key new material now. The status is ``WAITING`` if a multi-Region key was last seen with the old one."""
     with connect(options) as client:
         key_id = resolve_key(client, key)
         is_multi_region = "mrk-" in key_id
         old_material = _fetch_current_material(client, key_id) if is_multi_region else None
         with _explain_imported_key(client, key, key_id):
             client.request("RotateKeyOnDemand", KeyId=key_id)
+        check = format_command("key", "show", key)
+        if is_multi_region and old_material is None:
+            # A script that may only rotate would otherwise fail every time, and each retry would rotate again.
+            warning = f"warning: the rotation of {key} has begun, but without kms:DescribeKey its end was not checked"
+            advice = f"before you re-encrypt data, have the key's owner check that this lists the rotation: {check}"
+            return print_result(key_id, "started", warning, advice, as_json=as_json)
         if is_multi_region and not _wait_for_new_material(client, key_id, old_material):
             problem = f"the rotation of {key} has begun, but it uses its old material until every region has the new"
-            advice = (
-                f"before you re-encrypt data, check that this lists the rotation: {format_command('key', 'show', key)}"
-            )
+            advice = f"before you re-encrypt data, check that this lists the rotation: {check}"
             print_result(key_id, "pending", problem, advice, as_json=as_json)
             return ExitStatus.WAITING
     return print_result(key_id, "rotated", f"{key} is rotated", as_json=as_json)
@@ -45,7 +49,7 @@ def _fetch_current_material(client: "KmsClient", key_id: str) -> str | None:
 
 def _wait_for_new_material(client: "KmsClient", key_id: str, old_material: str | None) -> bool:
     for _ in range(_MAX_CHECKS):
-        if _fetch_current_material(client, key_id) != old_material:
+        if _fetch_current_material(client, key_id) not in {old_material, None}:
             return True
         time.sleep(_CHECK_INTERVAL_SECONDS)
     return False
