@@ -131,7 +131,9 @@ def test_a_new_version_is_used_once_every_region_has_it() -> None:
     regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
     assert not regions.settle()
     assert [list_material_ids(regions, one, key) for one in (NEAR, FAR)] == [[first]] * 2
-    assert regions.call(NEAR, "RotateKeyOnDemand", KeyId=key).error == "ConflictException"
+    repeated = regions.call(NEAR, "RotateKeyOnDemand", KeyId=key)
+    assert repeated.error == "ConflictException"
+    assert "waits for its replicas" in repeated.content["message"]
     regions.of[THIRD].down = False
     assert regions.settle()
     assert regions.settle()

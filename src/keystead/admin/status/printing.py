@@ -26,7 +26,7 @@ _MAX_PRINTED_KEYS_PER_KIND: Final = 10
 def print_status(report: StatusReport, data: Path) -> None:
     """Print the state of the host, followed by its problems and warnings."""
     console = create_console()
-    console.print(f"service    {_describe_service(report)}")
+    _print_service(report, data)
     console.print(f"endpoint   {report.endpoint} ({report.region})")
     if report.identity:
         console.print(f"identity   {report.identity}")
@@ -76,6 +76,14 @@ def print_status(report: StatusReport, data: Path) -> None:
 def print_check(failures: list[str]) -> None:
     """Print the verdict of ``--check`` on the first line, which monitoring systems show, and then the reasons."""
     terminal.print_lines("check failed" if failures else "check passed", *(f"- {failure}" for failure in failures))
+
+
+def _print_service(report: StatusReport, data: Path) -> None:
+    console = create_console()
+    console.print(f"service    {_describe_service(report)}")
+    shares_front_end = bool(report.further_regions) or data_directory.find_shared_services_directory(data) != data
+    if shares_front_end and report.domain and not report.serving:
+        console.print("           the fault may be in another region, because all share one front end: check each")
 
 
 def _describe_service(report: StatusReport) -> str:

@@ -79,8 +79,12 @@ def build_rotation_change(context: OperationContext, key: VerifiedKeyRecord, nam
             "The on-demand rotations limit has been reached for the given keyId. "
             f"No more on-demand rotations can be performed for this key: {metadata.arn}",
         )
-    is_in_progress = metadata.pending is not None and metadata.origin != EXTERNAL_ORIGIN
-    if is_in_progress or 0 < metadata.rotation_due <= context.now + ROTATION_CONFLICT_WINDOW_MS:
+    if metadata.pending is not None and metadata.origin != EXTERNAL_ORIGIN:
+        raise ServiceError(
+            "ConflictException",
+            f"A rotation of {metadata.arn} is in progress and waits for its replicas. Check that their regions run.",
+        )
+    if 0 < metadata.rotation_due <= context.now + ROTATION_CONFLICT_WINDOW_MS:
         raise ServiceError(
             "ConflictException",
             f"An automatic rotation of {metadata.arn} is in progress or scheduled to begin within the next 20 minutes.",
