@@ -46,6 +46,9 @@ def _read_program(commit: str | None) -> bytes:
 
 def _compare(engine: str, current: Service, release: Service, options: Options) -> list[Figure]:
     keys: dict[Service, list[str]] = {current: [], release: []}
+    for service in keys:
+        # Just after a start, CreateKey waits until the modules know the format level, and a burst is throttled.
+        create_many_keys(make_root_signer(service), 1)
 
     def create_keys(service: Service) -> float:
         key_ids, seconds = create_many_keys(make_root_signer(service), max(1, options.keys // options.rounds))
