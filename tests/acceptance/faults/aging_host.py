@@ -95,6 +95,11 @@ class AgingHost:
         if milliseconds > MAX_CLOCK_STEP_MS:
             self.confirm_clock()
 
+    def estimate_days_until_full(self) -> float:
+        """Without an archive, the audit trails take the free space, and what the event index gives up."""
+        index_bytes = (self.data / "events/index.sqlite").stat().st_size
+        return (shutil.disk_usage(self.data).free + index_bytes) / AUDIT_BYTES_PER_DAY
+
     def list_backups(self) -> tuple[BackupEntry, ...]:
         return read_catalog(self.data).entries
 

@@ -156,15 +156,20 @@ def fill_the_disk(host: AgingHost) -> None:
     host.start(has_archive=False)
     host.run("backup", "setup", "--to", host.target, "--recovery-key", host.recovery_key)
     host.wait_for_check()
-    # Near the limit, the warning can come and go with temporary files, so one answer must have all of it.
-    while not (warnings := [failure for failure in host.list_failed_checks() if "the disk of" in failure]):
+    warnings = []
+    while (days_left := host.estimate_days_until_full()) > 3:
+        # The check also makes the services read the disk. Their own timers run on real time, and may skip so many of
+        # these days that they take it for a jump of the clock, and forget the growth.
+        failures = [failure for failure in host.list_failed_checks() if "the disk of" in failure]
+        warnings += [(days_left, failure) for failure in failures]
+        # On so small a disk, 4 MB of temporary data halve the measured growth, so an early warning can come and go.
+        assert failures or days_left > 6, read_status_json(host.data)["volumes"]
         host.serve_for()
         host.wait_for_backup()
-    assert "will be full in" in warnings[0]
-    assert "archive" in warnings[0]
-    for _ in range(7):
-        host.serve_for()
-    host.wait_for_check("the disk of")
+    days_of_notice, first_warning = warnings[0]
+    assert days_of_notice > 7
+    assert "will be full in" in first_warning
+    assert "archive" in first_warning
     other_data = fill_file_system(host.data.parent)
 
     def is_reported_as_full() -> bool:
