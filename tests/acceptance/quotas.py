@@ -95,4 +95,4 @@ def _repeat_until_quota(add) -> None:
         outcome = get_outcome(partial(add, number))
         if outcome == "LimitExceededException" and number:
             return
-        assert outcome == "served"
+        assert outcome == "served", f"request {number} failed with {outcome}"

@@ -7,7 +7,6 @@ credentials as boto3 finds them, they run against that endpoint; otherwise again
 
 import os
 from collections.abc import Callable, Iterator
-from random import random
 from typing import Any
 
 import boto3
@@ -15,6 +14,7 @@ import pytest
 from botocore.config import Config
 
 from tests.acceptance.service import Service, running_keystead
+from tests.acceptance.throttling import retry_when_throttled
 
 REPLICA_REGION = os.environ.get("AWS_REPLICA_REGION", "us-west-2")
 
@@ -78,13 +78,4 @@ def kms_without_retries(connect: Callable[..., Any]) -> Any:
 
     SDKs also retry requests that exceed any other limit.
     """
-    client = connect(1)
-    client.meta.events.register("needs-retry.kms", get_throttling_delay)
-    return client
-
-
-def get_throttling_delay(response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> float | None:
-    """Return the seconds to wait before retrying a throttled request, or None for any other response."""
-    if response is None or response[1].get("Error", {}).get("Code") != "ThrottlingException":
-        return None
-    return random() * min(2.0 ** (attempts - 1), 20.0)
+    return retry_when_throttled(connect(1))

@@ -21,6 +21,7 @@ from tests.acceptance.backup.several_hosts import Installation, set_default
 from tests.acceptance.namespace import Namespace
 from tests.acceptance.production_hosts import run_json_command
 from tests.acceptance.service import get_postgresql_server
+from tests.acceptance.throttling import retry_when_throttled
 from tests.effort import SOAK_MULTIPLIER
 from tests.forking.programs import get_keystead_command
 
@@ -47,7 +48,8 @@ def test_a_full_installation_is_backed_up_drilled_restored_joined_and_rotated(si
     StoppedDomain(lost.state, site.key).rotate(ROTATIONS)
     user |= quotas.fill_identity_store(lost.state)
     start_without_delays(lost)
-    client = lost.create_client(user)
+    # The grants of a full key use up the rate limit for policy evaluation, which no setting raises.
+    client = retry_when_throttled(lost.create_client(user))
     site.retry(client.create_key)
     key = quotas.create_full_key(client)
     ciphertext = client.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
@@ -71,7 +73,7 @@ def test_a_full_installation_is_backed_up_drilled_restored_joined_and_rotated(si
 
     joined = site.admit("b", via=restored)
     site.replace_domain_key(joined, lambda: order_backup_for_drop(joined))
-    client = joined.create_client(user)
+    client = retry_when_throttled(joined.create_client(user))
     assert site.retry(lambda: client.decrypt(CiphertextBlob=ciphertext))["Plaintext"] == b"kept"
     assert site.retry(lambda: describe_key(client, key)) == described
 
