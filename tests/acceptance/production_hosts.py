@@ -105,6 +105,13 @@ class ProductionHost:
             path.write_text(text)
             (run / path.stem).mkdir(exist_ok=True)
 
+    def wait_for_authentication_service(self) -> None:
+        """Wait until the service listens. Before that, a new host lacks the users, and serves through other hosts.
+
+        ``keystead host add`` waits for that only under systemd.
+        """
+        retry_until_success((self.root / "run" / "authentication" / "socket").stat)
+
     def kill(self) -> None:
         """Kill all its services at once. Forked ones end a moment later, and can write files until then."""
         for process in self.processes.values():

@@ -37,7 +37,7 @@ def hosts():
         second.start()
         request = ("domain", "request", "--sign-with", key, "--fingerprint", joined["host_fingerprint"])
         assert run(first, *request, "add-host", joined["application"]).returncode == 0
-        retry_until_success((second.root / "run" / "authentication" / "socket").stat)
+        second.wait_for_authentication_service()
         retry_until_success(second.create_client(root).list_keys)
         yield first, second, root
 

@@ -91,6 +91,7 @@ class Installation:
         host.start()
         run_json_command("host", "accept", application, "--root", str(via.root))
         self.request(via, "add-host", application)
+        host.wait_for_authentication_service()
         return host
 
     def request(self, host, *change):

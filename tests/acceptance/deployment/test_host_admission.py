@@ -71,6 +71,7 @@ def test_two_operators_add_a_host_and_remove_the_first(hosts: list[Host]) -> Non
         with allow_forked_services():
             second.start()
         add_with_a_second_signature(first, second)
+        second.wait_for_authentication_service()
         other = second.create_client(report)
         assert retry_until_success(lambda: other.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
         file = first.configuration / "cryptography.toml"

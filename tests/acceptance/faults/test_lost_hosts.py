@@ -40,7 +40,7 @@ class ThreeHosts:
             host.start()
             request = ("domain", "request", "--data", str(first.state), "--sign-with", self.key)
             assert_succeeded(run_keystead_command(*request, "add-host", joined["application"]))
-            retry_until_success((host.root / "run" / "authentication" / "socket").stat)
+            host.wait_for_authentication_service()
 
     def sign(self, printed: str) -> list[str]:
         """Return the arguments of the request at the end of a text, with the operator's key."""

@@ -173,6 +173,7 @@ class Installation:
         request = ("domain", "request", "--data", str(first.state), "--sign-with", self._operator_key)
         done = run_keystead_command(*request, "add-host", application)
         assert done.returncode == 0, done.stderr
+        host.wait_for_authentication_service()
 
     def _start_load_balancer(self) -> None:
         """Start the load balancer with the configuration that users have."""
