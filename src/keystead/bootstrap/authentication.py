@@ -22,6 +22,7 @@ from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, 
 from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core import common_metrics, metrics
 from keystead.core.audit.identity_events import build_event_for_local_action
+from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import cores, service_names, system
@@ -105,7 +106,7 @@ async def _serve(
 
 
 async def _report_missing_store() -> MonitoringReport:
-    return MonitoringReport("the service waits for another one to send it the identity store", ())
+    return MonitoringReport(MISSING_STORE_PROBLEM, ())
 
 
 class _AuthenticationProcess:
@@ -282,6 +283,8 @@ class _AuthenticationProcess:
 
     def _describe_problem(self) -> str:
         """Return why this process cannot authenticate requests; empty if it can."""
+        if self._credentials.is_outdated and self._credentials.file.ciphertext is None:
+            return MISSING_STORE_PROBLEM
         if self._credentials.is_outdated:
             return "another host serves with newer users, so revocations may be missing here: check the link to it"
         unserved = [region for region, session in self._sessions.items() if session.current_session is None]

@@ -21,6 +21,7 @@ from keystead.admin.iam.principals import (
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS, IdentityStore, SealingKeyPurpose
 from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY
+from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
@@ -78,7 +79,8 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
 
     Raises OperatorError.
     """
-    older = read_identity_store(source)
+    older = _read_source(source)
+    _require_same_installation(data, source, older)  # the store's owner, as whom the rest runs, cannot read the source
     database = find_shared_database(data)
     state = read_domain(DomainDocumentLocation(data=data)).state if database else None
     with (
@@ -91,13 +93,6 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
         ),
     ):
         _require_finished_upgrade(data, credentials)
-        if not older.identities or (
-            credentials.identities and older.identities[0].arn != credentials.identities[0].arn
-        ):
-            raise errors.ForbiddenError(
-                f"{source} has the principals of another installation",
-                "specify a data directory or backup of this installation",
-            )
         own_generation = credentials.file.generation
         if state is not None and shared_generation > own_generation:
             if asyncio.run(other_hosts.is_newer_store_in_use(database, state, own_generation)):
@@ -105,7 +100,7 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
                     "another host is serving with newer users, and this would discard its changes and revocations",
                     "repair the link between the hosts, or run this command on that host",
                 )
-            _confirm_discarding(shared_generation - own_generation)
+            _confirm_discarding(shared_generation - own_generation, has_users=bool(credentials.identities))
         before = credentials.current
         credentials.restore_old_version(older, shared_generation, HostClock().now())
         after = credentials.current
@@ -114,7 +109,12 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
         other_hosts.warn_of_hosts_without_change(data, database, trail.operator, generation)
     undone = _describe_changes(before, replace(before, identities=after.identities, policies=after.policies))
     kept = _describe_changes(replace(after, issuers=older.issuers), after)
-    if undone:
+    if not before.identities:
+        print_message(
+            f"warning: if anything was revoked after {source} was saved, it is valid again: repeat those revocations",
+            "all sessions have ended, so clients need new ones",
+        )
+    elif undone:
         print_message("warning: this undid later changes; repeat those that restricted access:", *undone)
     if kept:
         listing = format_command("principal", "issuer", "list", data=source)
@@ -130,10 +130,40 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def _confirm_discarding(change_count: int) -> None:
+def _read_source(source: Path) -> IdentityStore:
+    """Return the identity store to restore; raises OperatorError."""
+    advice = "restore a backup into a separate directory, and specify that: docs/how-to/users-and-roles.md"
+    if not (source / AUTHENTICATION_SERVICE).is_dir():
+        raise errors.NotFoundError(f"{source} is not a data directory with principals", advice)
+    older = read_identity_store(source)
+    if not older.identities:
+        raise errors.ForbiddenError(f"{source} has no principals", advice)
+    return older
+
+
+def _require_same_installation(data: Path, source: Path, older: IdentityStore) -> None:
+    """Raise ForbiddenError unless ``source`` has principals of the installation in ``data``."""
+    present = read_identity_store(data)
+    if present.identities:
+        is_foreign = older.identities[0].arn != present.identities[0].arn
+    else:
+        is_foreign = _read_domain_id(source) != _read_domain_id(data)
+    if is_foreign:
+        raise errors.ForbiddenError(
+            f"{source} has the principals of another installation",
+            "specify a data directory or backup of this installation",
+        )
+
+
+def _read_domain_id(data: Path) -> bytes:
+    return read_domain(DomainDocumentLocation(data=data)).state.domain
+
+
+def _confirm_discarding(change_count: int, *, has_users: bool) -> None:
     """Say that the database has changes that this host lacks, and ask on a terminal; raises ForbiddenError."""
+    changes = f"this host lacks (up to {change_count})" if has_users else "the source lacks, if there are any"
     print_message(
-        f"warning: this discards the changes in the database that this host lacks (up to {change_count})",
+        f"warning: this discards the changes in the database that {changes}",
         "users, access keys and sessions that they revoked stay valid, and those that they created are lost",
         "find them in the audit trail of the host that made them, and repeat them: docs/how-to/users-and-roles.md",
     )

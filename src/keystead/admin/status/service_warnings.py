@@ -15,6 +15,7 @@ from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.fetch_report import list_issuer_key_download_failures
 from keystead.core.identities.size_quotas import MAX_STORE_BYTES_FOR_OPERATORS, STORE_WARNING_BYTES
+from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import service_names
@@ -184,7 +185,13 @@ def _find_storage_warnings(report: MonitoringReport) -> Iterator[Finding]:
 
 
 def _find_authentication_warnings(report: MonitoringReport, now: float) -> Iterator[Finding]:
-    if _read_maximum(report, metrics.IDENTITY_STORE_KEY_MISSING_METRIC):
+    if report.problem == MISSING_STORE_PROBLEM:
+        step = (
+            "check that this host is admitted, and that the others run; "
+            "if they are lost or removed, follow docs/how-to/users-and-roles.md#if-a-host-has-no-users"
+        )
+        yield Finding("identity-store-missing", Severity.WARNING, MISSING_STORE_PROBLEM, step)
+    elif _read_maximum(report, metrics.IDENTITY_STORE_KEY_MISSING_METRIC):
         what = "the database has newer users under a key that no host gives, so they cannot be changed"
         what += ", and revocations may be missing on this host"
         step = (

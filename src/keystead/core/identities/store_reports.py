@@ -25,6 +25,7 @@ MAX_SILENCE_SECONDS: Final = 8.0
 """A host whose report has not changed for this long counts as lost."""
 MAX_LAG_SECONDS: Final = 10.0
 """Longer than ``MAX_SILENCE_SECONDS``, so that a host that is lost right after its change interrupts no other."""
+MISSING_STORE_PROBLEM: Final = "this host has no users, because no other host has sent it the identity store"
 
 
 class StoreReport(msgspec.Struct, frozen=True, array_like=True, tag=1):

@@ -43,7 +43,7 @@ class CredentialReader(Protocol):
     has_missed_change: bool
     """Set when a lookup fails while the file is newer than the loaded version. The caller resets it."""
     is_outdated: bool
-    """Whether another host serves with changes that this store lacks, so that it must authenticate nobody."""
+    """Whether the store is missing, or lacks the changes of a serving host, so that it must authenticate nobody."""
 
     async def load_newest(self) -> None:
         """Wait until the newest version of the identity store has been loaded from disk."""
@@ -250,11 +250,13 @@ class CredentialStore(CredentialReader):
         """Durably restore the identities and policies of an older version of the identity store.
 
         They are written as a new version with new encryption keys. Its version number is greater than
-        ``after_version``.
+        ``after_version``. A host without a store takes all of the older one, because nothing else has the keys that
+        open its buckets and key stores.
         """
         present = self.current
-        ended = revoke_old_sessions_on_reactivation(present.ended, present.identities, older.identities, now)
-        stored = replace(present, identities=older.identities, policies=older.policies, ended=ended)
+        base = older if self.file.ciphertext is None else present
+        ended = revoke_old_sessions_on_reactivation(base.ended, present.identities, older.identities, now)
+        stored = replace(base, identities=older.identities, policies=older.policies, ended=ended)
         self._store_file.replace_keys(stored, SealingKeyPurpose, now, after_version=after_version)
         self._load_if_changed()
 

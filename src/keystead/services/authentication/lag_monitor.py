@@ -12,6 +12,7 @@ from keystead.errors import RepositoryError
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.identity_store_reports import read_store_reports, write_store_report
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, fetch_encrypted_file
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.error_reporting import report_errors
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -22,7 +23,10 @@ _CHANGE_POLL_INTERVAL_SECONDS: Final = 0.25
 
 
 class LagMonitor:
-    """Marks a process's identity store as outdated while a serving host has a newer one. Needs its own event loop."""
+    """Marks a process's identity store as outdated while it is missing, or a serving host has a newer one.
+
+    Needs its own event loop.
+    """
 
     def __init__(
         self,
@@ -48,9 +52,13 @@ class LagMonitor:
             while True:
                 await asyncio.sleep(_READ_INTERVAL_SECONDS)
                 with report_errors(self._report_error):
-                    await self._read_reports(database)
+                    await self._check_store(database)
 
-    async def _read_reports(self, database: Database) -> None:
+    async def _check_store(self, database: Database) -> None:
+        if self._credentials.file.ciphertext is None:
+            # A new host has no store if all others were lost before they sent it. It would reject every access key.
+            self._credentials.is_outdated = await fetch_encrypted_file(database, IDENTITY_STORE_NAME) is not None
+            return
         if self._has_other_hosts():
             with suppress(RepositoryError):  # other tasks report that. The known reports still have to grow old
                 self._detector.observe(await read_store_reports(database, self._state()), self._clock.monotonic())

@@ -42,6 +42,7 @@ from keystead.core.domain.history_size import HistorySize
 from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainSettings, DomainState, RootSlotKind
 from keystead.core.domain_key_rotation.replicas import CURE_SEPARATOR, Replica
 from keystead.core.identities.fetch_report import DOWNLOAD_FAILED_METRIC_NAME
+from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
 from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, ModuleStatus
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -233,6 +234,7 @@ def report_alarming_metrics() -> Iterator[Finding]:
         metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(0),
         Sample(DOWNLOAD_FAILED_METRIC_NAME, ("URL", "REASON"), 1),
     )
+    yield from judge_report("authentication", problem=MISSING_STORE_PROBLEM)
     registered = MonitoringReport("", (denied,))
     yield from kmip_status.find_missing_service_warnings(registered, None, DATA, has_other_hosts=False)
     yield from judge(database=replace(SOUND.database, kmip_deletions=[PendingObject("nas", "KEY", b"")]))
