@@ -52,9 +52,9 @@ class LagMonitor:
             while True:
                 await asyncio.sleep(_READ_INTERVAL_SECONDS)
                 with report_errors(self._report_error):
-                    await self._check_store(database)
+                    await self._compare_with_database(database)
 
-    async def _check_store(self, database: Database) -> None:
+    async def _compare_with_database(self, database: Database) -> None:
         if self._credentials.file.ciphertext is None:
             # A new host has no store if all others were lost before they sent it. It would reject every access key.
             self._credentials.is_outdated = await fetch_encrypted_file(database, IDENTITY_STORE_NAME) is not None
