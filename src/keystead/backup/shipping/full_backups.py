@@ -131,6 +131,8 @@ class FullBackups:
             self._writer.remove_leftovers([entry.id for entry in self._get_catalog(shipper).entries])
         if not is_taken:
             return
+        if any(entry.is_damaged for entry in self._get_catalog(shipper).entries):
+            await self._read_back(shipper)  # they may have come back with the target, and must not expire as lost
         await self._delete_expired(shipper, policy)
         await shipper.check_if_full_backup_is_needed()
         is_resolved = await self._explain_why_due(shipper, policy) != reason
@@ -220,6 +222,10 @@ class FullBackups:
             if not is_found and not entry.is_damaged:
                 self._context.report("full_backup_lost", file=f"{entry.stream_id}/{entry.name}")
             entries.insert(0, replace(entry, is_damaged=not is_found))
+        # If the target was unmounted meanwhile, the backups read before that must not let the others expire as lost.
+        found = [entry for entry in entries if not entry.is_damaged]
+        if 0 < len(found) < len(entries) and not await run_in_thread(store.exists, found[-1]):
+            entries = [replace(entry, is_damaged=True) for entry in entries]
         await self._save(replace(catalog, entries=tuple(entries)))
 
     def _is_expiry_due(self, shipper: JournalShipper, policy: BackupPolicy) -> bool:
