@@ -232,6 +232,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
                     lease_lost.cancel()
             if stopped.done():
                 await backup.ship_remaining_changes()
+                await journal.copy_remaining_changes()
     finally:
         for task in (format_level_task, journal_task, rollback_task, backup_task, retention_task):
             task.cancel()

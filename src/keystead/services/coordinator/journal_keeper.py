@@ -27,6 +27,8 @@ from keystead.persistence.schema import SqlDataFormatLevelRepository
 
 JOURNAL_POLL_INTERVAL_SECONDS: Final = 0.25
 """A change that the database loses sooner than this after its commit may go unnoticed."""
+FINAL_COPY_TIMEOUT_SECONDS: Final = 1.5
+"""With the continuous backup's last upload, this fits into the five seconds that a service has to stop."""
 PRUNE_INTERVAL_SECONDS: Final = 2.0
 FIRST_PRUNE_DELAY_SECONDS: Final = 60.0
 """Lets the continuous backup ship the entries that expired while the host was down."""
@@ -93,6 +95,16 @@ class JournalManager:
             else:
                 self._is_working = True
             await asyncio.sleep(0 if has_more else JOURNAL_POLL_INTERVAL_SECONDS)
+
+    async def copy_remaining_changes(self) -> None:
+        """Bring the copy up to date before the coordinator exits, or log why that failed."""
+        try:
+            async with asyncio.timeout(FINAL_COPY_TIMEOUT_SECONDS):
+                while await self.run_maintenance():
+                    pass
+        except (KeysteadError, TimeoutError) as error:
+            reason = str(error) or "the coordinator had to stop first"
+            self._report("warning", "journal_not_copied", copy=str(self._copy.path), reason=reason)
 
     async def run_maintenance(self) -> bool:
         """Run one round of journal maintenance; return whether more work remains. Raises RepositoryError."""
