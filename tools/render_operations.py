@@ -169,6 +169,10 @@ DeleteImportedKeyMaterial, EndKeyMaterial, ShredKey, SuspendKey and HandOverKey.
 A request that needs a new RSA key waits for up to 20 seconds if no security module has one ready. Up to 16 requests per
 account can wait at the same time. Additional requests, and those that time out, fail with `ThrottlingException`.
 
+Each security module also limits the [work of evaluating](../../spec/policy.md#budget) an account's policies, grants and
+key lists. Only expensive requests count, such as those for a key with very many grants. Requests over this limit fail
+with `ThrottlingException`, and no setting raises it.
+
 """
 IDENTITY_QUOTAS_INTRODUCTION: Final = f"""
 ## AWS STS and AWS IAM
