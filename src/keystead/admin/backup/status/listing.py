@@ -26,6 +26,7 @@ def list_backups(data: Path, *, as_json: bool) -> int:
     warn_about_regions_without_backups(data)
     print_message(
         "backups of other hosts, including any that this one replaced, are not listed",
+        "neither are this host's own backups that were missing when they expired, even if their files have come back",
         "this host never deletes them, and they can bring back keys that were shredded later",
     )
     if as_json:

@@ -20,3 +20,13 @@ def test_the_list_names_the_backups_that_the_target_lacks(site, host):
     file.unlink()
     site.run_command("backup", "list", "--data", host.data)
     assert f"not found: {file}" in site.messages
+
+
+def test_the_list_says_that_it_omits_a_backup_that_came_back_after_it_expired(site, host):
+    returning = host.back_up()
+    away = returning.rename(site.folder / "away")
+    host.back_up(keep=1, keep_days=0)
+    away.rename(returning)
+    listed = site.run_command("backup", "list", "--data", host.data)
+    assert returning.name not in str(listed)
+    assert "own backups that were missing when they expired" in site.messages
