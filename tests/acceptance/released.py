@@ -29,6 +29,7 @@ FOLDER_PLACEHOLDER = "/RELEASE-FOLDER"
 FILES_WITH_PLACEHOLDER = (
     "coordinator/continuous-backup.*",
     "coordinator/full-backups/catalog",
+    "coordinator/place.json",
     "backup-writer/keys",
     "run/setup.json",
     "run/audit.toml",

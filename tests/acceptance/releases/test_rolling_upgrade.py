@@ -28,7 +28,7 @@ from tests.acceptance.service import REPOSITORY, only_sqlite
 
 RELEASE = max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz")).parent
 REGION = "us-east-1"
-MODULE_NAMES = ("module-2", "module-3")
+MODULE_NAMES = ("module-1", "module-2")
 """The members of the domain in the release's data."""
 UPGRADE_ORDER = ("coordinator", "authentication", "cryptography", *MODULE_NAMES)
 """As ``docs/how-to/upgrade.md`` says; the way back is the reverse."""

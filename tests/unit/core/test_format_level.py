@@ -29,10 +29,11 @@ from keystead.errors import NeedsHigherLevel, NotReady
         ("0016", 7),
         ("0017", 8),
         ("0018", 9),
+        ("0019", 10),
     ],
 )
 def test_the_oldest_usable_revision_has_the_level(revision: str, level: int) -> None:
-    """The last revisions that versions 0.1.0 to 0.8.0 know are 0006, 0008, 0009, 0011, and 0014 to 0017."""
+    """The last revisions that versions 0.1.0 to 0.9.0 know are 0006, 0008, 0009, 0011, and 0014 to 0018."""
     assert get_level_of_schema_revision(revision) == level
 
 

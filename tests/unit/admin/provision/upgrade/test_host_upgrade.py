@@ -187,6 +187,7 @@ def test_without_the_database_the_hosts_own_clock_history_decides_on_a_rollback(
 def test_a_rollback_is_rejected_while_any_region_holds_an_unused_key(tmp_path, monkeypatch):
     host_upgrade.upgrade_host(back=False, as_json=True)
     monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_DISUSE_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
+    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_LOSS_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
     create_region(tmp_path / "data")
     create_region(tmp_path / "data/regions/eu-west-1", unused_key="payroll")
     with pytest.raises(ForbiddenError, match="held as unused: payroll"):
@@ -194,7 +195,8 @@ def test_a_rollback_is_rejected_while_any_region_holds_an_unused_key(tmp_path, m
 
 
 @pytest.mark.usefixtures("commands")
-def test_a_rollback_is_rejected_while_a_key_is_held_after_a_loss(tmp_path):
+def test_a_rollback_is_rejected_while_a_key_is_held_after_a_loss(tmp_path, monkeypatch):
+    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_LOSS_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
     host_upgrade.upgrade_host(back=False, as_json=True)
     create_region(tmp_path / "data", outdated_key="payroll")
     with pytest.raises(ForbiddenError, match="changes may be lost: payroll"):
