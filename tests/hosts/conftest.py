@@ -1,4 +1,4 @@
-"""Machines for tests that follow the operators' pages. They need root, so only ``make soak`` runs them."""
+"""Machines for tests that follow the operators' pages. They need root."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack
