@@ -23,7 +23,7 @@ services:
     networks:
       clients:
         aliases: [keystead-kmip]
-    ports: ["127.0.0.1:${KEYSTEAD_KMIP_PORT:-5696}:5696"]
+    ports: ["${KEYSTEAD_LISTEN_ADDRESS:-127.0.0.1}:${KEYSTEAD_KMIP_PORT:-5696}:5696"]
     user: "7628:7628"
     group_add: ["7611", "7613"]
     command: [serve, kmip, --config, /etc/keystead/kmip.toml]

@@ -33,7 +33,7 @@ services:
     build:
       context: ../..
       dockerfile: deploy/container/Containerfile
-    network_mode: none
+    networks: [commands]
     user: "0:0"
     # SETGID and SETUID let commands such as confirm-clock write a service's files as that service's user.
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SETGID, SETUID]
@@ -46,6 +46,7 @@ services:
       - --credentials=/operator/credentials
       - --database=postgresql://keystead@/keystead?host=/run/postgresql
       - --host=0.0.0.0
+      - --tls-name=${KEYSTEAD_PUBLIC_NAME:-localhost}
       - --tls-name=localhost
       - --tls-name=keystead
       - --tls-name=keystead-identity
@@ -84,6 +85,11 @@ services:
       - configuration:/etc/keystead:ro
       - sockets:/run/keystead
       - module-1:/var/lib/keystead/module-1
+      # Before Docker 23, "docker system prune --volumes" deletes every volume that no running container mounts.
+      # Only root can enter /held, so the module cannot read these.
+      - operator:/held/operator:ro
+      - identity:/held/identity:ro
+      - events:/held/events:ro
 
   module-2:
     <<: *role
@@ -97,6 +103,9 @@ services:
       - configuration:/etc/keystead:ro
       - sockets:/run/keystead
       - module-2:/var/lib/keystead/module-2
+      - operator:/held/operator:ro
+      - identity:/held/identity:ro
+      - events:/held/events:ro
 
   coordinator:
     <<: *role
@@ -137,7 +146,10 @@ services:
     networks:
       clients:
         aliases: [keystead]
-    ports: ["127.0.0.1:${KEYSTEAD_PORT:-7600}:7600"]
+      commands:
+    ports: ["${KEYSTEAD_LISTEN_ADDRESS:-127.0.0.1}:${KEYSTEAD_PORT:-7600}:7600"]
+    environment:
+      KEYSTEAD_PORT_MAPPING: "${KEYSTEAD_PORT:-7600}:7600" # for the URL in profiles
     user: "7604:7604"
     group_add: ["7611", "7613", "7625"]
     command: [serve, cryptography, --config, /etc/keystead/cryptography.toml]
@@ -158,7 +170,9 @@ services:
     networks:
       clients:
         aliases: [keystead-identity]
-    ports: ["127.0.0.1:${KEYSTEAD_IDENTITY_PORT:-7690}:7690"]
+    ports: ["${KEYSTEAD_LISTEN_ADDRESS:-127.0.0.1}:${KEYSTEAD_IDENTITY_PORT:-7690}:7690"]
+    environment:
+      KEYSTEAD_PORT_MAPPING: "${KEYSTEAD_IDENTITY_PORT:-7690}:7690"
     user: "7623:7623"
     group_add: ["7613"]
     command: [serve, identity, --config, /etc/keystead/identity.toml]
@@ -238,6 +252,8 @@ services:
 
 networks:
   clients:
+  commands: # lets operator commands look up keys at the front end, and leads to no other computer
+    internal: true
 
 volumes:
   operator:

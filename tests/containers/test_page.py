@@ -1,10 +1,7 @@
 """docs/how-to/containers.md, tls.md and the container section of kmip.md, typed into Debian's Docker."""
 
 import re
-import resource
 import shlex
-import shutil
-from collections.abc import Iterator
 from itertools import dropwhile
 from pathlib import Path
 
@@ -16,20 +13,24 @@ from tests import kmip_messages as kmip
 from tests import post_quantum
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import CREATE_CERTIFICATE_COMMAND, KmipClientFiles
-from tests.acceptance.network import Namespace
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import REPOSITORY
 from tests.cluster.images import LAST_RELEASE
 from tests.containers.engine import Engine
-from tests.hosts import images, pages
-from tests.hosts.machines import can_lock_memory
+from tests.containers.operating import (
+    CD_COMMAND,
+    DECRYPT_COMMAND,
+    ENDPOINT,
+    PAGE,
+    decrypt,
+    encrypt,
+    read_commands,
+    start,
+    type_section,
+)
+from tests.hosts import pages
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
-PAGE = "containers.md"
-CD_COMMAND = "cd checkout/deploy/container"
-DECRYPT_COMMAND = "aws kms decrypt --ciphertext-blob fileb://sealed --query Plaintext --output text"
-ENDPOINT = "--endpoint-url https://localhost:7600"
 IMAGE_PYTHON = "docker run --rm --network none --entrypoint python keystead"
 CHECK_DATABASE_TLS_SCRIPT = """
 import ssl
@@ -38,45 +39,6 @@ context = build_connect_options("postgresql://db.example/keystead")["ssl"]
 assert context.verify_mode == ssl.CERT_REQUIRED and context.check_hostname and context.get_ca_certs()
 assert not context.verify_flags & ssl.VERIFY_X509_STRICT, "certificates that earlier images accepted are rejected"
 """
-
-
-@pytest.fixture(scope="module")
-def stopped_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]:
-    """Return an engine that has built the image before and remembers each step."""
-    folder = tmp_path_factory.mktemp("docker")
-    images.copy_checkout(folder / "checkout")
-    shutil.copy(REPOSITORY / ".dockerignore", folder / "checkout")
-    if not can_lock_memory():
-        _, allowed = resource.getrlimit(resource.RLIMIT_MEMLOCK)
-        for compose in (folder / "checkout" / "deploy" / "container").glob("compose*.yaml"):
-            compose.write_text(pages.substitute(compose.read_text(), {"memlock: -1": f"memlock: {allowed}"}))
-    made = Engine(folder)
-    with made.running("--bridge=none", "--iptables=false", "--ip-forward=false"):
-        made.make_base_images()
-        (building,) = pages.read_commands(PAGE, "The image")
-        made.type("cd checkout", pages.substitute(building, {"podman build": "docker build --network host"}))
-        (folder / "network.yaml").write_text("services: {init: {build: {network: host}}}")
-        made.type(CD_COMMAND, f"docker compose --file compose.yaml --file {folder}/network.yaml build")
-        sizes = made.type(
-            "docker image inspect --format '{{.Size}}' keystead", "docker save keystead | gzip | wc --bytes"
-        )
-        print("bytes of the image, and compressed:", *sizes.split())  # noqa: T201 - for the page, shown with -s
-        made.type("docker tag keystead earlier && docker rmi keystead")
-    yield made
-    shutil.rmtree(folder / "data")
-
-
-@pytest.fixture
-def engine(stopped_engine: Engine) -> Iterator[Engine]:
-    """Run the engine in a network that leads nowhere, and then remove the test's installation and its image."""
-    with Namespace().enter(), stopped_engine.running():
-        yield stopped_engine
-        stopped_engine.type(
-            CD_COMMAND,
-            "docker compose --file compose.yaml --file compose.kmip.yaml --profile '*' down --volumes --timeout 0",
-            "docker rmi --force keystead",
-            "rm -rf ~/backups",
-        )
 
 
 def check_tls(engine: Engine) -> None:
@@ -95,38 +57,6 @@ def check_client_commands(engine: Engine) -> None:
     engine.type(CD_COMMAND, "echo payroll > note", f"{client} key create notes")
     engine.type(CD_COMMAND, f"{client} encrypt --key notes note -o note.enc")
     assert engine.type(CD_COMMAND, f"{client} decrypt note.enc") == "payroll"
-
-
-def read_commands(heading: str, page: str = PAGE) -> list[str]:
-    script = "\n".join(pages.read_commands(page, heading)).replace("confirm-clock", "confirm-clock --yes")
-    return script.replace("/mnt/backup", '"$HOME/backups"').splitlines()
-
-
-def type_section(engine: Engine, page: str, heading: str) -> str:
-    return engine.type(CD_COMMAND, *read_commands(heading, page))
-
-
-def start(engine: Engine, checkout: str = "checkout") -> None:
-    """Start the services of a checkout, and copy the client's files to that of this version."""
-    entering, starting, copying, *_ = read_commands("Containers")
-    engine.type(f"cd {checkout}", entering, starting)
-    engine.type(CD_COMMAND, copying)
-
-
-def encrypt(engine: Engine) -> None:
-    """Write the file ``sealed``, with a new key."""
-    *_, exporting, creating = read_commands("Containers")
-    engine.type(
-        CD_COMMAND,
-        exporting,
-        f"key=$({creating} --query KeyMetadata.KeyId --output text)",
-        f"aws kms encrypt {ENDPOINT} --key-id $key --plaintext b2xk --query CiphertextBlob --output text"
-        " | base64 -d > sealed",
-    )
-
-
-def decrypt(engine: Engine) -> str:
-    return engine.type(CD_COMMAND, *pages.find_commands(PAGE, "Containers", "export"), f"{DECRYPT_COMMAND} {ENDPOINT}")
 
 
 def lose_new_key(engine: Engine) -> None:

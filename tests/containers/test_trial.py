@@ -4,11 +4,13 @@ import json
 import shutil
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.acceptance.network import Namespace
 from tests.acceptance.service import REPOSITORY
+from tests.certificates import create_localhost_certificate
 from tests.cluster.control_plane import find_program
 from tests.containers.engine import Engine
 from tests.hosts import images, pages
@@ -70,6 +72,17 @@ def test_a_volume_keeps_the_keys_and_the_certificate(engine: Engine) -> None:
     engine.type("docker rm keystead", running, WAIT_COMMAND)
     engine.type(*EXPORT_COMMANDS, "aws kms describe-key --key-id alias/orders")
     assert ":root" in engine.type(*EXPORT_COMMANDS, "aws sts get-caller-identity --endpoint-url https://localhost:7690")
+
+
+def test_your_own_certificate_replaces_the_generated_one(engine: Engine, tmp_path: Path) -> None:
+    certificate, key = create_localhost_certificate(tmp_path)
+    engine.type(f"install -D -o 7604 {certificate} tls/cert.pem", f"install -o 7604 -m 600 {key} tls/key.pem")
+    volume = pages.find_inline_code(PAGE, "Options", '--volume "$PWD/tls')
+    options = pages.find_inline_code(PAGE, "Options", "--tls-cert")
+    running = pages.substitute(RUN_COMMAND, {"--detach": f"--detach {volume}"})
+    engine.type(f"{running} {options}", WAIT_COMMAND, "cp tls/cert.pem keystead.pem")
+    assert engine.type("docker inspect --format '{{.State.Health.Status}}' keystead") == "healthy"
+    engine.type(*EXPORT_COMMANDS, "aws kms create-key", "docker exec keystead keystead key create orders")
 
 
 def test_the_example_for_testcontainers_works(engine: Engine) -> None:

@@ -50,9 +50,9 @@ def read_unit_section(role: str) -> dict[str, list[str]]:
 
 
 def get_mounts(role: str) -> dict[str, tuple[str, bool]]:
-    """Return the volume at each path of a container, and whether it can be written."""
+    """Return the volume at each path that a container can enter, and whether it can be written."""
     parts = [one.split(":") for one in SERVICES[role]["volumes"]]
-    return {path: (volume, not mode) for volume, path, *mode in parts}
+    return {path: (volume, not mode) for volume, path, *mode in parts if not path.startswith("/held/")}
 
 
 def test_there_is_a_container_for_each_service() -> None:
@@ -119,6 +119,31 @@ def test_the_first_container_fills_every_volume_of_the_others() -> None:
     for role in SERVICE_NAMES:
         assert {volume: path for path, (volume, _) in get_mounts(role).items()}.items() <= filled.items()
     assert [name for name, service in SERVICES.items() if service.get("user") == "0:0"] == ["init"]
+
+
+def test_a_running_container_holds_every_volume() -> None:
+    """Docker before version 23 prunes all others."""
+    running = [service for name, service in SERVICES.items() if name != "init" and "profiles" not in service]
+    held = {mount.partition(":")[0] for service in running for mount in service["volumes"]}
+    assert {volume for volume, _ in get_mounts("init").values()} <= held
+    assert "mkdir --mode=0700 /image/held" in (CONTAINERS / "Containerfile").read_text()
+
+
+def test_operator_commands_reach_the_front_end_and_no_other_container() -> None:
+    (network,) = SERVICES["init"]["networks"]
+    members = [name for name, service in SERVICES.items() if network in service.get("networks", ())]
+    assert members == ["init", "cryptography"]
+    assert yaml.safe_load((CONTAINERS / "compose.yaml").read_text())["networks"][network]["internal"]
+
+
+@pytest.mark.parametrize("role", ["cryptography", "identity"])
+def test_a_service_knows_its_published_port(role: str) -> None:
+    mapping = SERVICES[role]["environment"]["KEYSTEAD_PORT_MAPPING"]
+    assert SERVICES[role]["ports"] == ["${KEYSTEAD_LISTEN_ADDRESS:-127.0.0.1}:" + mapping]
+
+
+def test_the_trial_image_leaves_the_options_for_tls_to_its_user() -> None:
+    assert "--tls-name" not in (CONTAINERS / "Containerfile").read_text()
 
 
 def test_the_image_has_the_locked_dependencies() -> None:

@@ -259,4 +259,6 @@ def test_the_compose_guide_copies_the_volumes_before_it_deletes_them() -> None:
     assert preparations
     for steps in preparations:
         for source in ("init:/operator", "init:/var/lib/keystead", "database:/var/lib/postgresql/data"):
-            assert f"docker compose cp {source} $saved/" in steps
+            assert f"&& docker compose cp {source} $saved/" in steps
+        assert "docker compose create" in steps, "the volumes outlive their containers"
+        assert steps.endswith("&& docker compose --profile '*' "), "a failed copy must stop the deletion"

@@ -15,7 +15,7 @@ from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
-from keystead.host.config.production import locate_start_marker
+from keystead.host.compose import record_start
 from keystead.host.config.schema import EventsConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.retention_clock import RetentionClock
@@ -37,8 +37,7 @@ _NICE_INCREMENT: Final = 10
 def serve(config: Path) -> int:
     """Run the event reader until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
-    with suppress(OSError):  # only production has the directory
-        locate_start_marker(EVENT_READER_SERVICE).touch(0o600)
+    record_start(EVENT_READER_SERVICE)
     configuration = load(config, EventsConfiguration)
     apply_cache_setting(configuration.cache_mib)
     domain = load_pinned_domain(configuration.domain_directory, configuration.domain)

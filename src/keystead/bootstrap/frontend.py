@@ -31,7 +31,7 @@ from keystead.core.protocols.aws_json.extension import (
 )
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.request_ids import RequestIdGenerator
-from keystead.host import cores, system
+from keystead.host import compose, cores, service_names, system
 from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
 from keystead.identifiers import Region
@@ -82,6 +82,7 @@ def serve(config: Path) -> int:
     Raises OperatorError.
     """
     disable_memory_dumps()  # before reading anything: the workers harden themselves only after the fork
+    compose.record_start(service_names.FRONT_END_SERVICE)
     configuration = other_hosts.load_config_with_peer_addresses(config, schema.CryptographyConfiguration)
     count = cores.compute_front_end_count(cores.resolve_core_count(configuration.cores))
     shared = None

@@ -13,7 +13,7 @@ from keystead.core.domain.state import Permission
 from keystead.core.protocols.aws_query import decoding
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.request_ids import RequestIdGenerator
-from keystead.host import system
+from keystead.host import compose, service_names, system
 from keystead.host.config import other_hosts, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
 from keystead.persistence.domain.domain_directory import poll_for_new_domain_tokens
@@ -37,6 +37,7 @@ _METRICS_OPERATION_LABEL: Final = "identity"
 def serve(config_path: Path) -> int:
     """Run an identity service until a signal stops it, then finish the requests in flight; raises OperatorError."""
     harden_process(strict=False)
+    compose.record_start(service_names.IDENTITY_SERVICE)
     configuration = other_hosts.load_config_with_peer_addresses(config_path, schema.IdentityConfiguration)
     certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
     require_tls_unless_loopback(configuration.host, tls=certificate is not None)

@@ -3,6 +3,7 @@
 The options for all host settings are therefore in this module.
 """
 
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -480,13 +481,15 @@ def up(  # noqa: PLR0913, options of a command
     """Run all of Keystead on this host, with as many processes as its cores can use."""
     from keystead.admin.provision.up import UpOptions, run_all_services
 
+    # The trial image names itself here, because --tls-name in its entry point would rule out --tls-cert.
+    default_names = [] if tls_cert else os.environ.get("KEYSTEAD_DEFAULT_TLS_NAMES", "").split()
     options = UpOptions(
         data=data,
         host=host,
         port=port,
         regions=tuple(region or ()),
         account_id=account_id,
-        tls_names=tuple(tls_name or ()),
+        tls_names=(*default_names, *(tls_name or ())),
         tls_cert=tls_cert,
         tls_key=tls_key,
         public_name=public_name,

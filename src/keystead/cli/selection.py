@@ -107,8 +107,11 @@ def detect_layout(data: Path) -> Layout | None:
     if resolved != root / _STATE_BELOW_ROOT or not is_set_up:
         return None
     from keystead.admin.common.systemd_units import are_units_installed
+    from keystead.host.compose import read_published_ports
 
-    return ComposeLayout() if root == Path("/") and not are_units_installed() else SystemdLayout()
+    if root != Path("/") or are_units_installed():
+        return SystemdLayout()
+    return ComposeLayout(read_published_ports(front_end.stem))
 
 
 def _find_region_directory(main: Path | None, region: str | None) -> Path | None:

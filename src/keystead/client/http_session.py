@@ -7,6 +7,7 @@ import ssl
 import weakref
 from contextlib import ExitStack, suppress
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 from botocore import exceptions
 from botocore.compat import ensure_bytes
@@ -15,6 +16,7 @@ from botocore.utils import get_environ_proxies
 
 from keystead.client.tls_advice import diagnose_closed_connection, suggest_tls_cure
 from keystead.errors import UnreachableError
+from keystead.host.advice import get_layout
 from keystead.host.pem_files import open_pem_file
 from keystead.transport.http.client import describe_proxy
 
@@ -28,10 +30,13 @@ class HttpSession(URLLib3Session):  # type: ignore[misc]  # botocore has no type
     def __init__(self, url: str, ca_bundle: str | None) -> None:
         uses_tls = url.lower().startswith("https:")
         self._trusts_system = uses_tls and not ca_bundle
+        self._url = urlsplit(url)
+        self._internal_address = get_layout().find_internal_address(self._url) if uses_tls else None
         # Use no proxy for plain HTTP, which is allowed only to this computer. A proxy would see data keys, and would
         # connect to its own loopback address instead of ours.
-        proxies = get_environ_proxies(url) if uses_tls else {}
-        self.route = describe_proxy(url) if uses_tls else ""
+        may_use_proxy = uses_tls and not self._internal_address
+        proxies = get_environ_proxies(url) if may_use_proxy else {}
+        self.route = describe_proxy(url) if may_use_proxy else ""
         """Names the proxy for messages, without its password; empty if there is none."""
         self.has_responded = False
         """Once the address has proved right, a failure to connect is worth a retry."""
@@ -49,6 +54,10 @@ class HttpSession(URLLib3Session):  # type: ignore[misc]  # botocore has no type
             # botocore also reports a lost response as a failure to reach the proxy. An unread body was not sent.
             request = copy.copy(request)
             request.body = body
+        if self._internal_address:
+            request = copy.copy(request)
+            request.headers["Host"] = self._url.netloc.lower().removesuffix(":443")  # as it was signed
+            request.url = urlsplit(request.url)._replace(netloc=self._internal_address).geturl()
         try:
             response = super().send(request)
         except exceptions.SSLError as error:
@@ -72,6 +81,11 @@ class HttpSession(URLLib3Session):  # type: ignore[misc]  # botocore has no type
             if status[1] == "407":
                 advice = "set HTTPS_PROXY to http://USER:PASSWORD@HOST:PORT, with the password percent-encoded"
         return UnreachableError(problem, f"{advice}, or exempt the host with NO_PROXY", is_transient=self.has_responded)
+
+    def _get_pool_manager_kwargs(self, **options: object) -> Any:  # noqa: ANN401
+        if self._internal_address:  # the certificate must still be valid for the name that clients use
+            options["server_hostname"] = self._url.hostname
+        return super()._get_pool_manager_kwargs(**options)
 
     def _get_ssl_context(self) -> ssl.SSLContext:
         # botocore's public option takes one file, but the system's authorities may be in a directory or a registry.

@@ -15,7 +15,7 @@ import msgspec
 
 from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
-from keystead.host import listener
+from keystead.host import compose, listener
 from keystead.host.advice import format_command
 from keystead.host.birth_time import read_birth_time_ns
 from keystead.host.config import production, schema, toml_io
@@ -145,12 +145,14 @@ def derive_from_configuration(recorded: Endpoint, directory: Path) -> Endpoint:
     """Return the endpoints that the files in a configuration directory describe; raises OperatorError."""
     root = directory.parents[1]
     front_end = toml_io.load(directory / f"{FRONT_END_SERVICE}.toml", schema.CryptographyConfiguration)
-    url = _derive_url(front_end, recorded.url, root)
+    url = _derive_url(FRONT_END_SERVICE, front_end, recorded.url, root)
     storage = identity = ""
     if (file := directory / f"{STORAGE_SERVICE}.toml").exists():
-        storage = _derive_url(toml_io.load(file, schema.StorageConfiguration), recorded.storage or url, root)
-    if (file := directory / f"{IDENTITY_SERVICE}.toml").exists():
-        identity = _derive_url(toml_io.load(file, schema.IdentityConfiguration), recorded.identity or url, root)
+        storage_server = toml_io.load(file, schema.StorageConfiguration)
+        storage = _derive_url(STORAGE_SERVICE, storage_server, recorded.storage or url, root)
+    if (file := directory / f"{IDENTITY_SERVICE}.toml").exists() and not compose.is_unused(IDENTITY_SERVICE):
+        identity_server = toml_io.load(file, schema.IdentityConfiguration)
+        identity = _derive_url(IDENTITY_SERVICE, identity_server, recorded.identity or url, root)
     ca_bundle = _choose_trust_file(directory, root / front_end.tls_cert.lstrip("/")) if front_end.tls_cert else ""
     return msgspec.structs.replace(
         recorded, url=url, host=front_end.host, storage=storage, identity=identity, ca_bundle=ca_bundle
@@ -213,6 +215,7 @@ def warn_of_unreadable_ca_bundle(certificate: Path | None) -> None:
 
 
 def _derive_url(
+    service: str,
     server: schema.CryptographyConfiguration | schema.StorageConfiguration | schema.IdentityConfiguration,
     recorded_url: str,
     root: Path,
@@ -227,7 +230,8 @@ def _derive_url(
         except (OSError, FormatError):  # such as in a container that does not have the file
             names = (recorded_name,) if recorded_name else ()
     name = listener.choose_public_host_name(server.host, names, recorded_name)
-    return listener.format_url(name, server.port, server.tls_cert)
+    port = compose.read_published_ports(service).get(server.port, server.port)
+    return listener.format_url(name, port, server.tls_cert)
 
 
 def read_credentials(data: Path) -> RootCredentials | None:

@@ -4,10 +4,11 @@
 
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from pathlib import Path
 from typing import ClassVar, Final
+from urllib.parse import SplitResult
 
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
@@ -50,6 +51,10 @@ class Layout(ABC):
     def format_program(self, _words: Sequence[object], /) -> str:
         """Return the program and options that precede the words of a command."""
         return "keystead"
+
+    def find_internal_address(self, _url: SplitResult, /) -> str | None:
+        """Return the ``HOST:PORT`` behind a URL for clients, if commands cannot connect as clients do."""
+        return None
 
 
 class UpLayout(Layout):
@@ -103,6 +108,16 @@ class ComposeLayout(Layout):
 
     name = LayoutName.COMPOSE
 
+    def __init__(self, front_end_ports: Mapping[int, int] | None = None) -> None:
+        """``front_end_ports`` maps the front end's port in its container to the port on the host."""
+        self._front_end_ports = front_end_ports or {}
+
+    def find_internal_address(self, url: SplitResult, /) -> str | None:
+        for internal, published in self._front_end_ports.items():
+            if url.port == published:
+                return f"cryptography:{internal}"
+        return None
+
     def advise_start(self, service: str = "") -> str:
         return f"docker compose up --detach {service}".rstrip()
 
@@ -117,7 +132,7 @@ class ComposeLayout(Layout):
             return "docker compose exec authentication keystead"
         if _COMMANDS_WITHOUT_FILES.intersection(words[:2]):
             return "docker compose run --rm init"
-        return 'docker compose run --rm --volume "$PWD:/here" --workdir /here init'
+        return 'docker compose run --rm --volume "$PWD:$PWD" --workdir "$PWD" init'
 
 
 class KubernetesLayout(Layout):

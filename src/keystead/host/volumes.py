@@ -24,6 +24,8 @@ class _Mount(msgspec.Struct, frozen=True):
     device_number: str
     source: str
     file_system: str
+    root: Path
+    """The directory of the file system that appears at ``point``."""
 
 
 def require_mounted(path: Path, system: Path = Path("/")) -> None:
@@ -95,6 +97,12 @@ def list_unencrypted(directory: Path, system: Path = Path("/")) -> list[str]:
     return places
 
 
+def is_mounted_under_own_name(path: Path, system: Path = Path("/")) -> bool:
+    """Whether a path is in a bind mount that keeps its directory's name. A container cannot see the whole source."""
+    mount = _find_mount(path, _read_mounts(system))
+    return mount is not None and mount.point != Path("/") and mount.point.name == mount.root.name
+
+
 def _find_mount(path: Path, mounts: list[_Mount]) -> _Mount | None:
     real = Path(os.path.realpath(path))
     # The table is in the order of mounting, and a later mount hides an earlier one.
@@ -131,7 +139,7 @@ def _read_mounts(system: Path) -> list[_Mount]:
     mounts = []
     for fields in _read_table(system / "proc/self/mountinfo"):
         file_system, source, *_ = fields[fields.index("-") + 1 :]
-        mounts.append(_Mount(Path(fields[4]), fields[2], source, file_system))
+        mounts.append(_Mount(Path(fields[4]), fields[2], source, file_system, Path(fields[3])))
     return mounts
 
 

@@ -93,7 +93,7 @@ class Authority:
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         certificate = (
             _start_certificate(subject, key, self._certificate.subject, self._key, now)
-            .add_extension(x509.SubjectAlternativeName(map(to_general_name, names)), critical=False)
+            .add_extension(x509.SubjectAlternativeName(map(to_general_name, dict.fromkeys(names))), critical=False)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_build_key_usage(is_authority=False, enciphers_keys=uses_rsa), critical=True)
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)

@@ -11,6 +11,8 @@ from botocore.awsrequest import AWSRequest
 from keystead.client.http_session import HttpSession
 from keystead.client.login.http_requests import send_request
 from keystead.errors import UnreachableError
+from keystead.host.advice import Selection, select_installation
+from keystead.host.layout import UpLayout
 from tests.certificates import create_localhost_certificate
 
 
@@ -72,3 +74,16 @@ def test_the_authorities_of_the_system_count_only_without_a_bundle(tmp_path, tmp
             send_as_client(url, str(other))
         with pytest.raises(UnreachableError, match="readable PEM file"):
             send_as_client(url, str(tmp_path / "missing"))
+
+
+def test_an_internal_address_needs_a_certificate_for_the_public_name(tmp_path):
+    with serve_tls(tmp_path) as (port, certificate):
+
+        class ReroutingLayout(UpLayout):
+            def find_internal_address(self, _url):
+                return f"127.0.0.1:{port}"
+
+        with select_installation(Selection(layout=ReroutingLayout())):
+            assert send_as_client("https://localhost:0", certificate) == 501
+            with pytest.raises(UnreachableError, match="for another name"):
+                send_as_client("https://keys.invalid:0", certificate)

@@ -163,7 +163,7 @@ def format_monitoring_address(service_name: str) -> str:
 
 
 def locate_start_marker(service_name: str) -> Path:
-    """Return the file that shows ``status`` under Compose that Docker is trying to start an optional service."""
+    """Return the file that a service writes whenever it starts, for commands under Compose."""
     return RUNTIME_DIRECTORY / service_name / "started"
 
 

@@ -123,7 +123,7 @@ def test_the_report_of_a_pod_that_has_no_findings_yet_is_printed_in_full(capsys)
 
 def test_a_container_gets_the_working_directory_for_a_command_that_writes_a_file() -> None:
     with select_layout(COMPOSE):
-        assert '--volume "$PWD:/here" --workdir /here init domain request' in format_command(
+        assert '--volume "$PWD:$PWD" --workdir "$PWD" init domain request' in format_command(
             "domain", "request", "abandon"
         )
         assert format_command("domain", "status").startswith("docker compose run --rm init domain status")
