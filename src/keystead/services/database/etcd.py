@@ -1,6 +1,7 @@
 """Runs this host's etcd member, and is the client for etcd's membership and keys."""
 
 import asyncio
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
@@ -113,8 +114,9 @@ class Etcd:
             ]
             cluster = ",".join(f"{name}={member.url}" for name, member in zip(names, members, strict=True))
             cluster_arguments = ["--initial-cluster-state=existing", f"--initial-cluster={cluster}"]
+        address_flag = await _choose_flag_to_skip_address_check()
         self._process = await asyncio.create_subprocess_exec(
-            ETCD_EXECUTABLE, *self._build_arguments(), *cluster_arguments, env={}
+            ETCD_EXECUTABLE, *self._build_arguments(), address_flag, *cluster_arguments, env={}
         )
 
     async def stop(self) -> None:
@@ -242,11 +244,19 @@ class Etcd:
             f"--peer-key-file={folders.private_key_path}",
             "--peer-client-cert-auth",
             f"--peer-trusted-ca-file={folders.server_certificates_path}",
-            # Each certificate is trusted by itself, from whichever address its host connects.
-            "--experimental-peer-skip-client-san-verification",
             f"--initial-cluster-token={self._own.domain.hex()}",
             "--pre-vote",  # otherwise a member that rejoins forces a new election
             "--auto-compaction-retention=1h",
             "--logger=zap",
             "--log-level=error",
         ]
+
+
+async def _choose_flag_to_skip_address_check() -> str:
+    """Return the flag with which etcd trusts each certificate by itself, from whichever address its host connects."""
+    process = await asyncio.create_subprocess_exec(ETCD_EXECUTABLE, "--version", stdout=asyncio.subprocess.PIPE, env={})
+    output, _ = await process.communicate()
+    # Version 3.6 has renamed the flag, and 3.7 rejects the old name.
+    if re.search(rb"etcd Version: 3\.[0-5]\.", output):
+        return "--experimental-peer-skip-client-san-verification"
+    return "--peer-skip-client-san-verification"

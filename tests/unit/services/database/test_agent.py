@@ -95,7 +95,8 @@ def test_the_request_to_go_on_alone_stays_until_etcd_has_started_with_it(
 ) -> None:
     """The agent still polls between the operator's ``touch`` and the restart."""
     monkeypatch.setattr(etcd, "JsonClient", lambda *_: Mock(request_json=AsyncMock(return_value=Mock(members=[]))))
-    monkeypatch.setattr(asyncio, "create_subprocess_exec", AsyncMock())
+    process = Mock(communicate=AsyncMock(return_value=(b"", None)))
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", AsyncMock(return_value=process))
     member, marker = (
         etcd.Etcd(A.introduction, files.DatabaseDirectories(*[tmp_path] * 4)),
         tmp_path / files.FORCE_NEW_CLUSTER_MARKER_FILE,

@@ -1,4 +1,4 @@
-"""How the agent stops etcd. Only the soak installs the real one."""
+"""How the agent starts and stops etcd. Only the soak installs the real one."""
 
 import asyncio
 import signal
@@ -39,7 +39,7 @@ def test_etcd_hands_over_and_ends_without_the_shutdown_that_would_stop_the_prima
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leader: int | None, successor: int | None
 ) -> None:
     program, api = tmp_path / "program", EtcdApi(leader)
-    program.write_text("#!/bin/sh\nexec /bin/sleep 60\n")
+    program.write_text("#!/bin/sh\n[ $1 = --version ] || exec /bin/sleep 60\n")
     program.chmod(0o700)
     monkeypatch.setattr(etcd, "ETCD_EXECUTABLE", str(program))
     monkeypatch.setattr(etcd, "JsonClient", lambda *_: api)
@@ -54,3 +54,24 @@ def test_etcd_hands_over_and_ends_without_the_shutdown_that_would_stop_the_prima
 
     assert asyncio.run(start_and_stop()) == -signal.SIGKILL
     assert api.leader == successor
+
+
+@pytest.mark.parametrize(
+    ("version", "prefix"),
+    [("3.4.23", "--experimental-"), ("3.5.16", "--experimental-"), ("3.7.0", "--"), ("3.10.1", "--")],
+)
+def test_etcd_gets_the_flag_that_its_version_knows(tmp_path, monkeypatch, version, prefix):
+    program, arguments = tmp_path / "program", tmp_path / "arguments"
+    program.write_text(f'#!/bin/sh\necho "etcd Version: {version}"\necho "$@" > {arguments}\n')
+    program.chmod(0o700)
+    monkeypatch.setattr(etcd, "ETCD_EXECUTABLE", str(program))
+    monkeypatch.setattr(etcd, "JsonClient", lambda *_: EtcdApi(None))
+    (tmp_path / files.FORCE_NEW_CLUSTER_MARKER_FILE).touch()
+    member = etcd.Etcd(HOSTS[0], files.DatabaseDirectories(*[tmp_path] * 4))
+
+    async def run():
+        await member.ensure_running([])
+        await member._process.wait()  # noqa: SLF001
+
+    asyncio.run(run())
+    assert f"{prefix}peer-skip-client-san-verification" in arguments.read_text().split()
