@@ -2,7 +2,7 @@
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
@@ -136,6 +136,7 @@ def list_(
     ] = None,
     connection: ConnectionOptions,
     as_csv: Annotated[bool, typer.Option("--csv", help="Print all fields for a spreadsheet.")] = False,
+    bom: Annotated[bool, typer.Option("--bom", help="Start the CSV with a byte-order mark, for Excel.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """List the keys of your account. Requires the permission keystead:SearchKeys."""
@@ -143,8 +144,11 @@ def list_(
 
     if as_csv and as_json:
         raise UsageError("--csv and --json cannot be used together", "pass only one of them")
+    if bom and not as_csv:
+        raise UsageError("--bom applies only to CSV", "add --csv")
     wanted = KeyFilter(words or (), unused, overdue)
-    raise typer.Exit(list_keys(connection, wanted, "json" if as_json else "csv" if as_csv else "table"))
+    output: Final = "json" if as_json else "csv" if as_csv else "table"
+    raise typer.Exit(list_keys(connection, wanted, output, with_byte_order_mark=bom))
 
 
 @app.command()

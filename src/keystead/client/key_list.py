@@ -13,7 +13,7 @@ from keystead.core.printable import escape_values
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
-from keystead.host.terminal import print_json, print_message, stream_lines
+from keystead.host.terminal import print_csv, print_json, print_message
 from keystead.output import formatting
 from keystead.output.coverage import Coverage, Unread
 
@@ -48,7 +48,13 @@ class KeyFilter(msgspec.Struct, frozen=True):
     overdue_days: int | None
 
 
-def list_keys(options: ConnectionOptions, wanted: KeyFilter, output: Literal["table", "csv", "json"]) -> int:
+def list_keys(
+    options: ConnectionOptions,
+    wanted: KeyFilter,
+    output: Literal["table", "csv", "json"],
+    *,
+    with_byte_order_mark: bool = False,
+) -> int:
     """Print the matching keys of the caller's account; raises OperatorError."""
     now = HostClock().now()
     found = _search_keys(options, wanted.words, with_rotation=output != "table" or wanted.overdue_days is not None)
@@ -65,7 +71,8 @@ def list_keys(options: ConnectionOptions, wanted: KeyFilter, output: Literal["ta
     if output == "json":
         print_json(keys)
     elif output == "csv":
-        stream_lines(map(formatting.format_csv_line, [ListedKey.__struct_fields__, *map(_list_cells, keys)]))
+        rows = [ListedKey.__struct_fields__, *map(_list_cells, keys)]
+        print_csv(map(formatting.format_csv_line, rows), with_byte_order_mark=with_byte_order_mark)
     elif keys:
         _print_table(keys, wanted)
     _explain_list(keys, wanted, is_table=output == "table")

@@ -5,29 +5,40 @@ from typing import Final
 
 _HEX_DIGITS_PER_CODE_UNIT: Final = 4
 """For UTF-16, as in JSON escapes."""
-_SPREADSHEET_FORMULA_PATTERN: Final = re.compile(r"""(^|[,;"'])(?=[=+@\-\uFF0B\uFF0D\uFF1D\uFF20])""")
+TYPOGRAPHIC_CHARACTERS: Final = (
+    "\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u202f\u205f\u3000"  # spaces
+    "\u00ad\u180e\u200b\u200c\u200d\u2060"  # these say where words break and letters join
+    "\u061c\u200e\u200f"  # direction marks, which unlike overrides cannot reverse letters
+)
+"""These belong to ordinary writing, although Python calls them unprintable."""
+_FORMULA_SIGNS: Final = r"=+@\-\uFF0B\uFF0D\uFF1D\uFF20"
+"""The last four are the full-width forms."""
+_SPREADSHEET_FORMULA_PATTERN: Final = re.compile(
+    rf"""(^|[,;"'])(?=(?:^ +| *[{TYPOGRAPHIC_CHARACTERS}][ {TYPOGRAPHIC_CHARACTERS}]*)?[{_FORMULA_SIGNS}])"""
+)
 """Matches where a spreadsheet would start a formula: at the start of a cell, or after a possible delimiter.
 
-The last four characters are the full-width forms of the formula signs.
+A spreadsheet may skip blank characters before the sign.
 """
 _WORD_PATTERN: Final = re.compile(r"[^\W\d]+")
 _WORD_OF_VALUE_PATTERN: Final = re.compile(
     "jan(uary)?|feb(ruary)?|mar(ch)?|apr(il)?|may|june?|july?|aug(ust)?|sep(t|tember)?|oct(ober)?|(nov|dec)(ember)?"
-    "|[ap]m?|[entz]|true|false"
+    "|[ap]m?|[entz]|true|false|[年月日時分秒]"
 )
 """The words that can occur in numbers, dates, times and truth values, such as 1E5, SEPT2 or #N/A."""
 
 
-def escape_unprintable(text: str) -> str:
-    r"""Escape all unprintable characters as in JSON, for example ESC as ``\u001b``.
+def escape_unprintable(text: str, keep: str = "") -> str:
+    r"""Escape all unprintable characters except those in ``keep`` as in JSON, for example ESC as ``\u001b``.
 
     That includes line breaks, terminal control characters, and invisible characters that change the text direction. A
     line of JSON keeps its meaning, because it has these characters only inside strings.
     """
-    return (
-        text
-        if text.isprintable()
-        else "".join(character if character.isprintable() else _escape_character(character) for character in text)
+    if text.isprintable():
+        return text
+    return "".join(
+        character if character.isprintable() or character in keep else _escape_character(character)
+        for character in text
     )
 
 

@@ -24,7 +24,7 @@ from typing import Final
 import msgspec
 
 from keystead import errors
-from keystead.core.printable import escape_unprintable
+from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
 from keystead.host.manual import list_reading_hints
 
 CONFIRMATION_PROMPT: Final = " Type yes: "
@@ -70,10 +70,18 @@ def print_json(report: object) -> None:
     print_lines(*msgspec.json.format(msgspec.json.encode(report)).decode().split("\n"))
 
 
-def stream_lines(lines: Iterable[str]) -> bool:
-    """Write lines to standard output as they come; return False on a broken pipe."""
+def print_csv(lines: Iterable[str], *, with_byte_order_mark: bool) -> None:
+    """Write lines of CSV to standard output in UTF-8, whatever the locale."""
+    use_utf8_and_line_feeds()
+    if with_byte_order_mark:
+        sys.stdout.write("\ufeff")
+    stream_lines(lines, keep=TYPOGRAPHIC_CHARACTERS)
+
+
+def stream_lines(lines: Iterable[str], keep: str = "") -> bool:
+    """Write lines to standard output as they come, with ``keep`` unescaped; return False on a broken pipe."""
     try:
-        sys.stdout.writelines(_format_lines((line,)) for line in lines)
+        sys.stdout.writelines(f"{escape_unprintable(line, keep)}\n" for line in lines)
         sys.stdout.flush()
     except BrokenPipeError:
         # Point standard output at /dev/null, because Python would otherwise fail again when it flushes at exit.

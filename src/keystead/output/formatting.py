@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
-from keystead.core.printable import escape_formulas, escape_unprintable
+from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_formulas, escape_unprintable
 from keystead.errors import UsageError
 from keystead.host.advice import format_command as format_command  # noqa: PLC0414 - commands import it from here
 
@@ -91,6 +91,9 @@ def format_multiline_cell(lines: Iterable[str]) -> "Text":
 def format_csv_line(values: Iterable[str | int]) -> str:
     """Return one CSV line. Strings are escaped against spreadsheet formula injection; numbers stay numbers."""
     line = io.StringIO()
-    cells = [escape_formulas(escape_unprintable(value)) if isinstance(value, str) else value for value in values]
+    cells = [
+        escape_formulas(escape_unprintable(value, TYPOGRAPHIC_CHARACTERS)) if isinstance(value, str) else value
+        for value in values
+    ]
     csv.writer(line, lineterminator="").writerow(cells)
     return line.getvalue()

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.host.terminal import print_csv
 from keystead.output import tables
 from keystead.output.formatting import (
     create_console,
@@ -117,3 +118,15 @@ def test_a_long_table_fits_a_narrow_terminal(
 def test_durations_are_shown_with_two_units(seconds: int, text: str) -> None:
     """Times in the future, from a clock that is behind, count as now."""
     assert format_elapsed(0, seconds * 1000) == text
+
+
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+def test_csv_keeps_ordinary_writing_but_no_control_characters(capsys, mark):
+    ordinary = ["給与\u3000鍵", "clé\u00a0: paie\u202f!", "کلید\u200cی"]
+    print_csv([format_csv_line([*ordinary, "\x1b\u202e\u2028"])], with_byte_order_mark=bool(mark))
+    assert capsys.readouterr().out == mark + ",".join(ordinary) + ",\\u001b\\u202e\\u2028\n"
+
+
+@pytest.mark.parametrize("blank", [" ", "\u3000", "\u200c", " \u00a0 "])
+def test_blank_characters_do_not_hide_a_formula(blank):
+    assert format_csv_line([f"{blank}=SUM(1)"]) == f"'{blank}=SUM(1)"
