@@ -28,7 +28,7 @@ from keystead.client.state_advice import suggest_explanation
 from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
 from keystead.core.keys import specs
-from keystead.core.text import decode_text
+from keystead.core.text import decode_text, is_utf16
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
@@ -327,7 +327,7 @@ def ask_passphrase(file: Path) -> bytes:
         with warnings.catch_warnings(action="error", category=GetPassWarning):
             passphrase = getpass(f"Passphrase for {str(file)!r}: ")
     except GetPassWarning:  # there is no terminal
-        passphrase = sys.stdin.readline().removesuffix("\n") if sys.stdin else ""
+        passphrase = _read_piped_passphrase().partition("\n")[0] if sys.stdin else ""
     except EOFError:
         passphrase = ""
     if not passphrase:
@@ -336,6 +336,23 @@ def ask_passphrase(file: Path) -> bytes:
             "type it on a terminal; without a terminal, pass it on standard input",
         )
     return passphrase.encode()
+
+
+def _read_piped_passphrase() -> str:
+    content = sys.stdin.buffer.readline()
+    if is_utf16(content):
+        content += sys.stdin.buffer.read()  # the byte of a line feed is only half a character
+    else:
+        # A byte-order mark stays, because OpenSSL makes it part of the passphrase. Both spellings are tried.
+        for encoding in ("utf-8", sys.stdin.encoding):
+            with suppress(UnicodeDecodeError):
+                return content.decode(encoding)
+    try:
+        return decode_text(content)
+    except errors.FormatError:
+        raise errors.ForbiddenError(
+            "the passphrase on standard input is neither UTF-8 nor UTF-16", "save it as UTF-8"
+        ) from None
 
 
 def _require_permission(client: "KmsClient", key: str, key_id: str, action: str, permission: str = "") -> None:
@@ -355,7 +372,8 @@ def _build_permission_error(key: str, action: str, reason: str | None) -> errors
     return errors.ForbiddenError(
         f"nothing was changed: {reason}",
         f"{suggest_explanation(reason or '')}; "
-        f"kms:* does not include {permissions}; if you may change the key's policy, run: {command}",
+        f"kms:* does not include {permissions}; "
+        f"unless a Deny applies, and if you may change the key's policy, run: {command}",
     )
 
 

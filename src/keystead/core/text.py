@@ -35,6 +35,11 @@ def decode_text(content: bytes) -> str:
         ) from None
 
 
+def is_utf16(start: bytes) -> bool:
+    """Whether ``decode_text`` reads content that starts with these bytes as UTF-16."""
+    return start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or _guess_encoding(start) != "utf-8"
+
+
 def to_utf8(content: bytes) -> bytes:
     """Convert a text file's content to UTF-8 without a byte-order mark, for libraries that require that encoding.
 

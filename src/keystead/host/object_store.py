@@ -23,6 +23,7 @@ import msgspec
 
 from keystead.core.ports import Randomness
 from keystead.core.protocols.sigv4.s3 import Signer
+from keystead.core.text import to_utf8
 from keystead.errors import NotFoundError, OperatorError
 from keystead.host.data_directory import (
     LOG_DIRECTORY,
@@ -123,7 +124,7 @@ def require_packages(*, is_complete: bool = True) -> None:
 def load_request_signer(file: Path, region: str) -> Signer:
     """Return a request signer for the object store credentials in a file; raises OperatorError."""
     try:
-        access_key_id, secret = file.read_text(encoding="ascii").split()
+        access_key_id, secret = to_utf8(file.read_bytes()).decode("ascii").split()
     except OSError as error:
         raise OperatorError(f"cannot read {file}: {error.strerror}", "check the path and its permissions") from None
     except ValueError:

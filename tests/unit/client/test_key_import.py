@@ -94,7 +94,7 @@ def test_an_encrypted_openssh_key_is_refused_without_a_question_and_read_as_advi
 
 def test_without_a_terminal_a_missing_passphrase_differs_from_a_wrong_one(monkeypatch, capsys):
     monkeypatch.setattr("keystead.client.key_changes.getpass", vars(getpass)["fallback_getpass"])
-    monkeypatch.setattr("sys.stdin", io.StringIO("right\nwrong\n"))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"right\nwrong\n"), "utf-8"))
     content = KEY.private_bytes(Encoding.DER, PrivateFormat.PKCS8, BestAvailableEncryption(b"right"))
     assert _parse_file(Path("key"), content, None, None)[1] == DER
     for problem in ("passphrase is wrong", "no passphrase was given"):
@@ -134,3 +134,15 @@ def test_a_keystore_without_a_private_key_names_the_limit_for_symmetric_keys(tmp
 def test_an_older_java_keystore_is_recognized(header):
     with pytest.raises(FormatError, match="JKS or JCEKS keystore; convert it"):
         parse_material(bytes.fromhex(header) + bytes(500), None, None, pytest.fail)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+def test_a_piped_passphrase_is_read_as_windows_saves_it(monkeypatch, encoding):
+    passphrase = "grün 上"  # in UTF-16, the last character has the byte of a line feed
+    content = KEY.private_bytes(Encoding.DER, PrivateFormat.PKCS8, BestAvailableEncryption(passphrase.encode()))
+    monkeypatch.setattr("keystead.client.key_changes.getpass", vars(getpass)["fallback_getpass"])
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(f"{passphrase}\r\n".encode(encoding)), "utf-8"))
+    assert _parse_file(Path("key"), content, None, None)[1] == DER
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO("grün".encode("cp1252")), "utf-8"))
+    with pytest.raises(ForbiddenError, match="passphrase on standard input"):
+        _parse_file(Path("key"), content, None, None)

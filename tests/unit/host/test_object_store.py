@@ -148,3 +148,10 @@ def test_the_s3_port_is_healthy_although_the_connection_stays_open():
             connections[0].close()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_credentials_are_read_as_windows_saves_them(tmp_path, monkeypatch, encoding):
+    (tmp_path / "key").write_bytes("ID\r\nsecret\r\n".encode(encoding))
+    monkeypatch.setattr(object_store, "Signer", lambda *arguments: arguments)
+    assert object_store.load_request_signer(tmp_path / "key", "region") == ("ID", "secret", "region")
