@@ -193,7 +193,8 @@ class Bucket:
         source, copy = self._find_for_subresource(request["CopySource"]), self._describe(request)
         changes = {"MetadataDirective", "TaggingDirective", "SSEKMSKeyId"} & request.keys()
         is_locked = any(name.startswith("ObjectLock") for name in request)
-        if request["CopySource"] == {"Key": request["Key"]} and not changes and not is_locked:
+        is_unchanged = not changes and not is_locked and copy.kms_key == source.kms_key
+        if request["CopySource"] == {"Key": request["Key"]} and is_unchanged:
             raise S3Error("InvalidRequest")
         if "MetadataDirective" not in request:
             copy = replace(copy, headers=source.headers)

@@ -1,5 +1,6 @@
 """The storage service returns the bucket settings, status codes and headers that Amazon S3 returns."""
 
+import json
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -260,3 +261,46 @@ def test_cors_rules_may_begin_with_a_wildcard_and_end_with_their_bucket(s3: Any,
     s3.delete_bucket(**bucket)
     s3.create_bucket(**bucket)
     assert get_error(s3.get_bucket_cors, **bucket) == (404, "NoSuchCORSConfiguration")
+
+
+@pytest.mark.parametrize("quiet", [False, True])
+def test_a_batch_deletion_skips_and_reports_denied_objects(storage, quiet):
+    s3, bucket = storage.create_s3_client(), f"partly-denied-{quiet}".lower()
+    s3.create_bucket(Bucket=bucket)
+    objects = [{"Key": name} for name in ("first", "keep", "last")]
+    for entry in objects:
+        s3.put_object(Bucket=bucket, **entry)
+    denial = {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:DeleteObject",
+        "Resource": f"arn:aws:s3:::{bucket}/keep",
+    }
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": denial}))
+    result = s3.delete_objects(Bucket=bucket, Delete={"Objects": objects, "Quiet": quiet})
+    assert [(error["Key"], error["Code"]) for error in result["Errors"]] == [("keep", "AccessDenied")]
+    assert len(result.get("Deleted", [])) == (0 if quiet else 2)
+    assert [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]] == ["keep"]
+
+
+def test_a_copied_part_names_the_version_of_its_source(storage):
+    s3, bucket = storage.create_s3_client(), "source-version"
+    s3.create_bucket(Bucket=bucket)
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    name = {"Bucket": bucket, "Key": "a"}
+    version = s3.put_object(**name, Body=b"content")["VersionId"]
+    upload = s3.create_multipart_upload(**name)["UploadId"]
+    assert s3.upload_part_copy(**name, UploadId=upload, PartNumber=1, CopySource=name)["CopySourceVersionId"] == version
+
+
+def test_a_copy_onto_itself_moves_an_object_to_the_new_default_key(storage):
+    s3, bucket = storage.create_s3_client(), "new-default-key"
+    s3.create_bucket(Bucket=bucket)
+    name = {"Bucket": bucket, "Key": "a"}
+    s3.put_object(**name, Body=b"content", Metadata={"owner": "ada"})
+    key = storage.create_client().create_key()["KeyMetadata"]["Arn"]
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": key}}
+    s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [rule]})
+    s3.copy_object(**name, CopySource=name)
+    read = s3.get_object(**name)
+    assert (read["SSEKMSKeyId"], read["Metadata"], read["Body"].read()) == (key, {"owner": "ada"}, b"content")

@@ -27,6 +27,11 @@ from keystead.core.protocols.sigv4.s3 import PAYLOAD_HASH_HEADER, S3SignatureFie
 
 ALL_BUCKETS_ARN: Final = "arn:aws:s3:::*"
 """The resource of ``s3:ListAllMyBuckets``, as in Amazon S3."""
+SKIPS_DENIED_OBJECTS: Final = b"skips denied objects"
+"""The ``body`` with which a storage service accepts a partial permission for DeleteObjects.
+
+Version 0.9 does not send it, and would delete the denied objects too.
+"""
 _OBJECT_LOCK_ACTIONS: Final = ("s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning")
 """CreateBucket needs these too if it turns on Object Lock, and with it versioning."""
 _EXTRA_ACTION_BY_HEADER: Final = {

@@ -34,6 +34,7 @@ _SIGNATURE_PARAMETERS: Final = frozenset(
 """The query parameters that make up the signature of a presigned URL."""
 _IGNORED_PARAMETER_PREFIX: Final = "x-"
 """Amazon S3 ignores such parameters, except for headers. SDKs add ``x-id``, and applications their own for logs."""
+_API_VERSION: Final = "2006-03-01"
 _SIGV2_PARAMETER: Final = "AWSAccessKeyId"
 """Marks a URL that is presigned with Signature Version 2."""
 
@@ -81,6 +82,8 @@ def parse_s3_request(method: str, path: bytes, query: bytes, headers: Mapping[st
         raise ServiceError("RequestHeaderSectionTooLarge", f"The URL and headers exceed {MAX_HEAD_BYTES} bytes.")
     bucket, key = parse_bucket_and_key(path, headers.get("host", ""), domain)
     query_values = parse_query(query)
+    if query_values.get("Version") == _API_VERSION:  # Apache Libcloud sends it
+        del query_values["Version"]
     parameters = {
         name: value for name, value in query_values.items() if not name.lower().startswith(_IGNORED_PARAMETER_PREFIX)
     }

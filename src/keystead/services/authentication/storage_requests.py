@@ -105,6 +105,8 @@ class _VerifiedRequest(NamedTuple):
     location: Region
     """The region of the existing or new bucket."""
     now: int
+    denied_deletions: tuple[int, ...] = ()
+    """The positions of the objects that DeleteObjects must skip."""
 
     @property
     def region(self) -> Region:
@@ -205,8 +207,7 @@ class StorageAuthorizer:
                 raise ServiceError(
                     "AccessDenied", "The bucket does not belong to the account that the request expects."
                 )
-        self._require_access(verified)
-        return verified
+        return verified._replace(denied_deletions=self._require_access(verified))
 
     def _find_credential(self, request: StorageRequest, claims: s3.S3SignatureFields, now: int) -> Credential:
         """Look up the credential for an access key; raises ServiceError.
@@ -245,21 +246,30 @@ class StorageAuthorizer:
     def _open_bucket_record(self, record: bytes, name: requests.ObjectName) -> Bucket | None:
         return buckets.decrypt_bucket_record(record, name.bucket, self._bucket_keys()) if record else None
 
-    def _require_access(self, verified: _VerifiedRequest) -> None:
-        """Raise ServiceError AccessDenied unless the policies grant every S3 permission that the request needs."""
+    def _require_access(self, verified: _VerifiedRequest) -> tuple[int, ...]:
+        """Raise ServiceError AccessDenied unless the policies grant every S3 permission that the request needs.
+
+        DeleteObjects needs them for only one of its objects. The result has the positions of the denied ones.
+        """
         accesses = access.list_required_permissions(
             verified.parsed, verified.request.deleted, copies_tags=verified.request.copies_tags
         )
         if verified.new_bucket.tags:
             accesses = (*accesses, access.RequiredS3Permission("s3:PutBucketTagging", verified.parsed.target))
         decide = self._make_permission_evaluator(verified)
+        is_batch = verified.parsed.operation.name == "DeleteObjects"
+        can_skip = is_batch and verified.request.body == access.SKIPS_DENIED_OBJECTS
+        deletable = set(verified.request.deleted)
         for needed in accesses:
             evaluation, decision = decide(
                 needed,
                 access.list_conditions_inherited_from_upload(verified.parsed, needed, verified.request.data_keys),
             )
             if not isinstance(decision, Allow) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
-                raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
+                deletable.discard((needed.name.key, needed.name.version))
+                if not (can_skip and needed.name.key and deletable):
+                    raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
+        return tuple(position for position, name in enumerate(verified.request.deleted) if name not in deletable)
 
     def _may_reveal_missing_object(self, verified: _VerifiedRequest) -> bool:
         """Whether the caller may be told that the requested object does not exist."""
@@ -331,6 +341,8 @@ class StorageAuthorizer:
             if self._may_reveal_missing_object(verified)
             else missing_objects.CALLER_MAY_NOT_LIST_BUCKET
         )
+        if verified.denied_deletions:
+            content = " ".join(map(str, verified.denied_deletions))
         context = {
             **_build_condition_values(verified),
             VIA_SERVICE_CONDITION_KEY: key_requests.format_via_service_name(verified.region),

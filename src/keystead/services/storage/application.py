@@ -233,9 +233,12 @@ class StorageApplication:
 
     async def _delete_objects(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
         """Serve DeleteObjects."""
-        deletions, is_quiet = parse_deletions(request.parsed.target.bucket, request.document)
+        listed, is_quiet = parse_deletions(request.parsed.target.bucket, request.document)
+        denied_positions = set(map(int, request.decision.request.content.split()))
+        denied = [listed[position].name for position in sorted(denied_positions)]
+        deletions = [entry for position, entry in enumerate(listed) if position not in denied_positions]
         headers = select_headers(request.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
-        result = await delete_objects(self._store, deletions, headers, is_quiet=is_quiet)
+        result = await delete_objects(self._store, deletions, headers, is_quiet=is_quiet, denied=denied)
         names = {replace(entry.name, version="") for entry in deletions}
         await gather_in_batches([partial(self._changes.delete_orphans, name) for name in names])
         return build_xml_response(tostring(result))

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 from botocore.credentials import Credentials
@@ -101,11 +102,15 @@ def test_a_bucket_policy_cannot_allow_an_identity_provider():
     run_guarded(scenario)
 
 
-def test_each_object_of_a_batch_deletion_needs_permission():
+def test_each_object_of_a_batch_deletion_needs_permission(monkeypatch):
+    send = AsyncMock(return_value=[])
+    monkeypatch.setattr("keystead.services.storage.handlers.deletions._send_delete_objects", send)
+
     async def scenario(one):
         user = one.create_user("s3:DeleteObject", ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/own"])
         document = encode_document("Delete", [("Object", {"Key": "own"}), ("Object", {"Key": "old"})])
-        assert (await one.call_as(user, "POST", "/bucket?delete=", body=document)).status == 403
+        assert b"AccessDenied" in (await one.call_as(user, "POST", "/bucket?delete=", body=document)).content
+        assert [deletion.name.key for deletion in send.call_args.args[1]] == ["own"]
         assert one.list_writes() == []
 
     run_guarded(scenario)

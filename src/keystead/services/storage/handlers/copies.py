@@ -44,7 +44,12 @@ from keystead.services.storage.responses import (
 from keystead.services.storage.slow_responses import keep_client_waiting
 from keystead.services.storage.store.object_store import StoreError
 from keystead.services.storage.store.stored_objects import Replaced, StoredObject, build_object_path, retry_on_conflict
-from keystead.services.storage.store.versions import NULL_VERSION, VERSION_HEADER, read_versioning
+from keystead.services.storage.store.versions import (
+    NULL_VERSION,
+    VERSION_HEADER,
+    build_source_version_header,
+    read_versioning,
+)
 from keystead.services.storage.store.writes import CONDITIONAL_WRITE_HEADERS, supports_conditional_put
 
 _METADATA_DIRECTIVE_HEADER: Final = "x-amz-metadata-directive"
@@ -65,12 +70,6 @@ class CopyHandler(ObjectHandlerBase):
 
         When an object is copied onto itself only to change its metadata or tags, its content is not rewritten.
         """
-        if _is_unchanged_self_copy(request.parsed):
-            raise ServiceError(
-                "InvalidRequest",
-                "This copy request is illegal because it is trying to copy an object to itself without changing the "
-                "object's metadata, storage class, website redirect location or encryption attributes.",
-            )
         replaces_source = await self._would_overwrite_source(request.parsed)
         needs_write = any(name.startswith(_HEADERS_THAT_NEED_A_WRITE) for name in request.parsed.headers)
         if replaces_source and not needs_write and await self._amendments.is_enabled():
@@ -137,8 +136,7 @@ class CopyHandler(ObjectHandlerBase):
             description, tags = _describe_copy(parsed, source, source_key)
             described = _build_put_headers(description, tags) | _select_lock_headers(parsed.headers)
             headers = {**request.response_headers, **build_encryption_headers(new_key.stored.key_arn)}
-            if VERSION_HEADER in source.response.headers:
-                headers["x-amz-copy-source-version-id"] = source.response.headers[VERSION_HEADER]
+            headers |= build_source_version_header(source.response.headers)
             async with await self._reader.open_ciphertext(source) as ciphertext:
                 plaintext = self._reader.read_plaintext(source, source_key, 0, source.size, ciphertext)
                 try:
@@ -155,7 +153,19 @@ class CopyHandler(ObjectHandlerBase):
 
     async def _obtain_keys(self, request: AuthorizedRequest, source: StoredObject) -> tuple[Secret, DataKey]:
         copies_tags = bool(source.state.tags) and not _is_replacing(request.parsed, _TAGGING_DIRECTIVE_HEADER)
-        return await self._key_provider.obtain_copy_keys(request, source.data_keys, copies_tags=copies_tags)
+        source_key, new_key = await self._key_provider.obtain_copy_keys(
+            request, source.data_keys, copies_tags=copies_tags
+        )
+        # Only the new data key shows which key the bucket's default stands for, because that can be an alias.
+        if _is_plain_self_copy(request.parsed) and new_key.stored.key_arn == source.data_key.key_arn:
+            source_key.wipe()
+            new_key.secret.wipe()
+            raise ServiceError(
+                "InvalidRequest",
+                "This copy request is illegal because it is trying to copy an object to itself without changing the "
+                "object's metadata, storage class, website redirect location or encryption attributes.",
+            )
+        return source_key, new_key
 
 
 def _describe_copy(
@@ -207,8 +217,8 @@ def _select_lock_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in headers.items() if name.startswith("x-amz-object-lock-")}
 
 
-def _is_unchanged_self_copy(request: ObjectRequest) -> bool:
-    """Whether a request copies an object onto itself without changing anything."""
+def _is_plain_self_copy(request: ObjectRequest) -> bool:
+    """Whether a request copies an object onto itself without asking for any change."""
     headers = request.headers
     return (
         request.source == request.target

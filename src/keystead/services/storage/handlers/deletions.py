@@ -122,14 +122,20 @@ async def delete_object(store: ObjectStore, deletion: Deletion, headers: Mapping
 
 
 async def delete_objects(
-    store: ObjectStore, deletions: Sequence[Deletion], headers: Mapping[str, str], *, is_quiet: bool
+    store: ObjectStore,
+    deletions: Sequence[Deletion],
+    headers: Mapping[str, str],
+    *,
+    is_quiet: bool,
+    denied: Sequence[ObjectName] = (),
 ) -> Element:
-    """Serve DeleteObjects, and return its result; raises ServiceError."""
+    """Serve DeleteObjects, and return its result, which lists ``denied`` as errors; raises ServiceError."""
     async with _run_deletions(store, deletions) as plan:
         sent: list[Element] = []
         for start in range(0, len(plan.accepted), _MAX_DELETIONS_PER_STORE_REQUEST):
             batch = plan.accepted[start : start + _MAX_DELETIONS_PER_STORE_REQUEST]
             sent += await _send_delete_objects(store, batch, headers, is_quiet=is_quiet)
+    plan.rejected += [(name, ServiceError("AccessDenied", "Access Denied")) for name in denied]
     errors: list[tuple[str, XmlContent]] = [
         (
             "Error",

@@ -54,7 +54,7 @@ from keystead.services.storage.slow_responses import keep_client_waiting
 from keystead.services.storage.store.object_store import ObjectStore, quote_name, require_success
 from keystead.services.storage.store.stored_objects import ObjectReader, build_object_path, retry_on_conflict
 from keystead.services.storage.store.transfers import TransferLimiter
-from keystead.services.storage.store.versions import VERSION_HEADER
+from keystead.services.storage.store.versions import VERSION_HEADER, build_source_version_header
 from keystead.services.storage.store.writes import (
     check_new_upload,
     check_upload_completion_conditions,
@@ -146,6 +146,7 @@ class MultipartUploadHandler:
         if part.size < layout.MIN_PART_BYTES:  # held in memory, in pieces and joined
             get_connection(http).reserve_memory(2 * part.size)
         headers = {**request.response_headers, **build_encryption_headers(envelope.data_key.key_arn)}
+        headers |= build_source_version_header(found.response.headers)
         source_key, key = await self._key_provider.decrypt_data_keys(request, found.data_keys, (envelope.data_key,))
         with source_key, key, self._transfers.track_transfer(http) as transfer:
             content = transfer.track_stream(self._reader.read_plaintext(found, source_key, start, end))

@@ -1,5 +1,6 @@
 """Queries the object store for a bucket's versioning status and for the versions of one object."""
 
+from collections.abc import Mapping
 from datetime import datetime
 from http import HTTPStatus
 from typing import Final
@@ -75,3 +76,9 @@ async def translate_not_found_error(store: ObjectStore, name: ObjectName, error:
             status = HTTPStatus.METHOD_NOT_ALLOWED if name.version else HTTPStatus.NOT_FOUND
             return StoreError(status, b"", {DELETE_MARKER_HEADER: "true", VERSION_HEADER: version.id})
     return error
+
+
+def build_source_version_header(source_headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the response header that names the version that was copied; none if the source has no version."""
+    version = source_headers.get(VERSION_HEADER)
+    return {} if version is None else {"x-amz-copy-source-version-id": version}

@@ -296,3 +296,11 @@ def test_metadata_without_a_value_stays():
                 assert {name: value for name, value in headers.items() if name.startswith("x-amz-meta-")} == wanted
 
     run_with_installation(scenario)
+
+
+def test_a_request_may_name_the_version_of_the_api():
+    async def scenario(one):
+        assert (await one.call("GET", "/bucket/old?Version=2006-03-01")).content == CONTENT
+        assert (await one.call("DELETE", "/bucket/old?Version=7")).status == 501
+
+    run_with_installation(scenario)
