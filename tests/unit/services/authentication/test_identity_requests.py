@@ -114,6 +114,14 @@ def test_the_signature_of_a_get_covers_its_method_time_and_parameters(service):
     assert [one.name[2] for one in service.credentials.identities][1:] == ["ben"]
 
 
+@pytest.mark.parametrize("spelling", ["/a:b/", "%2fa%3ab%2f", "%2F%61%3Ab%2F"])
+def test_a_query_may_be_signed_in_canonical_form_or_as_it_is_sent(service, spelling):
+    query = "Action=ListUsers&Version=2010-05-08&PathPrefix="
+    assert send_query(service, "iam", f"{query}%2Fa%3Ab%2F", query + spelling) == 200
+    assert send_query(service, "iam", query + spelling, query + spelling) == 200
+    assert send_query(service, "iam", f"{query}%2Fa%253Ab%2F", query + spelling) == 403
+
+
 def test_a_plus_sign_in_the_url_is_signed_as_a_space(service):
     invalid_name = "Action=GetUser&Version=2010-05-08&UserName=b%20n"
     unchanged = send_query(service, "iam", invalid_name, invalid_name)

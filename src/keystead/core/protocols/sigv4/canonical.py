@@ -136,6 +136,8 @@ class RequestTemplate(msgspec.Struct, frozen=True, gc=False):
     """The canonical request with ``%b`` for the value of each signed header, and for the body digest."""
     select_signed: Callable[[HeaderValues], HeaderValues]
     """Returns the values of the signed headers."""
+    alternative: "RequestTemplate | None" = None
+    """The same request with another spelling of its query, which the client may have signed instead."""
 
     def string_to_sign(self, timestamp: bytes, values: HeaderValues, body_digest: bytes) -> bytes:
         """Return the string to sign."""
@@ -156,7 +158,7 @@ def build_request_template(
     ``indexes`` has the position of each signed header.
     """
     names = [_escape_percent(name.encode("ascii")) for name in authorization.signed_headers]
-    target = b"\n".join((method, _canonicalize_path(path), _canonicalize_query(query)))
+    target = b"\n".join((method, _canonicalize_path(path), _sort_query(query)))
     headers = b"".join([name + b":%b\n" for name in names])
     positions = [indexes[name] for name in authorization.signed_headers]
     # With a single index, itemgetter would return the value instead of a tuple.
@@ -201,7 +203,7 @@ def _canonicalize_path(path: bytes) -> bytes:
     return b"/" + b"/".join(segments)
 
 
-def _canonicalize_query(query: bytes) -> bytes:
+def _sort_query(query: bytes) -> bytes:
     if not query:
         return b""
     pairs = [pair.partition(b"=")[::2] for pair in query.split(b"&")]

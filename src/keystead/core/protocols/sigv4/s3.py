@@ -311,7 +311,7 @@ def _build_string_to_sign(
         (
             method,
             _canonicalize_path(path),
-            _canonicalize_query(query),
+            canonicalize_query(query),
             *[f"{name}:{_WHITESPACE_PATTERN.sub(' ', headers[name].strip(_HEADER_WHITESPACE))}" for name in signed],
             "",
             ";".join(signed),
@@ -328,7 +328,8 @@ def _canonicalize_path(path: bytes) -> str:
     return "%2F".join([quote_from_bytes(unquote_to_bytes(part), _UNESCAPED_PATH_CHARACTERS) for part in parts])
 
 
-def _canonicalize_query(query: bytes) -> str:
+def canonicalize_query(query: bytes) -> str:
+    """Return a query string with sorted parameters, in which exactly the reserved characters are escaped."""
     if not query:
         return ""
     pairs = sorted(

@@ -25,6 +25,7 @@ from keystead.core.protocols.sigv4.canonical import (
     build_request_template,
     index_header_names,
 )
+from keystead.core.protocols.sigv4.s3 import canonicalize_query
 from keystead.errors import ServiceError, SignatureError
 from keystead.primitives import client_keys
 from keystead.primitives.cache import Cache, estimate_strings_bytes
@@ -86,7 +87,8 @@ class RequestTemplateCache:
             key_bytes = sum(map(len, cache_key))
             if claims.endswith(_SIGNATURE_FIELD) and key_bytes <= _MAX_CACHE_KEY_BYTES:
                 names_bytes = estimate_strings_bytes(template.authorization.signed_headers)
-                self._cache.put(cache_key, template, 900 + 2 * key_bytes + len(template.canonical) + names_bytes)
+                size = 900 + 2 * key_bytes + len(template.canonical) + names_bytes
+                self._cache.put(cache_key, template, size if template.alternative is None else 2 * size)
         return template, signature
 
     def _parse(self, request: SignedRequest, header: str) -> tuple[RequestTemplate, bytes]:
@@ -113,7 +115,12 @@ class RequestTemplateCache:
             # GDAL does not list the date as signed. The signature covers it anyway, as part of the string to sign.
             covered = (*covered, *indexes.keys() & {"x-amz-date"})
         _check_signed_headers(covered, indexes, _REQUIRED_SIGNED_HEADERS[service])
-        return build_request_template(authorization, b"/", query, indexes, method), signature
+        template = build_request_template(authorization, b"/", canonicalize_query(query).encode(), indexes, method)
+        if query:
+            # Some clients sign the query as they spell it. Both spellings decode to the same parameters.
+            as_sent = build_request_template(authorization, b"/", query, indexes, method)
+            template = replace(template, alternative=as_sent)
+        return template, signature
 
 
 def _build_missing_token_error() -> ServiceError:
@@ -197,7 +204,9 @@ def verify(claim: UnverifiedRequest, key: Mac) -> None:
     try:
         key.verify(unhexlify(claim.signature), text)
     except SignatureError:
-        raise build_signature_mismatch_error() from None
+        if claim.template.alternative is None:
+            raise build_signature_mismatch_error() from None
+        verify(replace(claim, template=claim.template.alternative), key)
 
 
 def verify_asymmetric(claim: UnverifiedRequest, public: bytes) -> None:
