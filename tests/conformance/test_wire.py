@@ -174,3 +174,8 @@ def test_all_violated_constraints_are_reported_together(post: Callable[..., Http
 def test_boto3_describes_a_key_created_with_curl(kms: Any, post: Callable[..., HttpResponse]) -> None:
     made = json.loads(post("TrentService.CreateKey", '{"Description": "by hand"}').body)["KeyMetadata"]
     assert send(kms, "DescribeKey", KeyId=made["Arn"])["KeyMetadata"]["Description"] == "by hand"
+
+
+def test_an_unknown_operation_is_named(post: Callable[..., HttpResponse]) -> None:
+    target = "ResourceGroupsTaggingAPI_20170126.GetResources"
+    assert target in post(target, "{}").body

@@ -12,7 +12,6 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, TypeVar
 
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
-from keystead.core.operations.preconditions import require_in_range
 from keystead.core.protocols.aws_json.extension import LIST_KEY_MATERIALS_OPERATION, SEARCH_KEYS_OPERATION
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
@@ -65,9 +64,9 @@ def _measure_record(record: KeyRecord | VerifiedKeyRecord) -> int:
 
 
 def get_page_size(operation: str, limit: int | None) -> int:
-    """Return ``limit``, or the operation's default page size for None; raises ValidationException if out of range."""
+    """Return the size of a page. It can be less than ``limit``, because AWS's model allows 1,000 for every list."""
     size = PAGE_SIZES[operation]
-    return size.default if limit is None else require_in_range("limit", limit, 1, size.maximum)
+    return size.default if limit is None else min(limit, size.maximum)
 
 
 def encode_marker(operation: str, position: str) -> str:

@@ -142,19 +142,6 @@ def build_dry_run_error() -> ServiceError:
     return ServiceError("DryRunOperationException", "The request would have succeeded, but the DryRun option is set.")
 
 
-def require_in_range(member: str, value: int, minimum: int, maximum: int) -> int:
-    """Return the value if it is in range; otherwise raise ValidationException with the wording of AWS KMS."""
-    if value > maximum:
-        bound = f"less than or equal to {maximum}"
-    elif value < minimum:
-        bound = f"greater than or equal to {minimum}"
-    else:
-        return value
-    raise build_validation_error(
-        f"Value '{value}' at '{member}' failed to satisfy constraint: Member must have value {bound}"
-    )
-
-
 def build_missing_member_error(member: str) -> ServiceError:
     """Return the ValidationException for a missing member, such as ``keyId``."""
     return build_validation_error(f"Value null at '{member}' failed to satisfy constraint: Member must not be null")

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from keystead.core.protocols.authentication import AuthenticationRequest
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
-from keystead.errors import PeerUnavailable, ServiceError
+from keystead.errors import PeerUnavailable
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController, AdmittedRequest
 from keystead.key_requests.execution import ExecutedRequest, RequestExecutor
@@ -18,7 +18,7 @@ from keystead.services.frontend.ports import Authenticator, PostAuthorizationSta
 from keystead.services.frontend.request_meter import CALLER_IDENTITY_OPERATION, UNKNOWN_LABEL, RequestMetrics
 from keystead.services.frontend.stages.cross_region import CrossRegionStage
 from keystead.services.frontend.stages.principals import replace_ids_with_arns, resolve_named_principals
-from keystead.services.frontend.stages.receive import receive_request
+from keystead.services.frontend.stages.receive import build_unknown_operation_error, receive_request
 from keystead.services.frontend.stages.render import KMS_INTERNAL_ERROR, render_error, render_response, to_client_error
 from keystead.services.frontend.stages.signed_aliases import delay_response_to_signed_alias_update
 from keystead.transport.http import cross_origin, health
@@ -77,7 +77,7 @@ class KmsApplication:
             client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
         else:
             started = self._meter.now()
-            error = self._send_error(client, ServiceError("UnknownOperationException"), self._request_ids.generate())
+            error = self._send_error(client, build_unknown_operation_error(request), self._request_ids.generate())
             self._meter.record_request(UNKNOWN_LABEL, error, started)
 
     async def _serve(self, request: HttpRequest, client: Responder) -> None:

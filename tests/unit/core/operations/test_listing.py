@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.operations.paging import PAGE_SIZES, decode_marker, encode_marker
+from keystead.core.operations.paging import PAGE_SIZES, decode_marker, encode_marker, get_page_size
 from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.identifiers import KeyId
 from tests.simulators.key_stores import run_simulated_key_stores
@@ -146,15 +146,9 @@ def _make_request_members(service: SimulatedService, operation: str) -> dict[str
 
 @pytest.mark.parametrize("operation", PAGE_SIZES)
 def test_page_sizes_have_a_maximum(service: SimulatedService, operation: str) -> None:
-    """The message is that of a violated constraint."""
-    members, most = _make_request_members(service, operation), PAGE_SIZES[operation].maximum
-    service.call(operation, limit=most, **members)
-    message = (
-        f"1 validation error detected: Value '{most + 1}' at 'limit' "
-        f"failed to satisfy constraint: Member must have value less than or equal to {most}"
-    )
-    with expect_service_error("ValidationException", message):
-        service.call(operation, limit=most + 1, **members)
+    """A higher limit gives a smaller page, and no error."""
+    service.call(operation, limit=1000, **_make_request_members(service, operation))
+    assert get_page_size(operation, 1000) == PAGE_SIZES[operation].maximum
 
 
 @pytest.mark.parametrize("operation", PAGE_SIZES)

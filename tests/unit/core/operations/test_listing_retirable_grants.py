@@ -162,7 +162,6 @@ INVALID_REQUEST_CASES: dict[str, tuple[dict[str, Any], str]] = {
     "a service": ({"retiring_principal": None, "retiring_service_principal": SERVICE}, "ValidationException"),
     "no principal": ({"retiring_principal": "bob"}, "InvalidArnException"),
     "an ARN of something else": ({"retiring_principal": f"arn:aws:iam::{ACCOUNT}:policy/x"}, "InvalidArnException"),
-    "a limit that is too high": ({"limit": 101}, "ValidationException"),
     "garbage for a marker": ({"marker": "garbage"}, "InvalidMarkerException"),
     "an invalid position": ({"marker": encode_marker("ListRetirableGrants", "1/")}, "InvalidMarkerException"),
     "a marker of another list": ({"marker": encode_marker("ListGrants", "1")}, "InvalidMarkerException"),

@@ -125,7 +125,7 @@ def test_a_request_outside_the_query_protocol_gets_a_json_response(request_: dic
     """Another method, another path, another type, or a target."""
 
     async def script(front_end: FrontEnd) -> None:
-        assert (await front_end.call("", BODY, **request_)).error == (400, UNKNOWN_OPERATION_CODE, None)
+        assert (await front_end.call("", BODY, **request_)).error[:2] == (400, UNKNOWN_OPERATION_CODE)
         assert front_end.authentication.asked == []
 
     run_with_front_end(script)

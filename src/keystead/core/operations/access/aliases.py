@@ -166,14 +166,16 @@ def _remove_alias(key: VerifiedKeyRecord, name: AliasName) -> tuple[KeyAlias, ..
 
 
 def _parse_target_reference(text: str, account: AccountId, region: Region) -> references.KeyIdReference:
-    """Parse the reference to an alias's target key; raises NotFoundException if it is itself an alias.
+    """Parse the reference to an alias's target key; raises ValidationException if it is itself an alias.
 
     Other operations raise InvalidArnException here, but the service model does not declare that error for CreateAlias
     and UpdateAlias.
     """
     reference = references.parse_key_reference(text, account, region)
     if isinstance(reference, references.AliasReference):
-        raise references.build_invalid_key_id_error(text)
+        raise ServiceError(
+            "ValidationException", f"Aliases must refer to keys, but {text} is an alias. Specify a key ID or key ARN."
+        )
     return reference
 
 

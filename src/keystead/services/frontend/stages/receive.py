@@ -13,6 +13,7 @@ from keystead.primitives.digest import sha256
 from keystead.transport.http.messages import HttpRequest
 
 API_PATH: Final = b"/"
+_MAX_QUOTED_TARGET_CHARACTERS: Final = 128
 _CONTENT_TYPE: Final = CONTENT_TYPE.encode()
 _OPERATIONS_BY_TARGET: Final = {operation.target.encode(): operation for operation in OPERATIONS.values()}
 
@@ -35,18 +36,28 @@ def receive_request(request: HttpRequest) -> ReceivedRequest:
             SerializationException if the content type is wrong.
     """
     if request.method != b"POST" or request.path != API_PATH:
-        raise ServiceError("UnknownOperationException")
+        raise build_unknown_operation_error(request)
     names, values, body = request.names, request.values, request.body
     # If a header is repeated, its last value counts here. The authentication service rejects a repeated X-Amz-Target or
     # Content-Type.
     operation = None if names.target is None else _OPERATIONS_BY_TARGET.get(values[names.target])
     if operation is None:
-        raise ServiceError("UnknownOperationException")
+        raise build_unknown_operation_error(request)
     content_type = b"" if names.content_type is None else values[names.content_type]
     if content_type != _CONTENT_TYPE:
         _check_content_type(content_type)
     signed = AuthenticationRequest(request.query, names.text, values, sha256(body), request.source, request.secure)
     return ReceivedRequest(operation, body, signed)
+
+
+def build_unknown_operation_error(request: HttpRequest) -> ServiceError:
+    """Return the error for a request that names no operation of this endpoint."""
+    if request.method != b"POST" or request.path != API_PATH or request.names.target is None:
+        problem = "The request is not a POST to / with an X-Amz-Target header."
+    else:
+        target = request.values[request.names.target].decode("latin-1")
+        problem = f"The operation {target[:_MAX_QUOTED_TARGET_CHARACTERS]!a} is not supported."
+    return ServiceError("UnknownOperationException", f"{problem} This endpoint serves the AWS KMS API.")
 
 
 def _check_content_type(value: bytes) -> None:

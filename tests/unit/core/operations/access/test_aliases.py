@@ -135,7 +135,7 @@ def test_an_alias_cannot_be_a_target(service: SimulatedService) -> None:
     key_id = service.create()
     service.call("CreateAlias", alias_name="alias/app", target_key_id=key_id)
     for operation in ("CreateAlias", "UpdateAlias"):
-        with expect_service_error("NotFoundException", "Invalid keyId 'alias/app'"):
+        with expect_service_error("ValidationException"):
             service.call(operation, alias_name="alias/app", target_key_id="alias/app")
 
 

@@ -335,9 +335,8 @@ def test_grants_are_listed_in_pages_and_found_by_id_and_grantee(service: Simulat
         service.call("ListGrants", key_id=key_id, grant_id="short")
     with expect_service_error("InvalidMarkerException"):
         service.call("ListGrants", key_id=key_id, marker="x")
-    for wrong in ({"limit": 101}, {"grantee_principal": ALICE, "grantee_service_principal": "s3.amazonaws.com"}):
-        with expect_service_error("ValidationException"):
-            service.call("ListGrants", key_id=key_id, **wrong)
+    with expect_service_error("ValidationException"):
+        service.call("ListGrants", key_id=key_id, grantee_principal=ALICE, grantee_service_principal="s3.amazonaws.com")
 
 
 def test_reading_grants_is_throttled(key_id: KeyId, service: SimulatedService) -> None:
