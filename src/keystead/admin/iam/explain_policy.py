@@ -26,6 +26,7 @@ from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
 from keystead.core.identities.principals import Identities, Identity, find_identity
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT
 from keystead.core.policy import compiled, condition_keys, document, explanation, request
+from keystead.core.policy.equivalents import get_aws_equivalent
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
 from keystead.core.policy.grants import Grant
 from keystead.core.policy.known_keys import is_known_condition_key
@@ -303,7 +304,10 @@ def _find_identity_and_session_name(identities: Identities, name: str) -> tuple[
 def _collect_conditions(
     options: ExplainOptions, caller: Caller, key: KeyFacts
 ) -> dict[str, condition_keys.ConditionValue]:
-    values: dict[str, condition_keys.ConditionValue] = {**caller.context}
+    values: dict[str, condition_keys.ConditionValue] = {
+        **caller.context,
+        **get_aws_equivalent(options.action).conditions,
+    }
     if options.policy is None or key.metadata is not None:
         values |= _predict_conditions(options, caller, key)
     given = condition_keys.group_by_condition_key("", dict.fromkeys(options.conditions))

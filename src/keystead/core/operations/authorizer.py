@@ -9,6 +9,7 @@ from keystead.core.operations.access.grant_index import GRANT_BYTES_DECODED_PER_
 from keystead.core.operations.authorization_cache import AuthorizationCache
 from keystead.core.operations.conditions import (
     format_boolean,
+    get_conditions_of_aws_equivalent,
     get_key_conditions,
     get_module_and_operator_conditions,
     get_recipient_conditions,
@@ -256,6 +257,7 @@ def _build_request_context(context: OperationContext, access: ActionOnResource, 
         },
         lambda: get_time_conditions(context.now),
         access.conditions,
+        lambda: get_conditions_of_aws_equivalent(access.action, access.key, context.claims),
         lambda: get_recipient_conditions(context.recipient) | get_key_conditions(access.key),
         # Last, so that a process that supplies condition values cannot override those that the module has verified.
         lambda: context.claims.authenticated_condition_values,

@@ -21,7 +21,9 @@ from keystead.core.operations.preconditions import validate_encryption_context
 from keystead.core.operations.recipients import AttestedRecipient
 from keystead.core.operations.references import ALIAS_PREFIX, AliasReference, parse_key_reference
 from keystead.core.policy.condition_keys import ConditionValue, group_by_condition_key
+from keystead.core.policy.equivalents import get_aws_equivalent
 from keystead.core.policy.key_policy import DEFAULT_POLICY_NAME
+from keystead.core.policy.known_keys import OMITTED_PARAMETER_ENTRY
 from keystead.core.policy.signers import CONDITION_KEY_FOR_REQUEST_SIGNER
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.protocols.aws_json.extension import SuspendKeyRequest
@@ -52,6 +54,16 @@ ConditionBuilder: TypeAlias = Callable[[ConditionInputs[Any]], ConditionKeys]
 def format_boolean(value: bool | None) -> str:  # noqa: FBT001, the value itself
     """Format a boolean for a condition; None is false."""
     return "true" if value else "false"
+
+
+def _build_parameter_conditions(key: str, value: str, *, sent: object) -> ConditionKeys:
+    """Return the condition key of an optional parameter. If ``sent`` is None, ``value`` is its default."""
+    return {key: value, OMITTED_PARAMETER_ENTRY: key if sent is None else ()}
+
+
+def _build_bypass_conditions(request: shapes.CreateKeyRequest | shapes.PutKeyPolicyRequest) -> ConditionKeys:
+    bypass = request.bypass_policy_lockout_safety_check
+    return _build_parameter_conditions("kms:bypasspolicylockoutsafetycheck", format_boolean(bypass), sent=bypass)
 
 
 def _build_attribute_conditions(spec: str, usage: str, origin: str, multi_region: str) -> ConditionKeys:
@@ -193,7 +205,7 @@ def get_sign_verify_conditions(inputs: ConditionInputs[shapes.SignRequest | shap
     request = inputs.request
     return get_request_alias_conditions(inputs.claims, request.key_id) | {
         "kms:signingalgorithm": request.signing_algorithm,
-        "kms:messagetype": request.message_type or "RAW",
+        **_build_parameter_conditions("kms:messagetype", request.message_type or "RAW", sent=request.message_type),
     }
 
 
@@ -247,11 +259,10 @@ def get_describe_key_conditions(
 def get_create_key_conditions(inputs: ConditionInputs[shapes.CreateKeyRequest]) -> ConditionKeys:
     """Return the condition keys of CreateKey."""
     request = inputs.request
-    bypass = format_boolean(request.bypass_policy_lockout_safety_check)
     return (
         get_request_tag_conditions(request.tags or ())
         | get_new_key_attribute_conditions(request)
-        | {"kms:bypasspolicylockoutsafetycheck": bypass}
+        | _build_bypass_conditions(request)
     )
 
 
@@ -309,26 +320,41 @@ def get_conditions_for_get_key_policy(inputs: ConditionInputs[shapes.GetKeyPolic
 def get_conditions_for_put_key_policy(inputs: ConditionInputs[shapes.PutKeyPolicyRequest]) -> ConditionKeys:
     """Return the condition keys of PutKeyPolicy."""
     request = inputs.request
-    bypass = format_boolean(request.bypass_policy_lockout_safety_check)
-    return get_policy_name_conditions(request.policy_name) | {"kms:bypasspolicylockoutsafetycheck": bypass}
+    return get_policy_name_conditions(request.policy_name) | _build_bypass_conditions(request)
 
 
 def get_schedule_deletion_conditions(inputs: ConditionInputs[shapes.ScheduleKeyDeletionRequest]) -> ConditionKeys:
     """Return the condition keys of ScheduleKeyDeletion."""
-    window: ConditionKeys = {"kms:schedulekeydeletionpendingwindowindays": str(get_pending_window_days(inputs.request))}
+    days = str(get_pending_window_days(inputs.request))
+    sent = inputs.request.pending_window_in_days
+    window = _build_parameter_conditions("kms:schedulekeydeletionpendingwindowindays", days, sent=sent)
     return window | get_condition_key_for_days_unused(inputs)
 
 
 def get_condition_key_for_days_unused(inputs: ConditionInputs[Any]) -> ConditionKeys:
     """Return ``kms:TrailingDaysWithoutKeyUsage``: whole days since the key's last use, or its creation if unused."""
     (key,) = inputs.keys
-    idle = inputs.claims.issued - (key.metadata.used or key.metadata.created)
+    return _build_days_unused_condition(key, inputs.claims)
+
+
+def get_conditions_of_aws_equivalent(action: str, key: VerifiedKeyRecord | None, claims: Claims) -> ConditionKeys:
+    """Return the condition keys that a Deny of the AWS action with the same effect as this action can test."""
+    equivalent = get_aws_equivalent(action)
+    values: ConditionKeys = {**equivalent.conditions}
+    if key is not None and "kms:ScheduleKeyDeletion" in equivalent.actions:
+        values |= _build_days_unused_condition(key, claims)
+    return values
+
+
+def _build_days_unused_condition(key: VerifiedKeyRecord, claims: Claims) -> ConditionKeys:
+    idle = claims.issued - (key.metadata.used or key.metadata.created)
     return {"kms:trailingdayswithoutkeyusage": str(max(0, idle // DAY_MS))}
 
 
 def get_rotation_conditions(inputs: ConditionInputs[shapes.EnableKeyRotationRequest]) -> ConditionKeys:
     """Return the condition keys of EnableKeyRotation."""
-    return {"kms:rotationperiodindays": str(get_rotation_period(inputs.request))}
+    days = str(get_rotation_period(inputs.request))
+    return _build_parameter_conditions("kms:rotationperiodindays", days, sent=inputs.request.rotation_period_in_days)
 
 
 def get_condition_keys_for_wrapping_key(inputs: ConditionInputs[shapes.GetParametersForImportRequest]) -> ConditionKeys:
@@ -340,7 +366,8 @@ def get_condition_keys_for_wrapping_key(inputs: ConditionInputs[shapes.GetParame
 def get_import_conditions(inputs: ConditionInputs[shapes.ImportKeyMaterialRequest]) -> ConditionKeys:
     """Return the condition keys of ImportKeyMaterial."""
     request = inputs.request
-    values: ConditionKeys = {"kms:expirationmodel": get_expiration_model(request)}
+    model = get_expiration_model(request)
+    values = _build_parameter_conditions("kms:expirationmodel", model, sent=request.expiration_model)
     return values if request.valid_to is None else values | {"kms:validto": str(int(request.valid_to))}
 
 

@@ -18,6 +18,7 @@ from keystead.core.policy.conditions import (
 )
 from keystead.core.policy.decision import MatchedStatement
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyElementValues, PolicyKind, Statement
+from keystead.core.policy.equivalents import get_aws_equivalent
 from keystead.core.policy.known_keys import FEDERATED_PROVIDER_KEY, PROVIDER_NAMES_ENTRY
 from keystead.core.policy.memory import estimate_statement_bytes
 from keystead.core.policy.operators import compile_resource_pattern, match_any_resource
@@ -224,10 +225,20 @@ _action_matches: Final[Cache[tuple[str, ...], bool]] = Cache("actions")
 
 
 def covers_action(statement: Statement, action: str, budget: PolicyEvaluationBudget) -> bool:
-    """Whether the statement's Action or NotAction element covers this action, ignoring case."""
+    """Whether the statement's Action or NotAction element covers this action, ignoring case.
+
+    The Action of a Deny also covers each of Keystead's own actions whose AWS equivalent it lists.
+    """
     actions = statement.actions
     if actions is None:
         return False
+    if actions.negated:
+        return not _lists_action(actions, action, budget)
+    equivalents = get_aws_equivalent(action).actions if statement.effect is Effect.DENY else ()
+    return any(_lists_action(actions, name, budget) for name in (action, *equivalents))
+
+
+def _lists_action(actions: PolicyElementValues, action: str, budget: PolicyEvaluationBudget) -> bool:
     lowered = action.lower()
     budget.spend(_CPU_COST_PER_ACTION_PATTERN * len(actions.texts))
     cache_key = (lowered, *actions.texts)
@@ -235,7 +246,7 @@ def covers_action(statement: Statement, action: str, budget: PolicyEvaluationBud
     if matches is None:
         matches = any(compile_matcher(parse_pattern(text.lower()))(lowered, budget) for text in actions.texts)
         _action_matches.put(cache_key, matches, estimate_strings_bytes(cache_key))
-    return matches is not actions.negated
+    return matches
 
 
 def allows_action_by_exact_name(statement: Statement, action: str) -> bool:

@@ -8,6 +8,7 @@ import msgspec
 
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.condition_keys import ConditionValues, fold_case
+from keystead.core.policy.known_keys import OMITTED_PARAMETER_ENTRY, OPTIONAL_PARAMETER_KEYS
 from keystead.core.policy.literals import parse_boolean
 from keystead.core.policy.malformed import build_invalid_value_error, build_malformed_policy_error, quote_value
 from keystead.core.policy.operators import OPERATORS, ValueTest, compile_comparison
@@ -161,7 +162,12 @@ def _compile_null_test(key: str, values: Iterable[str]) -> ConditionTest:
     expected = {parse_boolean(value): value for value in values}
     if None in expected:
         raise build_invalid_value_error("A value of the operator Null must be true or false", expected[None])
-    return lambda context, _: (context.get(key, ()) == ()) in expected
+    return lambda context, _: _is_null(key, context) in expected
+
+
+def _is_null(key: str, context: ConditionValues) -> bool:
+    is_omitted = key in OPTIONAL_PARAMETER_KEYS and context.get(OMITTED_PARAMETER_ENTRY, ()) == key
+    return is_omitted or context.get(key, ()) == ()
 
 
 def _compile_single_value_test(key: str, matches: ValueTest, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position

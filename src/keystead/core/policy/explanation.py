@@ -9,8 +9,15 @@ from typing import Final
 
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, CompiledStatement, covers_action
-from keystead.core.policy.decision import DESCRIBE_DOMAIN_ACTION, Allow, PolicyDecision, format_denial_reason
+from keystead.core.policy.decision import (
+    DESCRIBE_DOMAIN_ACTION,
+    Allow,
+    ExplicitDeny,
+    PolicyDecision,
+    format_denial_reason,
+)
 from keystead.core.policy.document import Effect
+from keystead.core.policy.equivalents import get_aws_equivalent
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES, AttachedPolicies, evaluate
 from keystead.core.policy.grants import Grant, get_grant_operation, match_grantee, permits_operation
 from keystead.core.policy.principals import PrincipalMatch
@@ -37,7 +44,10 @@ def explain_decision(
     Text from policies is quoted as ASCII JSON, so that a policy cannot send control sequences to the terminal.
     """
     decision = evaluate(request, key_policy, identity, grants)
-    reasons = _explain_policies_and_grants(request, key_policy, identity, grants, names or {})
+    reasons = list(_explain_policies_and_grants(request, key_policy, identity, grants, names or {}))
+    equivalents = get_aws_equivalent(request.action).actions
+    if equivalents and isinstance(decision, ExplicitDeny):
+        reasons.append(f"a Deny of {' or '.join(equivalents)} also applies to {request.action}")
     return (*reasons, _format_decision(decision, request))
 
 

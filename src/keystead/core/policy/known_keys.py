@@ -48,6 +48,13 @@ AWS_INFRASTRUCTURE_KEYS: Final = (
 FEDERATED_PROVIDER_KEY: Final = "aws:federatedprovider"
 PROVIDER_NAMES_ENTRY: Final = "provider-names"
 """The request context's entry for the name and ARN of the caller's identity provider. No policy can name it."""
+OPTIONAL_PARAMETER_KEYS: Final = (
+    *("kms:bypasspolicylockoutsafetycheck", "kms:expirationmodel", "kms:messagetype", "kms:rotationperiodindays"),
+    "kms:schedulekeydeletionpendingwindowindays",
+)
+"""If a request omits the parameter, ``Null`` sees no value, and all other operators see its default."""
+OMITTED_PARAMETER_ENTRY: Final = "omitted-parameter"
+"""The request context's entry that names such a key. No operation has more than one."""
 _ALL_KEYS: Final = KNOWN_CONDITION_KEYS.union(GLOBAL_CONDITION_KEYS, AWS_INFRASTRUCTURE_KEYS)
 _CONDITION_KEY_PREFIXES: Final = tuple(key for key in _ALL_KEYS if key.endswith((":", "/")))
 

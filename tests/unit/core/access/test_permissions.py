@@ -58,3 +58,8 @@ def test_an_outside_account_without_a_root_user_is_listed(who_can) -> None:
 def test_signers_limit_statements_that_do_not_name_them(who_can) -> None:
     signed = {"Condition": {"StringEquals": {"keystead:SignedWith": "0" * 64}}}
     assert "signers" in who_can({}, signed)[ROLE.arn][0].depends_on[0]
+
+
+def test_a_deny_of_aws_actions_removes_the_equivalent_actions(who_can) -> None:
+    found = who_can({"Action": "keystead:*"}, {"Effect": "Deny", "Action": ["kms:ReEncrypt*", "kms:Schedule*"]})
+    assert found[ROLE.arn][0].actions == ["keystead:ReinstateKey"]

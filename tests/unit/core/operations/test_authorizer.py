@@ -911,3 +911,41 @@ def test_create_key_with_the_default_policy_needs_no_put_key_policy(service: Sim
     service.call_with_claims("CreateKey", CreateKeyRequest(), claims)
     with expect_service_error("MalformedPolicyDocumentException", LOCKOUT_ERROR_MESSAGE):
         service.call_with_claims("CreateKey", CreateKeyRequest(policy=_make_policy()), claims)
+
+
+IMPORT_MEMBERS = {"import_token": b"x", "encrypted_key_material": b"x", "valid_to": 1_790_100_000.0}
+SIGN_MEMBERS = {"message": b"x", "signing_algorithm": "ECDSA_SHA_256"}
+
+
+@pytest.mark.parametrize(
+    ("operation", "members", "key", "parameter", "default"),
+    [
+        (
+            "PutKeyPolicy",
+            {"policy": "{}"},
+            "BypassPolicyLockoutSafetyCheck",
+            "bypass_policy_lockout_safety_check",
+            False,
+        ),
+        ("ImportKeyMaterial", IMPORT_MEMBERS, "ExpirationModel", "expiration_model", "KEY_MATERIAL_EXPIRES"),
+        ("Sign", SIGN_MEMBERS, "MessageType", "message_type", "RAW"),
+        ("EnableKeyRotation", {}, "RotationPeriodInDays", "rotation_period_in_days", 365),
+        ("ScheduleKeyDeletion", {}, "ScheduleKeyDeletionPendingWindowInDays", "pending_window_in_days", 30),
+    ],
+)
+def test_only_null_tells_an_omitted_parameter_from_its_default(service, operation, members, key, parameter, default):
+    def list_denied(operator, value):
+        policy = _make_deny_policy(f"kms:{operation}", **{operator: {f"kms:{key}": value}})
+        key_id = service.create(policy=policy, bypass_policy_lockout_safety_check=True)
+        denied = []
+        for name, sent in (("omitted", {}), ("sent", {parameter: default})):
+            try:
+                service.call(operation, key_id=key_id, **members, **sent)
+            except ServiceError as error:
+                if error.code == "AccessDeniedException":
+                    denied.append(name)
+        return denied
+
+    assert list_denied("Null", "true") == ["omitted"]
+    assert list_denied("Null", "false") == ["sent"]
+    assert list_denied("StringEquals", default) == ["omitted", "sent"]

@@ -48,10 +48,13 @@ def get_condition_keys_for_source_key(
 ) -> conditions.ConditionKeys:
     """Return the condition keys with which the old key's policy authorizes re-keying.
 
-    They describe the encryption context, and ``keystead:NewKey`` names the destination key if that key exists.
+    They are those of ReEncrypt, and ``keystead:NewKey`` names the destination key if that key exists.
     """
     request = inputs.request
+    (old,) = inputs.keys
     values = conditions.get_encryption_context_conditions(request.encryption_context)
+    values |= conditions.get_request_alias_conditions(inputs.claims, _add_alias_prefix_if_needed(request.key_id))
+    values["kms:reencryptonsamekey"] = conditions.format_boolean(request.new_key == old.metadata.arn)
     return values | {"keystead:newkey": request.new_key} if request.new_key else values
 
 
