@@ -51,6 +51,14 @@ def put(  # noqa: PLR0913, options of a command
             help="Claim that identifies the token's subject. If omitted, an existing issuer keeps its claim.",
         ),
     ] = "sub",
+    accept_unverified_email: Annotated[
+        bool,
+        typer.Option(
+            "--accept-unverified-email",
+            help="With --subject-claim email, also accept tokens whose email_verified is false. Anyone who can choose "
+            "their address at the provider can then pose as someone else.",
+        ),
+    ] = False,
     membership_claim: Annotated[
         list[str] | None,
         typer.Option(
@@ -82,6 +90,7 @@ def put(  # noqa: PLR0913, options of a command
         subject_claim=None if is_claim_omitted else subject_claim,
         membership_claims=tuple(dict.fromkeys(membership_claim or ())),
         accepts_access_tokens=accept_access_tokens,
+        accepts_unverified_email=accept_unverified_email,
     )
     raise typer.Exit(put_issuer(data, name, options, as_json=as_json))
 

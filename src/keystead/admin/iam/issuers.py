@@ -15,6 +15,7 @@ from keystead.admin.iam.principals import (
     lock_identity_store,
     read_identity_store,
     read_text,
+    warn_of_misplaced_claims,
 )
 from keystead.core.common_metrics import Sample
 from keystead.core.identities import fetch_report, issuers
@@ -50,6 +51,7 @@ class IssuerReport(msgspec.Struct, frozen=True):
     """Whether the keys are fetched from the URL."""
     membership_claims: list[str]
     accepts_access_tokens: bool
+    accepts_unverified_email: bool
     fetch_error: str
     """Why this host cannot fetch the keys; empty if it can, or if its authentication service is not running."""
     skipped_keys: list[str]
@@ -70,6 +72,7 @@ class IssuerOptions(msgspec.Struct, frozen=True, kw_only=True):
     """None to keep the stored claim, or else to use ``sub``."""
     membership_claims: tuple[str, ...] = ()
     accepts_access_tokens: bool = False
+    accepts_unverified_email: bool = False
 
 
 def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) -> int:
@@ -88,6 +91,7 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         is_fetched=options.keys is None,
         membership_claims=options.membership_claims,
         accepts_access_tokens=options.accepts_access_tokens,
+        accepts_unverified_email=options.accepts_unverified_email,
     )
     with lock_identity_store(data, "issuer-put") as credentials:
         stored, now = credentials.current, HostClock().now()
@@ -106,7 +110,20 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         print_lines(issuer.format_arn(account))
     if before is not None:
         _report_settings(before, requested, issuer)
-    if issuer.subject in issuers.USER_CHOSEN_CLAIMS:
+    _warn_of_risky_settings(issuer)
+    _warn_about_affected_roles(stored, changed)
+    if issuer.is_fetched:
+        print_message(_describe_next_fetch(issuer.url, _read_authentication_metrics(data)))
+    return ExitStatus.DONE
+
+
+def _warn_of_risky_settings(issuer: issuers.Issuer) -> None:
+    if issuer.accepts_unverified_email:
+        print_message(
+            "warning: whoever can enter another person's email address at the provider can assume that person's roles",
+            "keep --accept-unverified-email only if nobody but administrators can create accounts or change addresses",
+        )
+    elif issuer.subject in issuers.USER_CHOSEN_CLAIMS:
         print_message(
             f"warning: people who can change their own {issuer.subject} at the provider can assume the roles of others",
             "unless the provider prevents that, use --subject-claim sub",
@@ -114,12 +131,8 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
     if issuer.accepts_access_tokens:
         print_message(
             "warning: every application that gets access tokens for these audiences can assume the roles of its users. "
-            f"To admit only some, test {name}:azp or {name}:client_id in the trust policies"
+            f"To admit only some, test {issuer.name}:azp or {issuer.name}:client_id in the trust policies"
         )
-    _warn_about_affected_roles(stored, changed)
-    if issuer.is_fetched:
-        print_message(_describe_next_fetch(issuer.url, _read_authentication_metrics(data)))
-    return ExitStatus.DONE
 
 
 def _keep_omitted_settings(before: issuers.Issuer, requested: issuers.Issuer, options: IssuerOptions) -> issuers.Issuer:
@@ -157,6 +170,7 @@ def _describe_settings(issuer: issuers.Issuer) -> dict[str, str]:
         "--subject-claim": issuer.subject,
         "--membership-claim": ", ".join(sorted(issuer.membership_claims)) or "none",
         "--accept-access-tokens": "on" if issuer.accepts_access_tokens else "off",
+        "--accept-unverified-email": "on" if issuer.accepts_unverified_email else "off",
     }
 
 
@@ -173,8 +187,11 @@ def _read_keys(file: Path) -> tuple[issuers.IssuerKey, ...]:
 
 
 def _warn_about_affected_roles(before: IdentityStore, after: IdentityStore) -> None:
-    """Warn about the statements of trust policies that a change of issuers has made ineffective."""
+    """Warn about the statements that are ineffective with the changed issuers."""
+    changed = tuple(issuer for issuer in after.issuers if issuer not in before.issuers)
     for role in after.identities:
+        if role.kind == "role":
+            warn_of_misplaced_claims(role.arn, (*role.policies, role.boundary), changed)
         known = find_trust_problems(role, before.issuers)
         for problem in find_trust_problems(role, after.issuers):
             if problem not in known:
@@ -226,7 +243,8 @@ def list_issuers(data: Path, *, as_json: bool) -> int:
         keys = format_multiline_cell(report.keys or ["fetch failed" if report.fetch_error else "not fetched yet"])
         audiences = [*report.audiences, *(["(also access tokens)"] if report.accepts_access_tokens else [])]
         membership = format_multiline_cell(report.membership_claims)
-        table.add_row(report.name, report.url, format_multiline_cell(audiences), report.subject_claim, membership, keys)
+        subject = "email (also unverified)" if report.accepts_unverified_email else report.subject_claim
+        table.add_row(report.name, report.url, format_multiline_cell(audiences), subject, membership, keys)
     create_console().print(table)
     for report in reports:
         if report.fetch_error:
@@ -250,6 +268,7 @@ def _build_report(issuer: issuers.Issuer, account: AccountId, samples: Sequence[
         fetched=issuer.is_fetched,
         membership_claims=list(issuer.membership_claims),
         accepts_access_tokens=issuer.accepts_access_tokens,
+        accepts_unverified_email=issuer.accepts_unverified_email,
         fetch_error=fetch_report.list_issuer_key_download_failures(own_samples).get(issuer.url, ""),
         skipped_keys=fetch_report.list_unusable_issuer_keys(own_samples, issuer.url),
     )

@@ -16,7 +16,12 @@ from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.common.identity_store import build_unreadable_store_error, open_identity_store
 from keystead.admin.iam.access_key_usage import AccessKeyReport, AccessKeyUsage
 from keystead.admin.iam.other_hosts import warn_of_hosts_without_change
-from keystead.admin.iam.policy_review import describe_bucket_contexts, describe_evaluation_changes, find_policy_problems
+from keystead.admin.iam.policy_review import (
+    describe_bucket_contexts,
+    describe_evaluation_changes,
+    describe_misplaced_claims,
+    find_policy_problems,
+)
 from keystead.client.streams import read_file
 from keystead.core.identities import principals
 from keystead.core.identities.issuers import Issuers
@@ -232,6 +237,7 @@ def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -
     with open_store_directory(data) as disk:
         credentials = open_identity_store(disk)
     identity, now = principals.find_identity(credentials.identities, name), system.HostClock().now()
+    warn_of_misplaced_claims(identity.arn, policies, credentials.current.issuers)
     session = StsSession(
         key=credentials.generate_access_key("ASIA"),
         arn=identity.arn,
@@ -318,6 +324,8 @@ def check_stored_policies(data: Path, *, as_json: bool) -> int:
     for arn, documents in _list_policies(stored):
         problems = [problem for document in documents for problem in find_policy_problems(document)]
         problems += trust_problems.get(arn, ())
+        for document in documents:
+            problems += describe_misplaced_claims(document, stored.issuers)
         changes = [change for document in documents for change in describe_evaluation_changes(document)]
         harmless = {text for document in documents for text in describe_bucket_contexts(document, only_harmless=True)}
         has_problems = has_problems or not harmless.issuperset(problems)
@@ -340,6 +348,14 @@ def find_trust_problems(identity: principals.Identity, issuers: Issuers) -> list
         return []
     problems = find_provider_problems(parse_policy(identity.trust, PolicyKind.TRUST), identity.account, issuers)
     return list(map(complete_commands, problems))
+
+
+def warn_of_misplaced_claims(arn: str, policies: Iterable[str], issuers: Issuers) -> None:
+    """Warn if these identity policies, boundaries or session policies depend on a claim of one of these issuers."""
+    for text in policies:
+        if text.startswith("{"):  # a boundary can also be empty, or an ARN
+            for problem in describe_misplaced_claims(parse_policy(text, PolicyKind.IDENTITY), issuers):
+                print_message(f"warning: {arn}: {problem}")
 
 
 def _list_policies(stored: IdentityStore) -> Iterator[tuple[str, list[PolicyDocument]]]:
@@ -439,7 +455,8 @@ def translate_store_errors() -> Iterator[None]:
     except errors.NeedsHigherLevel:
         raise errors.ForbiddenError(
             "services that run an earlier version of Keystead would ignore this change",
-            f"first run {format_command('upgrade', 'finish')}, then {format_command('principal', 'replace-keys')}",
+            f"first run {format_command('upgrade', 'finish')}; "
+            f"if the change is still refused, also run {format_command('principal', 'replace-keys')}",
         ) from None
     except (errors.FormatError, errors.SealError) as error:
         raise build_unreadable_store_error(error) from None

@@ -16,6 +16,7 @@ from keystead.admin.iam.principals import (
     load_policy,
     lock_identity_store,
     print_identity,
+    warn_of_misplaced_claims,
 )
 from keystead.client.key_names import expand_key_name
 from keystead.core.identities import principals
@@ -90,6 +91,7 @@ def put_principal(
                 _print_removals(arn, [line for line in removed if line not in accepted])
                 _explain_remaining_sessions(before, after)
                 warn_of_similar_names(identities, after)
+                warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), credentials.current.issuers)
                 return print_identity(principals.find_identity(changed, arn), as_json=as_json)
         # The lock is released while the user answers, so the next iteration checks again that nothing else would be
         # removed.
@@ -111,6 +113,7 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
         before = principals.find_identity(credentials.identities, name)
         after = apply_options(before, credentials.current)
         credentials.replace_identities(principals.put_identity(credentials.identities, after))
+        warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), credentials.current.issuers)
     _print_removals(before.arn, list(list_removals(before, after)))
     _explain_remaining_sessions(before, after)
     _report_unset_fields(before, options.removed_fields)

@@ -45,6 +45,7 @@ _FORBIDDEN_MEMBERSHIP_CLAIMS: Final = frozenset(
 )
 LEGACY_ISSUER_FIELD_COUNT: Final = 6
 """Number of fields that an issuer has before format level 4."""
+MIN_FORMAT_LEVEL_FOR_UNVERIFIED_EMAIL: Final = 10
 DEFAULT_SUBJECT_CLAIM: Final = "sub"
 
 
@@ -76,6 +77,8 @@ class Issuer(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """Claims that prove membership of the organization. Trust policies may rely on them instead of the subject."""
     accepts_access_tokens: bool = False
     """Whether access tokens are accepted, whichever application they were issued to."""
+    accepts_unverified_email: bool = False
+    """Whether an email address is accepted as the subject even if the token says that it is not verified."""
 
     @property
     def needs_format_level_4(self) -> bool:
@@ -192,8 +195,17 @@ def check_issuer(issuer: Issuer) -> None:
         raise UsageError(
             f"keys cannot be fetched from {issuer.url}, because it is not an HTTPS URL", "specify the keys with --keys"
         )
+    _check_claim_settings(issuer)
+
+
+def _check_claim_settings(issuer: Issuer) -> None:
     if _CLAIM_NAME_PATTERN.fullmatch(issuer.subject) is None:
         raise UsageError(f"{issuer.subject!r} is not a valid claim name", "pass a claim such as sub to --subject-claim")
+    if issuer.accepts_unverified_email and issuer.subject != "email":
+        raise UsageError(
+            f"--accept-unverified-email has no effect with the subject claim {issuer.subject}",
+            "leave it out, or add --subject-claim email",
+        )
     if len(issuer.membership_claims) > _MAX_MEMBERSHIP_CLAIMS:
         raise UsageError(f"an issuer can have at most {_MAX_MEMBERSHIP_CLAIMS} membership claims", "specify fewer")
     for claim in issuer.membership_claims:

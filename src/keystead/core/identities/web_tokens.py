@@ -221,8 +221,12 @@ def _check_claims(claims: Mapping[str, Any], issuer: Issuer, subject: str) -> No
             f"The claim {issuer.subject} must be a string of 1 to {_MAX_SUBJECT_CHARACTERS} printable characters."
         )
     # At many providers, people can enter someone else's address. Some providers send this claim as a string.
-    if issuer.subject == "email" and claims.get("email_verified") in (False, "false"):
-        raise _build_rejected_claim_error("The token's email address is not verified. Verify it at the provider.")
+    needs_verified_email = issuer.subject == "email" and not issuer.accepts_unverified_email
+    if needs_verified_email and claims.get("email_verified") in (False, "false"):
+        raise _build_rejected_claim_error(
+            "The token's email address is not verified. Verify it at the provider. "
+            "For a provider that verifies no addresses, an operator can set --accept-unverified-email."
+        )
     if any(name.startswith(_AWS_CLAIM_PREFIX) for name in claims):
         raise _build_rejected_claim_error(
             "The token asks for session tags or a source identity, which is not supported."

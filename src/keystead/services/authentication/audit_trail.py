@@ -24,6 +24,7 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.identities.history import MIN_FORMAT_LEVEL_FOR_HISTORY
+from keystead.core.identities.issuers import MIN_FORMAT_LEVEL_FOR_UNVERIFIED_EMAIL
 from keystead.core.identities.store import (
     MIN_FORMAT_LEVEL_FOR_SEALING_KEYS,
     AuditTrailPosition,
@@ -106,9 +107,14 @@ class IdentityAuditTrail:
         """Return the new identity store (``after``) with this change added to its version history.
 
         A history is kept only from format level 4 on. At lower levels, the new store is returned unchanged. Raises
-        NeedsHigherLevel at those levels if the new store contains client certificates or issuer settings that version
-        0.3 cannot read.
+        NeedsHigherLevel if the new store contains client certificates or issuer settings that the level does not allow.
         """
+        had_option = any(issuer.accepts_unverified_email for issuer in before.issuers)
+        has_option = any(issuer.accepts_unverified_email for issuer in after.issuers)
+        if has_option and not had_option and self._level() < MIN_FORMAT_LEVEL_FOR_UNVERIFIED_EMAIL:
+            raise NeedsHigherLevel(
+                "Keystead 0.9 cannot read this issuer's settings. Run keystead upgrade finish first."
+            )
         if before.history is None and self._level() < MIN_FORMAT_LEVEL_FOR_HISTORY:
             if any(issuer.needs_format_level_4 for issuer in after.issuers):
                 raise NeedsHigherLevel(

@@ -79,6 +79,7 @@ def test_an_issuer_can_be_added_and_removed(shell: Shell) -> None:
         "fetched": False,
         "membership_claims": [],
         "accepts_access_tokens": False,
+        "accepts_unverified_email": False,
         "fetch_error": "",
         "skipped_keys": [],
     }
@@ -251,3 +252,32 @@ def test_checks_and_lists_say_what_they_have_not_read(shell: Shell) -> None:
     shell.run("put", "login.example", "--audience", "keys")
     assert "failed fetches of keys are not shown" in shell.run("list")[2]
     assert "not checked: key policies" in shell.run_principal("check")[2]
+
+
+def test_unverified_addresses_need_the_option_each_time_and_a_finished_upgrade(shell: Shell, tmp_path: Path) -> None:
+    issuer, option = ("shop", "--audience", "keys"), "--accept-unverified-email"
+    assert shell.put(*issuer, option)[0] == ExitStatus.USAGE
+    publish_data_format_level(HostDisk(tmp_path / "domain"), 9)
+    shell.put(*issuer, "--subject-claim", "email")
+    status, _, told = shell.put(*issuer, option)
+    assert (status, "upgrade finish" in told) == (ExitStatus.REFUSED, True)
+    publish_data_format_level(HostDisk(tmp_path / "domain"), 10)
+    assert "can assume that person's roles" in shell.put(*issuer, option)[2]
+    assert shell.list_issuers()[0]["accepts_unverified_email"]
+    assert f"{option}: was on, is now off" in shell.put(*issuer)[2]
+
+
+@pytest.mark.parametrize("option", ["--policy", "--boundary"])
+def test_a_claim_outside_a_trust_policy_gets_a_warning(shell: Shell, tmp_path: Path, option: str) -> None:
+    file, warning = tmp_path / "policy.json", "only trust policies see the claim cluster-a:sub"
+    condition = {"StringEquals": {"Cluster-A:sub": "reports"}}
+    file.write_text(
+        json.dumps({"Statement": {"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": condition}})
+    )
+    assert warning not in shell.run_principal("put", "role/shop", option, str(file))[2]
+    assert shell.run_principal("check")[0] == ExitStatus.DONE
+    assert warning in shell.put("cluster-a", "--audience", "keys")[2]
+    for command in ("put", "update"):
+        assert warning in shell.run_principal(command, "role/shop", option, str(file))[2]
+    status, printed, _ = shell.run_principal("check")
+    assert (status, warning in printed) == (ExitStatus.WAITING, True)

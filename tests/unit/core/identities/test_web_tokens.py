@@ -76,6 +76,7 @@ def test_an_unverified_email_address_is_no_subject(unverified):
     assert verify_token(make_signed_token({**claims, "email_verified": True}), [by_mail], DEFAULT_TIME_MS)
     token = make_signed_token({**claims, "email_verified": unverified})
     assert get_token_error(token, [by_mail])[0] == "IDPRejectedClaim"
+    assert verify_token(token, [replace(by_mail, accepts_unverified_email=True)], DEFAULT_TIME_MS)
     assert verify_token(token, [make_cluster_issuer("shop.example")], DEFAULT_TIME_MS).subject == CLAIMS["sub"]
 
 
