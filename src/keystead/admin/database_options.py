@@ -6,8 +6,9 @@ from urllib.parse import parse_qs
 from keystead.admin.domain import files
 from keystead.core.text import decode_text
 from keystead.errors import UsageError
+from keystead.host.terminal import print_message
 from keystead.persistence.engines.engine import is_well_formed_url
-from keystead.persistence.engines.postgresql_options import build_connect_options
+from keystead.persistence.engines.postgresql_options import build_connect_options, describe_ignored_address
 
 
 def check_database_url(url: str) -> None:
@@ -25,6 +26,8 @@ def check_database_url(url: str) -> None:
             "put it into ~/.pgpass or the environment variable PGPASSWORD",
         )
     build_connect_options(url)  # fails before the URL is saved anywhere
+    if warning := describe_ignored_address(url):
+        print_message(f"warning: {warning}")
 
 
 def build_pgpass_content(source: Path) -> bytes:

@@ -45,6 +45,7 @@ from keystead.persistence.engines.engine import (
     wait_for_database_address,
 )
 from keystead.persistence.engines.measured import MeasuredDatabase
+from keystead.persistence.engines.postgresql_options import describe_ignored_address
 from keystead.persistence.history.journal_copy import JournalCopy, build_copy_path
 from keystead.persistence.history.key_index import INDEX_SUFFIX, KeyIndex
 from keystead.persistence.keys import held_keys, key_reader, key_writer
@@ -154,7 +155,9 @@ def serve(config: Path) -> int:
     """Run the coordinator until a signal stops it. An interrupted domain change is resumed at the next start."""
     harden_process(strict=False)
     configuration = load_config_with_peer_addresses(config, CoordinatorConfiguration)
-    copy_mark.record_first_place(Path(configuration.operator_key).parent)
+    directory = Path(configuration.operator_key).parent
+    copy_mark.record_first_place(directory)
+    copy_mark.publish_place(directory, Path(configuration.domain_directory))
     run_event_loop(_serve(config, configuration))
     return 0
 
@@ -456,6 +459,8 @@ async def _warn_about_durability(repository: str, log: ServiceLog) -> None:
     """Log each PostgreSQL setting that could cause the loss of acknowledged changes."""
     from keystead.persistence.engines.postgresql import list_durability_risks  # noqa: PLC0415 - takes 70 ms to load
 
+    if warning := describe_ignored_address(repository):
+        log.warning("database_address_ignored", reason=warning)
     with suppress(RepositoryUnavailable):  # the next statement reports it
         for concern in await list_durability_risks(repository):
             log.warning("repository_may_lose_changes", reason=concern)

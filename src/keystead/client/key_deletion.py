@@ -1,11 +1,9 @@
 """``keystead key delete`` and ``keystead key undelete``."""
 
-from contextlib import suppress
-
 from keystead import errors
 from keystead.client.connection import connect
 from keystead.client.key_changes import print_result
-from keystead.client.key_names import ALIAS_PREFIX, HELD_STATE, describe_key, expand_key_name, explain_hold, resolve_key
+from keystead.client.key_names import ALIAS_PREFIX, expand_key_name, explain_hold, is_key_held, resolve_key
 from keystead.client.key_reports import describe_loss_of_data, format_timestamp, warn_of_recent_use
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
@@ -16,6 +14,9 @@ def delete_key(options: ConnectionOptions, key: str, days: int, *, confirmed: bo
     """Schedule the deletion of a key. If it may be in use, warn, and ask a user who is at a terminal."""
     with connect(options) as client:
         key_id = resolve_key(client, key)
+        if is_key_held(client, key_id):  # a job that deletes all unused keys meets these too
+            problem, advice = explain_hold(key)
+            return print_result(key_id, "held", f"nothing was changed: {problem}", advice, as_json=as_json)
         may_be_in_use = warn_of_recent_use(client, key, key_id)
         loss = describe_loss_of_data(client, key_id)
         question = f"Requests with {key} will fail from now on. Delete it?"
@@ -43,9 +44,8 @@ def undelete_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
         except errors.ServiceError as error:
             if error.code != "NotFoundException":
                 raise
-            with suppress(errors.ServiceError):
-                if describe_key(client, key)["KeyState"] == HELD_STATE:
-                    raise errors.NotFoundError(*explain_hold(key)) from None
+            if is_key_held(client, key):
+                raise errors.NotFoundError(*explain_hold(key)) from None
             raise errors.NotFoundError(f"there is no key {key} in {client.region}", _suggest_quorum(key)) from None
     advice = f"to use it again: {format_command('key', 'enable', key)}"
     message = f"the deletion of {key} is cancelled, and the key is disabled"

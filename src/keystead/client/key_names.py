@@ -52,6 +52,14 @@ def describe_key(client: "KmsClient", key: str) -> dict[str, Any]:
         raise
 
 
+def is_key_held(client: "KmsClient", key: str) -> bool:
+    """Return whether the service tells the caller that a key is held."""
+    try:
+        return bool(describe_key(client, key)["KeyState"] == HELD_STATE)
+    except ServiceError:
+        return False
+
+
 def explain_hold(key: str) -> tuple[str, str]:
     """Return why a held key is refused, and how to keep it."""
     return (

@@ -319,6 +319,20 @@ def test_the_command_stops_for_a_backup_and_a_quorum_and_then_continues(host):
     assert "erasures" not in host.run("status")
 
 
+def test_the_default_key_of_a_removed_operator_is_refused_only_if_a_drop_is_due(host):
+    host.set_up_backups()
+    host.run("operator keygen ada")
+    host.change("add-operator ada ada.pub --permission govern")
+    routine = " ".join(f"--rule '{kind}-domain-key=1 of (ada, coordinator)'" for kind in ("add", "retire"))
+    host.change(f"--sign-with ada change-rules --constitutional '1 of (ada)' {routine}")
+    host.run("domain request --sign-with ada remove-operator operator")
+    host.require_no_drop("--yes", ExitStatus.REFUSED, "no longer an operator's")
+    assert "began" not in host.messages
+    host.run("shred finish --yes --key ada")
+    host.run("shred finish --yes")
+    assert "no erasure is pending" in host.messages
+
+
 def test_a_key_that_was_shredded_after_its_rewrapping_gets_a_second_rotation(host):
     host.require_no_drop("--yes", ExitStatus.WAITING, "needs a new backup")
     host.set_up_backups()

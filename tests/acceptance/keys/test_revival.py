@@ -74,6 +74,10 @@ def test_a_deletion_that_was_held_for_weeks_is_undone_with_a_signers_consent(tmp
             shown = json.loads(run("key", "show", "payroll", "--json").stdout)
             assert (shown["id"], shown["state"], shown["names"]) == (key, "Held", ["payroll"])
             assert re.search(f"payroll +Held .*{key}", run("key", "list").stdout)
+            for name in ("payroll", without_signers):
+                deletion = run("key", "delete", name, "--json")
+                assert json.loads(deletion.stdout)["result"] == "held"
+                assert "nothing was changed" in deletion.stderr
             for command in (("key", "undelete", without_signers), ("access", "who", "payroll", "--data", data)):
                 assert "not destroyed yet" in run(*command, status=ExitStatus.NOT_FOUND).stderr
             run("access", "grant", "role/app", "--key", "pay*", "--data", data)

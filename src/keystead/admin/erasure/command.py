@@ -118,15 +118,22 @@ def _advise_verification(receipt: WrittenReceipt, data: Path) -> None:
 
 
 def _build_options(data: Path, region: str, approval: Approval, *, wait: bool, retired_keys: bool) -> drop.Options:
+    key_error = None
     if not (approval.keys or approval.agent_keys or approval.signatures):
-        approval = msgspec.structs.replace(approval, keys=(signing.find_default_key(data),))
-    approval.check_files()
+        try:
+            approval = msgspec.structs.replace(approval, keys=(signing.find_default_key(data),))
+        except errors.ForbiddenError as error:
+            key_error = error
+    if key_error is None:
+        approval.check_files()
     try:
         operator = signing.load_submitter_key(data, next(iter(approval.keys), None))
     except errors.ForbiddenError:  # a passphrase or a touch is asked for only at the drop
         operator = signing.load_submitter_key(data, None)
     approve = partial(drop.approve_on_host, approval, Path.cwd(), region, set())
-    return drop.Options(data.resolve(), region, operator, approve, wait=wait, retired_keys=retired_keys)
+    return drop.Options(
+        data.resolve(), region, operator, approve, wait=wait, retired_keys=retired_keys, key_error=key_error
+    )
 
 
 def continue_for_remote_operator(data: Path, call: RemoteCall) -> RemoteResult:

@@ -65,6 +65,8 @@ class Options(msgspec.Struct, frozen=True):
     wait: bool
     retired_keys: bool
     """Whether to drop retired domain keys even if no erasure needs that."""
+    key_error: errors.OperatorError | None = None
+    """Why the operator's key cannot sign a drop. A run that needs no drop still succeeds."""
 
 
 def read_state() -> DomainState:
@@ -98,6 +100,8 @@ def query_database(query: Callable[[Database], Awaitable[T]]) -> T:
 
 def rotate_and_drop(options: Options, erasures: Sequence[Erasure]) -> str:
     """Begin or continue a rotation. Return what must happen before its drop; empty once that is done."""
+    if options.key_error:
+        raise options.key_error
     if copy_mark.has_originals_root_secrets(options.data):
         reason = copy_mark.describe_copy(options.data)
         return f"{reason}, so a drop would destroy the original's root secrets; {copy_mark.advise_taking_over()}"

@@ -24,6 +24,7 @@ from keystead.backup.full.archive import (
 from keystead.backup.full.recovery_keys import WRITER_DIRECTORY
 from keystead.backup.settings.reading import add_settings_to_copy
 from keystead.backup.state import continuous_files, full_files, state_files, verification_cache
+from keystead.backup.state.copy_mark import PUBLIC_PLACE_FILE
 from keystead.core.audit.breaks import ACKNOWLEDGED_FILE_SUFFIX, EXTENT_FILE_SUFFIX
 from keystead.core.backup.catalog import Proof
 from keystead.core.domain import domain_token
@@ -503,7 +504,7 @@ def _is_included_file(path: Path) -> bool:
     is_trail = parent_name == AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
     is_trail = is_trail or path.name.endswith((EXTENT_FILE_SUFFIX, ACKNOWLEDGED_FILE_SUFFIX))
     is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
-    is_left_out = is_left_out or path.name in {*state_files.HOST_ONLY_FILES, CLOCK_HISTORY_FILE}
+    is_left_out = is_left_out or path.name in {*state_files.HOST_ONLY_FILES, CLOCK_HISTORY_FILE, PUBLIC_PLACE_FILE}
     # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.
     is_left_out = is_left_out or path.parent.match("authentication/archiver")
     is_left_out = is_left_out or parent_name == RECOVERY_COPY_DIRECTORY.name  # on a coordinator's volume

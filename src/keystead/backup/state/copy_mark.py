@@ -15,13 +15,17 @@ from keystead.backup.state.origin import Origin, identify_origin
 from keystead.errors import NotTakenOver, OperatorError
 from keystead.host import service_names
 from keystead.host.advice import format_command
+from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
+from keystead.primitives.digest import sha256
 
 PLACE_FILE: Final = "place.json"
 """The ``Origin`` at which a service's directory is the original."""
 RESTORED_PLACE: Final = b"null"
 """The content of that file after a restore: the directory is the original nowhere."""
+PUBLIC_PLACE_FILE: Final = "original-place"
+"""Beside an original's public documents, a digest of its place for users who may not read the record."""
 
 
 def record_first_place(directory: Path) -> None:
@@ -29,6 +33,16 @@ def record_first_place(directory: Path) -> None:
     if not os.path.lexists(directory / PLACE_FILE):
         with suppress(OSError):  # a full disk must not keep the service from starting
             _record_place(directory)
+
+
+def publish_place(coordinator_directory: Path, domain_directory: Path) -> None:
+    """Let every user of this host see whether the coordinator's directory is the original."""
+    with suppress(OSError):  # without the file, commands ask
+        disk = HostDisk(domain_directory, public=True)
+        if _describe_copied_directory(coordinator_directory):
+            disk.unlink(PUBLIC_PLACE_FILE)
+        else:
+            disk.write(PUBLIC_PLACE_FILE, _hash_place(coordinator_directory))
 
 
 def require_original(directory: Path) -> None:
@@ -47,8 +61,11 @@ def describe_copy(data: Path) -> str:
 
 
 def is_hidden(data: Path) -> bool:
-    """Return whether this user may not look at the record that tells a region's original from a copy."""
+    """Return whether this user can see neither the record of a region's place, nor that it is the original."""
     directory = data / service_names.COORDINATOR_SERVICE
+    with suppress(OSError):
+        if (data / DOMAIN_DIRECTORY / PUBLIC_PLACE_FILE).read_bytes() == _hash_place(directory):
+            return False
     return os.path.isdir(directory) and not os.access(directory, os.X_OK)  # noqa: PTH112 - it never raises
 
 
@@ -83,6 +100,7 @@ def advise_taking_over() -> str:
 
 def mark_as_restored(data: Path) -> None:
     """Make a region's data directory a copy, wherever it is; raises OSError."""
+    (data / DOMAIN_DIRECTORY / PUBLIC_PLACE_FILE).unlink(missing_ok=True)
     for directory in _list_service_directories(data):
         HostDisk(directory).write(PLACE_FILE, RESTORED_PLACE)
 
@@ -92,6 +110,8 @@ def take_over(data: Path) -> None:
     for directory in _list_service_directories(data):
         with act_as_owner(directory):
             _record_place(directory)
+            if directory.name == service_names.COORDINATOR_SERVICE:
+                publish_place(directory, data / DOMAIN_DIRECTORY)
 
 
 def prepare_move(data: Path) -> None:
@@ -109,6 +129,11 @@ def _list_service_directories(data: Path) -> list[Path]:
 
 def _record_place(directory: Path) -> None:
     HostDisk(directory).write(PLACE_FILE, msgspec.json.encode(identify_origin(directory)))
+
+
+def _hash_place(directory: Path) -> bytes:
+    # The documents are handed to outsiders, who need not learn the machine ID.
+    return sha256(msgspec.json.encode(identify_origin(directory)))
 
 
 def _describe_copied_directory(directory: Path) -> str:

@@ -70,6 +70,22 @@ def build_connect_options(url: str) -> dict[str, Any]:
     return arguments | {"dsn": parts._replace(query=urlencode(parameters)).geturl()}
 
 
+def describe_ignored_address(url: str) -> str:
+    """Return a warning if libpq would connect to a remote ``hostaddr``, but asyncpg connects to this host."""
+    parts = split_database_url(url)
+    settings = dict(parse_qsl(parts.query))
+    if "service" in settings:
+        settings = _read_service(settings["service"]) | settings
+    hosts = parts.netloc.split("@", 1)[-1] or _get_setting(settings, "host")
+    address = _get_setting(settings, "hostaddr")
+    if _is_remote(hosts) or not _is_remote(address):
+        return ""
+    return (
+        f"Keystead ignores hostaddr and PGHOSTADDR, so it uses the database on this host, not that on {address}. "
+        "Remove the setting, and name the server that has your keys as the host"
+    )
+
+
 def _parse_timeout(seconds: str) -> float:
     if not re.fullmatch(r"[0-9]{1,6}", seconds):
         raise build_parameter_error("connect_timeout", "give it a whole number of seconds")
@@ -109,9 +125,6 @@ def _choose_protection(url_hosts: str, parameters: dict[str, str], service: dict
         settings["sslmode"] = parameters.get("sslmode", "")  # a service cannot weaken the check of the URL's host
     if _is_remote(hosts):
         return _choose_verification(settings, is_remote=True)
-    if _is_remote(_get_setting(settings, "hostaddr")):
-        advice = "Keystead does not use it: remove it, and name the server that has your keys as the host"
-        raise build_parameter_error("hostaddr or PGHOSTADDR", advice)
     # asyncpg reads the service again for each connection, and could then find a host that is not local.
     address = {name: settings[name] for name in ("host", "port") if name in service and not url_hosts}
     return address | _choose_verification(settings, is_remote=False)

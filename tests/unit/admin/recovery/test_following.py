@@ -325,6 +325,18 @@ def test_a_user_who_may_not_see_the_mark_of_a_copy_is_asked(team, monkeypatch):
     team.require_refusal("did not confirm this: Is this the original", team.attest, copy)
 
 
+def test_only_the_published_place_spares_such_a_user_the_question(team, monkeypatch):
+    monkeypatch.setattr(copy_mark.os, "access", lambda path, _: not str(path).endswith("coordinator"))
+    data = team.restore("successor")
+    copy_mark.publish_place(data / "coordinator", data / "domain")
+    assert copy_mark.is_hidden(data)
+    copy_mark.take_over(data)
+    team.offer(data)
+    assert copy_mark.is_hidden(shutil.copytree(data, data.with_name("moved")))
+    copy_mark.mark_as_restored(data)
+    assert copy_mark.is_hidden(data)
+
+
 def test_repeating_make_follows_nothing(team):
     rehearsal = team.recover(team.restore("rehearsal"))
     team.mark_offline(rehearsal)

@@ -7,6 +7,7 @@ import warnings
 
 import pytest
 
+from keystead.admin.database_options import check_database_url
 from keystead.errors import KeysteadError, OperatorError
 from keystead.persistence.engines import postgresql, postgresql_options
 from tests.acceptance.service_processes import find_free_port
@@ -179,8 +180,9 @@ def test_a_broken_service_file_is_not_quoted(connect, write_service):
     assert "hunter2" not in f"{refusal.value} {refusal.value.next_step}"
 
 
-def test_a_remote_hostaddr_does_not_lead_to_the_local_server(connect, monkeypatch):
+@pytest.mark.parametrize(("host", "is_local"), [("127.0.0.1", True), ("localhost", False)])
+def test_a_remote_hostaddr_gets_a_warning_if_the_local_server_is_used(connect, monkeypatch, capsys, host, is_local):
     monkeypatch.setenv("PGHOSTADDR", "127.0.0.2")
-    assert connect("sslmode=verify-full")
-    with pytest.raises(OperatorError, match="PGHOSTADDR"):
-        connect("", "127.0.0.1")
+    assert connect("", host)
+    check_database_url(f"postgresql://{host}/keys")
+    assert ("not that on 127.0.0.2" in capsys.readouterr().err) == is_local

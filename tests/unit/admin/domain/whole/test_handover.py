@@ -85,9 +85,8 @@ def test_the_key_of_a_former_operator_is_no_default(capsys):
     assert signing.load_submitter_key(DATA, None).public_key == ADA.key.public_key
     FIRST_KEY.write_bytes(GONE.key.dump())
     assert signing.load_submitter_key(DATA, None).public_key == COORDINATOR.key.public_key
-    for command in (["rotation", "begin"], ["shred", "finish"]):
-        assert run_cli(command) == ExitStatus.REFUSED
-        assert "--key" in capsys.readouterr().err
+    assert run_cli(["rotation", "begin"]) == ExitStatus.REFUSED
+    assert "--key" in capsys.readouterr().err
     assert run_cli(["domain", "request", "add-domain-key"]) == ExitStatus.DONE
     assert str(FIRST_KEY) not in capsys.readouterr().err
 
