@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 # Some container images disable Python's bytecode cache. Every process that a test starts would then recompile its modules.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: help install up lint check quick-tests long-tests test soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench bench-packages docs dist audit format lock development kubernetes system-packages
+.PHONY: help install up lint check quick-tests test test-all soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench bench-packages docs dist audit format lock development kubernetes system-packages
 
 PYTHON ?= $(shell .ci/python)
 VENV := .venv
@@ -23,9 +23,7 @@ LOCK := uv pip compile --quiet --universal --python-version 3.11 --generate-hash
 BIOME = $(NPM) --prefix tools/biome exec --no -- biome
 # A restarted worker would retry the test that crashed it.
 PYTEST = $(BIN)/python -m pytest -q --dist loadgroup --no-loadscope-reorder --max-worker-restart=0
-QUICK_PYTEST = $(PYTEST) -n 2 -p tests.long_tests -m "not slow" --hypothesis-profile=quick tests/unit
-API_COVERAGE_TESTS := $(shell cat tests/walk/suite)
-SOAK_ONLY_TESTS = $(shell cat tests/soak/soak-only.txt)
+QUICK_PYTEST = $(PYTEST) -n 2 --target=check --hypothesis-profile=quick tests/unit
 SOAK_OPTIONS = $(UNITS) $(MINUTES:%=--minutes=%) $(TIMES:%=--times=%) $(JOBS:%=--jobs=%) $(SEED:%=--seed=%) $(if $(RECORD),--record="$(RECORD)")
 
 help: ## list the targets
@@ -36,7 +34,7 @@ install: $(VENV)/.installed ## install Keystead and its dependencies into .venv
 up: install ## run all services on this host; DATA=directory PORT=number OPTIONS="other options of keystead up"
 	@exec $(BIN)/keystead up --dev $(if $(DATA),--data "$(DATA)") $(if $(PORT),--port "$(PORT)") $(OPTIONS)
 
-lint: development tools/biome/node_modules/.installed ## check formatting, lint rules, types and imports
+lint: $(VENV)/.installed-test tools/biome/node_modules/.installed ## check formatting, lint rules, types and imports
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIOME) check --error-on-warnings .
@@ -46,16 +44,16 @@ lint: development tools/biome/node_modules/.installed ## check formatting, lint 
 check: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters and the quick unit tests; do this before every commit
 	$(QUICK_PYTEST)
 
-quick-tests: development $(FALLBACK_PROGRAMS)/.installed ## run the quick unit tests without the linters
+quick-tests: $(VENV)/.installed-test $(FALLBACK_PROGRAMS)/.installed ## run the quick unit tests without the linters
 	$(QUICK_PYTEST)
 
-long-tests: development ## measure which unit tests take too long for make check; needs an idle machine
-	$(QUICK_PYTEST) --list-long-tests --durations=10
+# There are more workers than cores, because tests also wait.
+test: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters, the quick unit tests, and the essential tests with real services; five minutes, without root
+	$(PYTEST) -n 3 --target=check --target=test --real-processes
 
-# There are more workers than cores, because tests also wait. A test in tests/walk runs API_COVERAGE_TESTS.
-test: development $(FALLBACK_PROGRAMS)/.installed $(CLIENTS)/.installed ## run the linters and all tests except those of make soak
-	@$(MAKE) --no-print-directory --jobs=2 lint $(VENV)/.compiled-tests
-	$(PYTEST) -n 3 -m "not soak" $(addprefix --ignore=,$(API_COVERAGE_TESTS) $(SOAK_ONLY_TESTS))
+test-all: test development $(CLIENTS)/.installed ## run all tests except those of make soak, and with root one real host
+	$(PYTEST) -n 3 --target=test-all
+	$(BIN)/python -m pytest -q tests/hosts/test_everyday_jobs.py
 
 # setpriv ends the soak if make gets SIGKILL, which make cannot forward.
 soak: soak-options soak-setup ## run the long tests that have not passed on this source, stalest first; needs root, and first installs their programs; MINUTES=60 JOBS=2 UNITS="hosts/ fuzzing/"
@@ -100,14 +98,16 @@ audit: ## check the locked packages for known vulnerabilities; needs pip-audit a
 	@command -v pip-audit >/dev/null || { echo "make audit needs pip-audit: install it with pip or pipx" >&2; exit 1; }
 	for lock in requirements/*.lock; do pip-audit --strict --disable-pip --requirement "$$lock"; done
 
-format: development tools/biome/node_modules/.installed ## format the code and apply the automatic lint fixes
+format: $(VENV)/.installed-test tools/biome/node_modules/.installed ## format the code and apply the automatic lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 	$(BIOME) check --write .
 
 lock: $(PROGRAMS)/.installed ## resolve the newest allowed dependencies and write requirements/
 	@command -v uv >/dev/null || { echo "make lock needs uv: install it with pip or pipx" >&2; exit 1; }
-	$(LOCK) --upgrade pyproject.toml --group test --group check --group schema -o requirements/dev.lock
+	$(LOCK) --upgrade pyproject.toml --group test --group test-all --group check --group schema -o requirements/dev.lock
+	cp requirements/dev.lock requirements/test.lock # the next step keeps these versions
+	$(LOCK) pyproject.toml --group test --group check --group schema -o requirements/test.lock
 	$(LOCK) --upgrade pyproject.toml -c requirements/dev.lock -o requirements/run.lock
 	$(LOCK) --upgrade pyproject.toml --extra client -c requirements/dev.lock -o requirements/client.lock
 	$(LOCK) --upgrade pyproject.toml --extra console -c requirements/dev.lock -o requirements/console.lock
@@ -133,7 +133,7 @@ development: $(VENV)/.installed-dev ## install pytest and the linters too, to ru
 
 kubernetes: $(KUBERNETES)/.installed
 
-system-packages: ## install the Debian packages without which make test leaves out some tests; needs root or sudo
+system-packages: ## install the Debian packages without which make test-all leaves out some tests; needs root or sudo
 	@PYTHON="$(PYTHON)" .ci/system-packages
 
 $(VENV)/.installed: pyproject.toml requirements/run.lock requirements/build.lock
@@ -143,22 +143,21 @@ $(VENV)/.installed: pyproject.toml requirements/run.lock requirements/build.lock
 	$(PIP) --no-deps --no-build-isolation --no-index -e .
 	@touch $@ && echo "installed: $(BIN)/keystead"
 
-$(VENV)/.installed-dev: $(VENV)/.installed requirements/dev.lock
+$(VENV)/.installed-test: $(VENV)/.installed requirements/test.lock
+	$(PIP) --require-hashes -r requirements/test.lock
+	@touch $@
+
+$(VENV)/.installed-dev: $(VENV)/.installed-test requirements/dev.lock
 	$(PIP) --require-hashes -r requirements/dev.lock
 	@touch $@
 
-# In a new checkout, each pytest worker would otherwise compile all tests. The run itself reports any error.
-$(VENV)/.compiled-tests: $(VENV)/.installed-dev
-	@$(BIN)/python -m pytest --collect-only -qq >/dev/null || true
-	@touch $@
-
 # Debian 12 has no SOPS, its Node is too old for the AWS SDK, and its age has no post-quantum keys.
-$(PROGRAMS)/.installed: tests/clients/programs.txt | $(VENV)/.installed-dev
+$(PROGRAMS)/.installed: tests/clients/programs.txt | $(VENV)/.installed-test
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@
 
 # Tests prefer the system's programs. With these, they need neither Debian nor root.
-$(FALLBACK_PROGRAMS)/.installed: tests/programs.txt | $(VENV)/.installed-dev
+$(FALLBACK_PROGRAMS)/.installed: tests/programs.txt | $(VENV)/.installed-test
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@
 
@@ -182,17 +181,17 @@ tools/%/node_modules/.installed: tools/%/package-lock.json
 	@touch $@
 
 # Debian has no Kubernetes control plane, no Helm, no Syft, and no `docker compose`.
-$(KUBERNETES)/.installed: tests/cluster/programs.txt | $(VENV)/.installed-dev
+$(KUBERNETES)/.installed: tests/cluster/programs.txt | $(VENV)/.installed-test
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@
 
 # Debian has no Vault, MongoDB, Terraform or OpenTofu, and the Go of Debian 12 is too old for the AWS SDK.
-$(SOAK_PROGRAMS)/.installed: tests/clients/soak-programs.txt | $(VENV)/.installed-dev
+$(SOAK_PROGRAMS)/.installed: tests/clients/soak-programs.txt | $(VENV)/.installed-test
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@
 
 # These bring their own Python and OpenSSL, so they are on the PATH only of the tests that run them.
-$(JOB_PROGRAMS)/.installed: tests/clients/job-programs.txt | $(VENV)/.installed-dev
+$(JOB_PROGRAMS)/.installed: tests/clients/job-programs.txt | $(VENV)/.installed-test
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@
 

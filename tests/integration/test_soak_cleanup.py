@@ -17,7 +17,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
 from tests.soak.example_repository import commit_all, write_files
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.timeout(600)]
 
 CONTAIN_SCRIPT_PATH = REPOSITORY / ".ci" / "contain"
 MAKEFILE = f"""\
@@ -125,7 +125,7 @@ def test_blocks_once():
     ("send", "number"), [(os.killpg, signal.SIGINT), (os.kill, signal.SIGKILL)], ids=["Ctrl-C", "killed make"]
 )
 def test_an_interrupted_soak_resumes(tmp_path: Path, send, number: int) -> None:
-    files = {"model/test_a.py": "def test_passes(): ...", "model/test_b.py": BLOCKING_TEST, "soak/soak-only.txt": ""}
+    files = {"model/test_a.py": "def test_passes(): ...", "model/test_b.py": BLOCKING_TEST}
     write_files(tmp_path / "tests", files)
     for name in (".ci", ".venv", "Makefile"):
         (tmp_path / name).symlink_to(REPOSITORY / name)

@@ -127,6 +127,6 @@ class Search:
 
 
 def _is_reliable(item: pytest.Item) -> bool:
-    """Return whether ``make test`` runs the test, and always with the same input."""
+    """Return whether ``make test-all`` runs the test, and always with the same input."""
     is_random = hasattr(item.function, "hypothesis") or "use_random_seed" in item.function.__code__.co_names
     return not is_random and item.get_closest_marker("soak") is None

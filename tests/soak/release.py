@@ -6,7 +6,7 @@ from pathlib import Path
 from tests.soak.units import Unit
 
 SELECTION_FILE = Path(__file__).with_suffix(".toml")
-MAX_RELEASE_MINUTES = 5 * 60
+MAX_RELEASE_MINUTES = 150
 
 
 def read_estimated_minutes() -> dict[str, int]:

@@ -47,7 +47,8 @@ class Runner:
 
     def _can_start(self, unit: Unit) -> bool:
         fits = time.monotonic() + schedule.estimate_seconds(self._runs[unit.name]) < self._deadline
-        return fits and all(schedule.can_run_together(unit, job.unit) for job in self._jobs)
+        running = [job.unit.name for job in self._jobs]
+        return fits and schedule.can_run_together([unit.name, *running])
 
     def _start(self, unit: Unit) -> None:
         seed = self._seed

@@ -4,8 +4,9 @@ from tests.soak.record import Result, Run
 from tests.soak.units import EMULATED_MACHINES, Unit
 
 DURATION_MARGIN = 1.2
-EXCLUSIVE_DIRECTORIES = ("cluster/", "containers/", "hosts/")
-"""Two clusters or sets of hosts overload a small machine, and the container tests build the same cached archive."""
+MACHINE_DIRECTORIES = ("cluster/", "containers/", "hosts/")
+MAX_UNITS_WITH_MACHINES = 2
+"""More clusters or sets of hosts overload a small machine, so that their links time out."""
 
 
 def find_open_failure(runs: list[Run]) -> Run | None:
@@ -49,11 +50,10 @@ def plan_queue(units: list[Unit], runs: dict[str, list[Run]], source: str, times
     return [unit for _, unit in sorted(queue, key=lambda entry: entry[0])]
 
 
-def is_exclusive(name: str) -> bool:
-    return name.startswith(EXCLUSIVE_DIRECTORIES) and not name.startswith(EMULATED_MACHINES)
+def has_machines(name: str) -> bool:
+    return name.startswith(MACHINE_DIRECTORIES) and not name.startswith(EMULATED_MACHINES)
 
 
-def can_run_together(first: Unit, second: Unit) -> bool:
+def can_run_together(names: list[str]) -> bool:
     """A unit cannot run next to itself, because it has only one temporary directory."""
-    are_exclusive = is_exclusive(first.name) and is_exclusive(second.name)
-    return first.name != second.name and not are_exclusive
+    return len(set(names)) == len(names) and sum(map(has_machines, names)) <= MAX_UNITS_WITH_MACHINES

@@ -7,6 +7,8 @@ from math import ceil
 from pathlib import Path
 from zlib import crc32
 
+from tests.selection import choose_target
+
 REPETITION_PARTS = {
     "acceptance/faults/test_chaos.py::test_acknowledged_changes_survive_kills_at_random_moments": 2,
     "acceptance/storage/test_s3_model.py::test_random_histories_match_the_model": 6,
@@ -65,6 +67,19 @@ EMULATED_MACHINES = ("hosts/test_arm.py", "hosts/test_debian_kernel.py")
 """These get four times the time. They use one core, and other jobs do not disturb their clocks."""
 IN_MEMORY_DIRECTORIES = ("model/", "properties/", "simulation/")
 POSTGRESQL_DIRECTORIES = ("acceptance/", "conformance/", "operators/", "scenarios/")
+POSTGRESQL_SOAK_FILES = (
+    "acceptance/access/test_host_without_changes.py",
+    "acceptance/backup/test_backup_shares.py",
+    "acceptance/backup/test_backup_target_change.py",
+    "acceptance/backup/test_backups_of_several_hosts.py",
+    "acceptance/clients/test_console_names.py",
+    "acceptance/deployment/test_load_balancer.py",
+    "acceptance/faults/test_hanging_module.py",
+    "acceptance/guides/test_handover.py",
+    "acceptance/kmip/test_kmip_objects.py",
+    "acceptance/storage/test_large_transfers.py",
+)
+"""Of the files that only the soak runs, these are repeated on PostgreSQL."""
 MAX_FUZZING_INPUTS_PER_UNIT = 400_000
 SLOW_FUZZING_INPUTS_PER_UNIT = {
     "IAM requests, to the store": 25_000,
@@ -74,6 +89,7 @@ SLOW_FUZZING_INPUTS_PER_UNIT = {
     "XML": 200_000,
 }
 _USES_SOAK_PATTERN = re.compile(r"tests\.effort|mark\.soak|hypothesis")
+_SOAK_MARK_PATTERN = re.compile(r"^pytestmark = (.|\n )*mark\.soak", re.MULTILINE)
 _SQLITE_MARK_PATTERN = re.compile(r"^pytestmark = (.|\n )*only_sqlite\(", re.MULTILINE)
 
 
@@ -150,16 +166,17 @@ def list_fuzzing_units(targets) -> Iterator[FuzzingUnit]:
 
 def list_pytest_units(tests: Path) -> Iterator[PytestUnit]:
     """Yield the units for the files in a directory. Reading the files is much faster than pytest's collection."""
-    soak_only = tuple(path.removeprefix("tests/") for path in (tests / "soak" / "soak-only.txt").read_text().split())
     for path in sorted(tests.rglob("test_*.py")):
         file = str(path.relative_to(tests))
         if "node_modules/" in file:
             continue
         source = path.read_text()
-        if file.startswith(soak_only + IN_MEMORY_DIRECTORIES) or _USES_SOAK_PATTERN.search(source):
+        is_soak_only = choose_target(file.partition("/")[0]) == "soak" or _SOAK_MARK_PATTERN.search(source)
+        if is_soak_only or file.startswith(IN_MEMORY_DIRECTORIES) or _USES_SOAK_PATTERN.search(source):
             for unit in _split_by_function(file, source):
                 yield from _split_into_parts(unit)
-        if file.startswith(POSTGRESQL_DIRECTORIES) and not file.startswith(soak_only) and not _needs_sqlite(source):
+        repeated_paths = POSTGRESQL_SOAK_FILES if is_soak_only else POSTGRESQL_DIRECTORIES
+        if file.startswith(repeated_paths) and not _needs_sqlite(source):
             for unit in _split_into_parts(PytestUnit(file, file, is_on_postgresql=True)):
                 yield replace(unit, name=f"postgresql/{unit.name}")
 

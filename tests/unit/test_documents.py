@@ -17,7 +17,13 @@ from tools.render_reference import PAGES
 
 ROOT = Path(__file__).parents[2]
 DIRECTORIES = ("deploy", "docs", "spec", "tests/releases", "tests/simulators", "tests/vectors")
-DOCUMENTS = sorted([*ROOT.glob("*.md"), *(path for folder in DIRECTORIES for path in (ROOT / folder).rglob("*.md"))])
+DOCUMENTS = sorted(
+    [
+        *ROOT.glob("*.md"),
+        ROOT / "tests" / "README.md",
+        *(path for folder in DIRECTORIES for path in (ROOT / folder).rglob("*.md")),
+    ]
+)
 RECORDS = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 EXTERNAL_LINK_PREFIXES = ("https://", "mailto:")

@@ -7,7 +7,6 @@ import sys
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from itertools import compress
 from pathlib import Path
 
 import pytest
@@ -15,6 +14,7 @@ from msgspec.structs import replace
 
 from tests import effort
 from tests.fuzzing.targets import TARGETS
+from tests.selection import TARGET_BY_DIRECTORY
 from tests.soak import release, report, schedule, units
 from tests.soak.example_repository import commit_all, write_files
 from tests.soak.job import Workspace
@@ -57,9 +57,8 @@ def test_the_units_cover_what_make_test_leaves_out_and_the_tables_are_current():
     found = list(units.list_pytest_units(TESTS))
     assert len({unit.name for unit in found}) == len(found)
     files = {TESTS / unit.file for unit in found if not unit.function}
-    for name in (TESTS / "soak/soak-only.txt").read_text().split():
-        path = TESTS.parent / name
-        assert (set(path.rglob("test_*.py")) or {path}) <= files
+    for directory, target in TARGET_BY_DIRECTORY.items():
+        assert target != "soak" or set((TESTS / directory).rglob("test_*.py")) <= files
     parts = Counter(unit.name.partition("@")[0] for unit in found)
     for name in units.REPETITION_PARTS | units.CASE_PARTS:
         expected = units.REPETITION_PARTS.get(name, 1) * units.CASE_PARTS.get(name, 1)
@@ -76,8 +75,7 @@ def test_every_fuzz_target_has_all_its_parts():
 
 def test_new_test_files_join_the_soak(tmp_path):
     files = {
-        "soak/soak-only.txt": "tests/hosts\ntests/acceptance/test_long.py\n",
-        "acceptance/test_long.py": "",
+        "acceptance/test_long.py": "pytestmark = pytest.mark.soak",
         "acceptance/test_plain.py": "",
         "acceptance/test_sqlite_file.py": "pytestmark = [\n    slow,\n    only_sqlite('reason'),\n]",
         "acceptance/test_sqlite_in_part.py": "\n@only_sqlite('reason')\ndef test_a(): ...\ndef test_b(): ...",
@@ -124,7 +122,7 @@ class TestClass:
 @pytest.mark.slow
 @pytest.mark.soak
 def test_the_parts_of_a_file_run_every_repetition_with_its_own_repeatable_seed(tmp_path, monkeypatch):
-    write_files(tmp_path / "tests", {"soak/soak-only.txt": "tests/hosts", "hosts/test_new.py": SPLIT_FILE})
+    write_files(tmp_path / "tests", {"hosts/test_new.py": SPLIT_FILE})
     monkeypatch.setitem(units.REPETITION_PARTS, "hosts/test_new.py::test_a", 2)
     monkeypatch.setitem(units.CASE_PARTS, "hosts/test_new.py::test_a", 2)
 
@@ -256,20 +254,23 @@ def test_a_unit_that_would_not_end_in_time_is_passed_over(workspace):
 
 
 @pytest.mark.parametrize("other", ["hosts/other", "cluster/pods", "containers/compose", "fuzzing/http"])
-def test_hosts_run_only_beside_light_units(other):
-    assert schedule.can_run_together(ScriptUnit("hosts/life"), ScriptUnit(other)) == other.startswith("fuzzing/")
+def test_at_most_two_units_have_machines(other):
+    assert schedule.can_run_together(["hosts/life", other])
+    assert schedule.can_run_together(["hosts/life", "cluster/life", other]) == other.startswith("fuzzing/")
+    assert not schedule.can_run_together([other, other])
 
 
 RELEASE_KINDS = {
     "the year": "acceptance/faults/test_year.py",
     "the domain of ten years": "acceptance/domain/test_old_domains.py::test_after_ten_years",
     "the full installation": "acceptance/backup/test_full_installation.py",
-    "the life of new hosts": "hosts/test_whole_life.py::test_a_new",
-    "the life of upgraded hosts": "hosts/test_whole_life.py::test_an_upgraded",
-    "the life of new pods": "cluster/test_life_of_pods.py::test_a_new",
-    "the life of upgraded pods": "cluster/test_life_of_pods.py::test_an_upgraded",
+    "the life of hosts": "hosts/test_whole_life.py",
+    "the life of pods": "cluster/test_life_of_pods.py",
+    "the life of a new installation": ".*life.*::test_a_new",
+    "the life of an upgraded installation": ".*life.*::test_an_upgraded",
+    "everyday jobs under Compose": "containers/test_everyday_jobs.py",
     "the upgrade of hosts": "hosts/test_upgrades.py::test_hosts_are_upgraded",
-    "the upgrade of the chart": "cluster/test_page.py::test_the_last_release_is_upgraded",
+    "the upgrade of the chart": "cluster/.*::test_the_last_release",
     "the production guide on Debian's kernel": "hosts/test_debian_kernel.py",
     "released data": "acceptance/releases/",
     "random faults on Debian 12": "hosts/test_random_faults.py::test_no_acknowledged.*[13579]of",
@@ -290,8 +291,7 @@ def test_the_release_selection_names_existing_units_of_every_kind():
     assert [kind for kind, pattern in kinds.items() if not any(re.match(pattern, name) for name in names)] == []
     minutes = list(map(release.read_estimated_minutes().get, names))
     assert minutes == sorted(minutes, reverse=True)
-    is_exclusive = map(schedule.is_exclusive, names)
-    minutes_with_two_jobs = max(sum(compress(minutes, is_exclusive)), sum(minutes) / 2)
+    minutes_with_two_jobs = sum(minutes) / 2
     assert minutes_with_two_jobs * schedule.DURATION_MARGIN <= release.MAX_RELEASE_MINUTES
     with pytest.raises(LookupError, match="test_year"):
         release.select_release_units([unit for unit in found if "test_year" not in unit.name])

@@ -8,14 +8,35 @@ import pytest
 
 from tests.acceptance.service import REPOSITORY
 from tests.acceptance.service_processes import find_free_port
-from tests.long_tests import select_long_tests
+from tests.selection import choose_target
 
 
-def test_the_tests_with_the_longest_cases_are_left_out_of_the_check():
-    seconds = {f"tests/unit/core/test_a.py::test_many[{number}]": 0.01 for number in range(100)}
-    seconds["tests/unit/core/test_a.py::test_long"] = 9
-    seconds["tests/unit/test_docs.py::test_consistency"] = 20
-    assert select_long_tests(seconds) == ["tests/unit/core/test_a.py::test_long"]
+@pytest.mark.parametrize(
+    ("directory", "marks", "target"),
+    [
+        ("unit", [], "check"),
+        ("unit", ["slow"], "test-all"),
+        ("conformance", ["slow"], "test"),
+        ("new", [], "test-all"),
+        ("acceptance", ["slow", "essential"], "test"),
+        ("acceptance", ["essential", "soak"], "soak"),
+        ("hosts", ["slow"], "soak"),
+    ],
+)
+def test_the_directory_and_the_marks_choose_the_target(directory, marks, target):
+    assert choose_target(directory, marks) == target
+
+
+@pytest.mark.slow
+def test_the_two_parts_of_test_all_run_each_test_once():
+    def collect(*options):
+        paths = ("tests/acceptance/releases", "tests/unit/primitives")
+        command = [sys.executable, "-m", "pytest", "-q", "--collect-only", *options, *paths]
+        return [line for line in subprocess.check_output(command, cwd=REPOSITORY).splitlines() if b"::" in line]
+
+    first, rest = collect("--target=check", "--target=test"), collect("--target=test-all")
+    assert any(b"test_rolling_upgrade" in name for name in first)
+    assert len(first) + len(rest) == len(collect("-m", "not soak"))
 
 
 @pytest.mark.slow

@@ -18,8 +18,12 @@ ROOT = Path(__file__).parents[2]
 DECLARED_ITEMS = list_declared_items(ServiceModel(load_kms_model(), "kms"))
 REASONS = tomllib.loads((Path(__file__).parent / "reasons.toml").read_text())
 UNDECLARED_ITEMS = {item for reason in REASONS.values() for item in reason.get("undeclared", ())}
-SUITE = (Path(__file__).parent / "suite").read_text().split()
-"""What speaks the public protocol. ``make test`` runs it only here.
+SUITE = (
+    "tests/conformance",
+    "tests/acceptance/keys/test_attested_recipients.py",
+    "tests/acceptance/keys/test_custom_key_stores.py",
+)
+"""What speaks the public protocol.
 
 Attested recipients and custom key stores need a service that believes in attestations, or HSMs, of the test.
 """

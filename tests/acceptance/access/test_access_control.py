@@ -10,7 +10,7 @@ from botocore.exceptions import ClientError
 from tests.acceptance.principal_clients import create_client, run_principal_command
 from tests.acceptance.service import Service, running_keystead
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.essential, pytest.mark.slow]
 
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
 

@@ -24,7 +24,7 @@ from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.cluster.control_plane import poll_until, run_background_process
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("keycloak"), pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.xdist_group("keycloak"), pytest.mark.timeout(1_800)]
 VERSION = "26.7.3"
 SHA256 = "77657f30b7e90d70f727712ce1c967f430fd6a5e9f458d32d8c6df0635345f47"
 BROWSER = REPOSITORY / "tests" / "clients" / "keycloak_browser.py"

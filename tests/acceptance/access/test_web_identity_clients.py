@@ -14,6 +14,7 @@ from tests.acceptance.service import run_keystead_command
 from tests.effort import choose_repetitions
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.slow,
     pytest.mark.xdist_group("identity"),
     pytest.mark.timeout(choose_repetitions(1_200, 1_800)),

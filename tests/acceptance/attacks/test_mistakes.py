@@ -12,7 +12,7 @@ import pytest
 from tests.mistakes import MISTAKES, SOURCE
 from tests.mutations import records
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.soak, pytest.mark.slow]
 
 
 @pytest.mark.parametrize("name", MISTAKES)

@@ -124,6 +124,7 @@ def host(tmp_path: Path) -> Iterator[Service]:
         yield service
 
 
+@pytest.mark.essential
 def test_a_new_host_serves_every_key_from_the_target_and_the_recovery_key(lost: LostHost, tmp_path: Path) -> None:
     report = json.loads(run(*lost.restore(tmp_path / "new"), "--json"))
     assert (report["proof"], report["opened_keys"], report["gaps"]) == ("proved", 4, [])

@@ -40,7 +40,7 @@ from tests.simulators.policies import make_shreddable_policy
 
 __all__ = ["bucket"]
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.soak, pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def wait_for_report(data: Path, **expected: bool) -> dict:

@@ -14,7 +14,12 @@ from tests.acceptance.service import run_keystead_command
 from tests.effort import choose_repetitions
 from tests.postgresql import running_server
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(choose_repetitions(600, 1_200))]
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.real_processes,
+    pytest.mark.slow,
+    pytest.mark.timeout(choose_repetitions(600, 1_200)),
+]
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from tests.acceptance.service import REPOSITORY, Service, running_keystead
 from tests.certificates import LOCALHOST, create_localhost_certificate
 from tests.postgresql import running_server
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.xdist_group("storage"), pytest.mark.timeout(900)]
 JOB_PROGRAMS = REPOSITORY / ".venv-jobs" / "bin"
 LARGE_FILE_BYTES = 70_000_000
 """More than any of the programs sends in one part."""

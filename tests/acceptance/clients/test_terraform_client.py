@@ -11,6 +11,7 @@ from tests.acceptance.service import running_keystead
 from tests.effort import choose_repetitions
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.slow,
     pytest.mark.xdist_group("identity"),
     pytest.mark.timeout(choose_repetitions(1_200, 1_800)),

@@ -25,6 +25,7 @@ from tests.acceptance.service import (
 )
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.slow,
     pytest.mark.xdist_group("terraform"),
     pytest.mark.timeout(600),

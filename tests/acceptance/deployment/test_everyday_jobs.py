@@ -10,7 +10,7 @@ import pytest
 from tests.acceptance.service import running_keystead
 from tests.life.everyday_jobs import Operator, run_everyday_jobs, shorten_retirement
 
-pytestmark = [pytest.mark.slow, pytest.mark.real_processes, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.essential, pytest.mark.slow, pytest.mark.real_processes, pytest.mark.timeout(600)]
 
 
 def test_the_everyday_jobs_work_under_keystead_up(tmp_path: Path) -> None:

@@ -281,6 +281,7 @@ def test_a_rotation_waits_for_an_unreachable_module(small_service: RotatingServi
 
 
 @of_one_service
+@pytest.mark.essential
 def test_a_rotation_continues_with_the_other_module_after_a_kill(small_service: RotatingService) -> None:
     """The killed module takes part again after its restart."""
     small_service.send_command(RotationAction.BEGIN)

@@ -18,7 +18,7 @@ from tests.acceptance.production_hosts import ProductionHost, retry_until_succes
 from tests.acceptance.service import read_status_json, run_keystead_command
 from tests.postgresql import running_server
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.soak, pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 class ThreeHosts:

@@ -45,7 +45,12 @@ from tests.postgresql import USER, PostgresqlServer, running_server
 from tests.simulators.history import CallOutcome, History
 from tests.simulators.invariants import check_invariants
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(choose_repetitions(1_200, 1_800))]
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.real_processes,
+    pytest.mark.slow,
+    pytest.mark.timeout(choose_repetitions(1_200, 1_800)),
+]
 
 CLIENT_ADDRESS = "10.77.0.1"
 """Where clients and the load balancer are."""

@@ -1,6 +1,6 @@
 """A year without attention: whatever grows is bounded or warns in time, and a wrong clock destroys nothing.
 
-The soak lives through every day. ``make test`` crosses the ordinary months in a few steps.
+The soak lives through every day. ``make test-all`` crosses the ordinary months in a few steps.
 """
 
 import shutil

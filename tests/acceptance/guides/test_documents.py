@@ -181,6 +181,7 @@ def test_transcripts_about_the_service_print_what_they_show(document: str, folde
         run_transcript(read_transcript_steps(document), folder)
 
 
+@pytest.mark.essential
 def test_the_first_instructions_work(folder: Path) -> None:
     """README, the start banner and the tutorial each start in a new shell, after the same command."""
     assert read_declared_options(README) == read_declared_options(TUTORIAL)

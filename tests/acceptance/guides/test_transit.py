@@ -16,7 +16,7 @@ from tests.cluster.control_plane import run_background_process
 from tests.forking.programs import start_aws_cli
 from tests.hosts import pages
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("transit"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.xdist_group("transit"), pytest.mark.timeout(600)]
 
 PAGE = "move-from-transit.md"
 PROGRAMS = {"openbao": REPOSITORY / ".venv" / "bin" / "bao", "vault": REPOSITORY / ".venv-soak" / "bin" / "vault"}

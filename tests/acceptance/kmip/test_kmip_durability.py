@@ -27,7 +27,7 @@ from tests.acceptance.service import Service, read_status_json, run_keystead_com
 from tests.acceptance.service_processes import find_free_port
 from tests.postgresql import running_server
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.soak, pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def refresh_port(files: KmipClientFiles, service: Service) -> KmipClientFiles:

@@ -17,7 +17,7 @@ from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 PAGE = "docs/how-to/kmip.md"
 
 

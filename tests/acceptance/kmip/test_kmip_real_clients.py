@@ -1,4 +1,4 @@
-"""Unmodified KMIP clients that are too large for ``make test``: Ceph, MongoDB, OpenBao, and OASIS's test cases."""
+"""Unmodified KMIP clients that are too large for ``make test-all``: Ceph, MongoDB, OpenBao, and OASIS's test cases."""
 
 import json
 import subprocess
@@ -20,7 +20,7 @@ from tests.acceptance.service import REPOSITORY, run_keystead_command
 from tests.acceptance.service_processes import find_free_port
 from tests.cluster.control_plane import run_background_process
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip"), pytest.mark.timeout(1_200)]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.xdist_group("kmip"), pytest.mark.timeout(1_200)]
 
 EXCLUDED_CASES = {
     "CS-BC-M-7": "Usage Limits",

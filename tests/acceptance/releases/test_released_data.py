@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from keystead.admin.provision.optional_identity import check_identity_service_listed
-from keystead.backup.state.copy_mark import describe_copy
+from keystead.backup.state.copy_mark import describe_copy, is_hidden
 from keystead.host.terminal import ExitStatus
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
@@ -51,6 +51,7 @@ from tests.simulators.soft_hsm import LIBRARY, require_soft_hsm
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 RELEASES = REPOSITORY / "tests" / "releases"
+LAST_ARCHIVE = max(RELEASES.glob("*/installation.tar.xz"), key=lambda path: int(path.parent.name))
 SINGLE_HOST_ARCHIVES = ("installation", "dropped", "unfinished", "finished", "development")
 JOURNAL_ARCHIVE = RELEASES / "4" / "installation.tar.xz"
 TARGET_ARCHIVE = RELEASES / "5" / "installation.tar.xz"
@@ -70,11 +71,13 @@ def released(request: pytest.FixtureRequest, tmp_path: Path) -> ReleasedInstalla
 
 def parametrize_archives(*archives: Path, soak: tuple[str, ...] = ()) -> pytest.MarkDecorator:
     """Run a test once for each archive. Only ``make soak`` runs it for the test IDs in ``soak``."""
-    names = [f"{archive.parent.name}-{archive.name.partition('.')[0]}" for archive in archives]
-    cases = [
-        pytest.param(archive, id=name, marks=[pytest.mark.soak] if name in soak else [])
-        for archive, name in zip(archives, names, strict=True)
-    ]
+    cases = []
+    for archive in archives:
+        name = f"{archive.parent.name}-{archive.name.partition('.')[0]}"
+        marks = [pytest.mark.soak] if name in soak else []
+        if archive == LAST_ARCHIVE:
+            marks.append(pytest.mark.essential)
+        cases.append(pytest.param(archive, id=name, marks=marks))
     return pytest.mark.parametrize("released", cases, indirect=True)
 
 
@@ -191,7 +194,7 @@ def test_a_released_continuous_backup_is_restored(released: ReleasedInstallation
         pytest.param(TARGET_ARCHIVE, "job", id="5-job", marks=pytest.mark.soak),
         pytest.param(CLOCK_ARCHIVE, "newest", id="7-newest", marks=pytest.mark.soak),
         pytest.param(BOUNDED_ARCHIVE, "newest", id="8-newest"),
-        pytest.param(SALTED_ARCHIVE, "newest", id="9-newest"),
+        pytest.param(SALTED_ARCHIVE, "newest", id="9-newest", marks=pytest.mark.essential),
         pytest.param(RELEASES / "9" / "database.tar.xz", "job", id="9-job", marks=pytest.mark.soak),
     ],
     indirect=["released"],
@@ -346,10 +349,13 @@ def test_a_released_hold_after_a_restore_keeps_its_dates_and_consents(released, 
 
 
 @parametrize_archives(SALTED_ARCHIVE)
-def test_released_places_tell_a_copy_from_the_original(released):
+def test_released_places_tell_a_copy_from_the_original(released, monkeypatch):
     shutil.copytree(released.data, released.folder / "moved")
     copies = [name for name in ("data", "successor", "copy", "moved") if describe_copy(released.folder / name)]
     assert copies == ["copy", "moved"]
+    with run_service(released):
+        monkeypatch.setattr("os.access", lambda *_: False)  # permissions would not stop tests that run as root
+        assert not is_hidden(released.data)
 
 
 def assert_held_key_is_revived(released: ReleasedInstallation, service: Service, held: Mapping[str, Any]) -> None:

@@ -200,6 +200,7 @@ def run_client_load(installation: Installation) -> Iterator[list[tuple[bytes, by
 @only_sqlite("the release's data is in SQLite")
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.essential
 def test_services_are_upgraded_one_by_one_and_rolled_back(tmp_path: Path) -> None:
     """What the new version made in between can be used by the old one, which can take backups again."""
     installation = Installation(tmp_path)

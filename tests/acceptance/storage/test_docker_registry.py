@@ -14,7 +14,7 @@ import urllib3
 
 from tests.acceptance.service import Service
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.xdist_group("storage")]
 MIB = 1024 * 1024
 CHUNK_BYTES = 4 * MIB
 """Less than a part of an upload may have: the registry copies what it has into another upload."""

@@ -24,7 +24,7 @@ from tests.acceptance.service import Service
 from tests.acceptance.storage.store_check import check_store, list_temporary_buckets
 from tests.acceptance.storage_process import running_storage
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
 
 @pytest.fixture(scope="module")

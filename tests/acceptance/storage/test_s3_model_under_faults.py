@@ -36,6 +36,7 @@ from tests.cluster.control_plane import poll_until
 from tests.effort import choose_repetitions, use_random_seed
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.real_processes,
     pytest.mark.slow,
     pytest.mark.xdist_group("s3-model-under-faults"),

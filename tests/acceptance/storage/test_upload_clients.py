@@ -13,6 +13,7 @@ from tests.acceptance.service import Service
 from tests.effort import choose_repetitions
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.slow,
     pytest.mark.xdist_group("storage"),
     pytest.mark.timeout(choose_repetitions(1_200, 1_800)),

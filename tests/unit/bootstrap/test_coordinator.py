@@ -64,6 +64,7 @@ def test_startup_fails_with_the_genesis_of_another_domain(tmp_path: Path, domain
         serve(config)
 
 
+@pytest.mark.slow
 def test_a_damaged_repository_is_a_permanent_startup_error(tmp_path: Path) -> None:
     """The error is permanent, unlike that of a locked repository."""
     config = write_coordinator_configuration(tmp_path, PARTIES.state.domain.hex())

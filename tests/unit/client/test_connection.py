@@ -134,6 +134,7 @@ def test_configured_credentials_win_even_if_the_service_rejects_them(mock, capsy
         (ROLE + REGION + "web_identity_token_file = config\n" + ENDPOINTS, {}, "credentials from AWS, at sts"),
     ],
 )
+@pytest.mark.slow
 def test_a_configuration_that_cannot_work_fails_before_any_request(mock, profile, options, problem):
     with pytest.raises(OperatorError, match=problem):
         list_keys(mock, profile, **options)

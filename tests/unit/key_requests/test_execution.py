@@ -152,6 +152,7 @@ def test_retrying_a_part_of_a_batch_does_not_repeat_earlier_parts() -> None:
     simulate(story, 1)
 
 
+@pytest.mark.slow
 def test_a_module_that_does_not_become_ready_is_not_blamed_on_the_request_rate() -> None:
     async def script(at: FrontEnd) -> None:
         at.modules.answer = lambda item: make_failure(item, NOT_READY_ERROR_CODE)

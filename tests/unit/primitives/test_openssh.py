@@ -243,6 +243,7 @@ def test_armor_round_trips() -> None:
             dearmor(text)
 
 
+@pytest.mark.slow
 def test_invalid_key_files_are_refused(tmp_path: Path) -> None:
     """Garbage, other algorithms and encrypted files raise FormatError."""
     with pytest.raises(FormatError):

@@ -71,6 +71,7 @@ def test_invalid_scalars_are_drawn_again(spec: str) -> None:
 
 @pytest.mark.parametrize("spec", CURVES)
 @given(data=st.data())
+@pytest.mark.slow
 def test_the_library_reads_every_scalar(spec: str, data: st.DataObject) -> None:
     """The DER prefix names the right curve."""
     curve, size = CURVES[spec]
@@ -125,6 +126,7 @@ def test_moving_a_result_to_a_buffer_erases_it() -> None:
 
 @pytest.mark.parametrize("spec", CURVES)
 @given(data=st.data())
+@pytest.mark.slow
 def test_an_imported_curve_key_is_stored_as_its_scalar(spec: str, data: st.DataObject) -> None:
     """This includes a small scalar. The public key stays the same."""
     curve, size = CURVES[spec]
@@ -238,6 +240,7 @@ def _load_key_without_primality_test(
     return load_der_private_key(encoded, password, unsafe_skip_rsa_key_validation=True)
 
 
+@pytest.mark.slow
 def test_rsa_keys_of_unsupported_sizes_are_refused_early(monkeypatch: pytest.MonkeyPatch) -> None:
     """Testing their primes could block a module for a minute."""
     made = private_keys.generate_rsa("RSA_2048")

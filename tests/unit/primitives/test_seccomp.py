@@ -170,6 +170,7 @@ print(achieved.confined)
     ["platform.machine = lambda: 'riscv64'", "platform.libc_ver = lambda: ('', '')", "sys.maxsize = 2**31 - 1"],
     ids=["another machine", "another C library", "32 bits"],
 )
+@pytest.mark.slow
 def test_unsupported_platforms_have_no_filter(place: str) -> None:
     """The process reports that it has no filter."""
     assert _run(UNSUPPORTED_PLATFORM_PROGRAM, place) == "False\n"

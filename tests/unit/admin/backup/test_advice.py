@@ -25,6 +25,8 @@ from keystead.services.coordinator.monitoring import read_backup_metrics
 from tests.simulators.modules import ModuleDomain
 from tests.unit.backup.data_directories import RotatedDataDirectory, make_data_directory_with_domain
 
+pytestmark = pytest.mark.slow
+
 DROP_VERSION = 4
 
 

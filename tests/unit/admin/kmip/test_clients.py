@@ -159,6 +159,7 @@ def test_adding_a_client_keeps_user_settings_and_updating_the_user_keeps_certifi
         (("revoke", "nas", "--fingerprint", "00"), "not a SHA-256 fingerprint"),
     ],
 )
+@pytest.mark.slow
 def test_bad_input_changes_nothing(arguments, message, tmp_path, capsys):
     assert run_kmip_command("add-client", "nas", "--output", "nas") == 0
     create_localhost_certificate(tmp_path, ends=HostClock().now() / 1000 - 1)

@@ -48,6 +48,8 @@ from tests.simulators.forgery import forge_genesis
 from tests.simulators.memory_root_slots import MemorySlotDomain
 from tests.unit.backup.data_directories import RotatedDataDirectory, data, make_data_directory_with_domain
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["data"]
 
 CONTENTS = {"domain/genesis": b"g" * 100, "repository.sqlite": b"r" * 5000}

@@ -3,6 +3,8 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from keystead.bootstrap.runtime.domain_versions import check_module_versions
 from keystead.core import metrics
 from keystead.core.domain.change_request import AddDomainKey
@@ -17,6 +19,7 @@ from keystead.transport.unix import UnixNetwork
 from tests.simulators.modules import ModuleDomain, publish
 
 
+@pytest.mark.slow
 def test_an_update_waits_for_a_module_that_is_behind(tmp_path: Path) -> None:
     """Others have a new domain key already, under which records may be that it cannot open."""
     domain, disk = ModuleDomain().install_genesis(), HostDisk(tmp_path / "domain", public=True)

@@ -38,6 +38,7 @@ def test_an_error_that_stops_a_service_is_not_reported_as_an_exception_group(mon
         process.run_event_loop(role())
 
 
+@pytest.mark.slow
 def test_garbage_is_collected_once_a_service_runs() -> None:
     """It is not while modules are loaded."""
     thresholds, enabled = gc.get_threshold(), []

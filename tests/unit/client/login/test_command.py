@@ -24,6 +24,8 @@ from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_provider import CLIENT_ID, DEVICE_GRANT, IdentityProvider
 from tests.unit.client.login.provider_with_sts import ROLE, ProviderWithSts
 
+pytestmark = pytest.mark.slow
+
 DISCOVERY_PATH = "/.well-known/openid-configuration"
 
 
@@ -254,7 +256,6 @@ def test_idle_connections_of_the_browser_do_not_stall_the_sign_in(log_in, tmp_pa
     assert log_in() == "ASIA1"
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("computer")
 def test_a_sign_in_survives_the_sdk_that_kills_the_command(provider):
     """The next command shows the same page again, and gets credentials when the user has finished there."""

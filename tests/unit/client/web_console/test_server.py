@@ -128,6 +128,7 @@ def test_only_listed_operations_are_allowed(console, path):
     assert (console.send(path, console.open_session()).status, console.asked) == (403, [])
 
 
+@pytest.mark.slow
 def test_every_operation_needs_a_session_and_a_place_on_the_list(console):
     token = console.open_session()
     for operation in TABLE:

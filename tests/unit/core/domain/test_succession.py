@@ -89,6 +89,7 @@ def parties() -> Parties:
 
 
 @pytest.mark.parametrize("name", COMMANDS)
+@pytest.mark.slow
 def test_exactly_the_quorums_can_change_the_domain(parties: Parties, name: str) -> None:
     """The test tries every subset of five signers."""
     change, needed = COMMANDS[name]

@@ -473,6 +473,7 @@ def test_an_idle_transaction_does_not_block_others_for_long(url: str) -> None:
 
 
 @pytest.mark.parametrize("loop_iterations", range(10))
+@pytest.mark.slow
 def test_a_connection_attempt_that_loses_the_race_prints_no_traceback(loop_iterations, monkeypatch):
     """If asyncpg is cancelled just as its TCP connection opens, asyncio reports an unretrieved exception."""
     open_session, reports = postgresql._open_session, []  # noqa: SLF001
@@ -517,6 +518,7 @@ def test_a_multi_host_url_is_split_into_one_url_per_server() -> None:
         postgresql.list_server_urls("postgresql://ada@/keys?host=/one&port=1,2")
 
 
+@pytest.mark.slow
 def test_sessions_of_a_vanished_host_end_soon() -> None:
     """Also if it has not received the last answer. By default the kernel sends that again for a quarter of an hour."""
 

@@ -31,6 +31,8 @@ from tests.unit.persistence.keys.key_changes import (
     make_rewrapped_key,
 )
 
+pytestmark = pytest.mark.slow
+
 KEY_TABLES = ("keys", "living_keys", "key_tokens", "key_attachments", "aliases")
 
 

@@ -57,6 +57,7 @@ def run(repository, tmp_path, monkeypatch):
     return lambda script: asyncio.run(main(script))
 
 
+@pytest.mark.slow
 def test_a_rollback_beyond_the_retention_blocks_one_key_until_its_rows_are_back(run):
     async def script(cluster, old):
         await cluster.change(HEADER + b"revoked")
@@ -78,6 +79,7 @@ def test_a_rollback_beyond_the_retention_blocks_one_key_until_its_rows_are_back(
 
 
 @pytest.mark.parametrize("records_use", [False, True])
+@pytest.mark.slow
 def test_a_later_write_does_not_hide_a_rollback_but_a_new_epoch_accepts_it(run, records_use):
     async def script(cluster, old):
         await cluster.change(HEADER + b"revoked")

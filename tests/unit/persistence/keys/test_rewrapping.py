@@ -150,6 +150,7 @@ def test_a_key_that_changed_after_listing_is_skipped(ports: Any) -> None:
     run(ports, script)
 
 
+@pytest.mark.slow
 def test_a_batch_of_any_size_replaces_exactly_the_unchanged_keys(ports: Any) -> None:
     """Also where a batch takes several statements; what a customer changed meanwhile stays as he changed it."""
 

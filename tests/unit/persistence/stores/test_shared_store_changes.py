@@ -152,6 +152,7 @@ async def read_store_from_database(repository):
         return await fetch_encrypted_file(database, IDENTITY_STORE_NAME)
 
 
+@pytest.mark.slow
 def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):
     """At format level 4. The trail has the merge."""
     first, second = hosts

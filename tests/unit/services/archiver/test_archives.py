@@ -70,6 +70,7 @@ def test_a_store_without_conditional_writes_keeps_the_first_audit_file(bucket: B
     test_audit_files_are_stored_once(open_archive("s3://bucket"))
 
 
+@pytest.mark.slow
 def test_audit_trails_and_files_are_listed_in_order(archive: Archive) -> None:
     """However many there are."""
     for trail in (f"{TRAIL_ID}-10", TRAIL_ID, f"{TRAIL_ID}-2", "f" * 32, "a" * 32):

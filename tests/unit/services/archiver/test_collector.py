@@ -20,6 +20,8 @@ from keystead.services.archiver.collector import SyslogCollector, encode_syslog_
 from tests.certificates import create_localhost_certificate
 from tests.simulators.audit_trails import make_audit_block, write_audit_file
 
+pytestmark = pytest.mark.slow
+
 Ending = Callable[[ssl.SSLSocket], object]
 
 

@@ -34,6 +34,7 @@ def try_call(call: Callable[..., Any], **members: Any) -> str:
     return ""
 
 
+@pytest.mark.slow
 def test_a_page_of_long_roles_ends_early_and_the_next_one_continues() -> None:
     iam = IdentityClients().make_client("iam")
     user = iam.create_user(UserName="long", Path=f"/{'!' * 510}/")["User"]["UserId"]

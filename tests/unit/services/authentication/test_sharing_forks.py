@@ -177,6 +177,7 @@ class RandomForks:
             self.created.add(key.id)
 
 
+@pytest.mark.slow
 def test_after_any_forks_all_hosts_have_every_acknowledged_change():
     for _ in range(choose_repetitions(8, 1_000)):
         with use_random_seed() as seed:

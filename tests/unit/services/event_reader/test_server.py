@@ -28,6 +28,8 @@ from tests.simulators.loop import simulate
 from tests.simulators.modules import REGION
 from tests.simulators.simulated_host import MemoryLog
 
+pytestmark = pytest.mark.slow
+
 DAY_MS = 86_400_000
 
 

@@ -25,6 +25,8 @@ from tests.simulators.event_lookup import ACCOUNT, SECOND_ACCOUNT, EventLookupHo
 from tests.simulators.loop import simulate
 from tests.simulators.modules import REGION
 
+pytestmark = pytest.mark.slow
+
 HOUR_MS = 3_600_000
 USES_AND_CHANGES = ["USE", "CHANGE"]
 FAILURES = [{"AttributeKey": "HasError", "AttributeValue": "true"}]

@@ -89,6 +89,7 @@ async def run_three_hosts(folder: Path, database: SettableClock) -> AsyncIterato
             await host.close()
 
 
+@pytest.mark.slow
 def test_a_host_with_a_wrong_clock_is_not_ready_while_others_can_serve(tmp_path: Path, monkeypatch) -> None:
     """It serves again when its clock is right, and when no other host can."""
     monkeypatch.setattr(clock_comparison, "COMPARISON_INTERVAL_SECONDS", 0.01)

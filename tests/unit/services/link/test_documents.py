@@ -129,6 +129,7 @@ def test_two_tokens_of_one_version_raise_an_alarm(tmp_path: Path) -> None:
         run_on_uvloop(main())
 
 
+@pytest.mark.slow
 def test_a_valid_token_is_not_replaced(tmp_path: Path) -> None:
     """The coordinator may publish a version while the link verifies another token of it."""
     ours, theirs = make_changed_domain(RemoveOperator(LINKS["host-c"].operator.id)), make_changed_domain(AddDomainKey())

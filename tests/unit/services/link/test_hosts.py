@@ -115,6 +115,7 @@ class AttentiveHosts(KnownHosts):
             pass
 
 
+@pytest.mark.slow
 def test_a_host_announces_its_peers_to_each_other(tmp_path: Path) -> None:
     """As when two have joined with the same invitation."""
     domain = Domain()
@@ -137,6 +138,7 @@ def test_a_host_announces_its_peers_to_each_other(tmp_path: Path) -> None:
     run_on_uvloop(main())
 
 
+@pytest.mark.slow
 def test_older_links_get_no_announcements(tmp_path: Path) -> None:
     """They would close the connection."""
     domain = Domain()

@@ -51,6 +51,7 @@ def run_add_service(root: Path, service: str, *options: str) -> int:
 
 
 @pytest.mark.parametrize("services", [*([name] for name in OPTIONS), list(OPTIONS), list(OPTIONS)[::-1]], ids="+".join)
+@pytest.mark.slow
 def test_the_host_is_as_if_it_had_been_set_up_with_the_services(services: list[str]) -> None:
     later = make_host("later")
     for service in services:
@@ -67,6 +68,7 @@ def test_the_host_is_as_if_it_had_been_set_up_with_the_services(services: list[s
     ("service", "permission"),
     [("storage", Permission.SERVE), ("identity", Permission.IDENTIFY), ("kmip", Permission.KMIP)],
 )
+@pytest.mark.slow
 def test_the_request_admits_the_key_under_the_name_of_the_host(
     service: str, permission: Permission, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -85,6 +87,7 @@ def test_the_request_admits_the_key_under_the_name_of_the_host(
 
 
 @pytest.mark.parametrize("service", OPTIONS)
+@pytest.mark.slow
 def test_a_repetition_completes_an_interrupted_command_with_the_same_keys(service: str) -> None:
     root = make_host("host")
     shutil.copy(root / "etc/keystead/metrics.toml", "metrics.toml")
@@ -172,6 +175,7 @@ def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> 
         (("keystores",), "key-stores.toml"),
     ],
 )
+@pytest.mark.slow
 def test_bad_input_changes_nothing(
     arguments: tuple[str, ...], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -61,6 +61,8 @@ from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from tests.certificates import create_localhost_certificate
 from tests.simulators.parties import make_domain_member, make_person
 
+pytestmark = pytest.mark.slow
+
 INSTALLATION_RECORD = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
 FILE_MODES = {
     "module-1/module.sealed": 0o600,

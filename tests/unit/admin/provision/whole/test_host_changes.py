@@ -29,6 +29,8 @@ from tests.certificates import create_localhost_certificate
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
 from tests.unit.admin.provision.host_files import read_all, read_configurations
 
+pytestmark = pytest.mark.slow
+
 ADA = make_person("ada")
 ADA_KEY = ADA.key.dump()
 IDENTITY = make_person("identity", Permission.IDENTIFY)

@@ -571,6 +571,7 @@ def test_malformed_grant_tokens_are_refused(service: SimulatedService, key_id: K
 
 
 @given(st.binary(max_size=200), st.text(max_size=200))
+@pytest.mark.slow
 def test_only_encoded_grant_tokens_decode(octets: bytes, text: str) -> None:
     """All other text raises the same error."""
     for candidate in (text, b64encode(octets).decode(), b64encode(b"1/" + octets).decode()):

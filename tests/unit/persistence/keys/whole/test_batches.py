@@ -112,6 +112,7 @@ def test_a_malformed_record_affects_no_other(database, tmp_path):
 
 
 @pytest.mark.parametrize("sqlite_version", [(3, 34, 1), sqlite3.sqlite_version_info], ids=["oldest", "installed"])
+@pytest.mark.slow
 def test_only_uses_that_were_written_are_journaled(repository, tmp_path, monkeypatch, sqlite_version):
     monkeypatch.setattr(sqlite3, "sqlite_version_info", sqlite_version)
 
@@ -139,6 +140,7 @@ def test_only_uses_that_were_written_are_journaled(repository, tmp_path, monkeyp
     asyncio.run(script())
 
 
+@pytest.mark.slow
 def test_of_a_use_and_a_concurrent_disable_key_exactly_one_is_written(repository, tmp_path):
     async def disable(writer, key_id):
         try:
@@ -165,6 +167,7 @@ def test_of_a_use_and_a_concurrent_disable_key_exactly_one_is_written(repository
     asyncio.run(script())
 
 
+@pytest.mark.slow
 def test_lost_uses_are_recovered_and_none_is_written_before(repository, tmp_path):
     async def script():
         async with open_cluster(repository, tmp_path) as cluster:

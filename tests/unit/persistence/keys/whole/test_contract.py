@@ -487,6 +487,7 @@ def test_the_index_of_retiring_principals_follows_the_grants_of_a_key(ports: Any
     run(ports, script)
 
 
+@pytest.mark.slow
 def test_the_key_quota_counts_existing_keys_per_account_and_region(ports: Any) -> None:
     """What is refused leaves nothing; other accounts and regions count for themselves, and other changes not at all.
 

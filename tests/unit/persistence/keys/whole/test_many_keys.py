@@ -221,6 +221,7 @@ async def _add_keys_without_statistics(url: str) -> None:
     await connection.close()
 
 
+@pytest.mark.slow
 def test_postgresql_reads_a_batch_of_records_by_index_before_it_has_statistics(shared_server: PostgresqlServer) -> None:
     """As after a bulk import."""
     url = shared_server.format_url(shared_server.create_database())

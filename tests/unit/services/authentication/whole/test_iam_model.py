@@ -88,6 +88,7 @@ def generate_invalid_values(shape: Shape, *, required: bool) -> Iterator[object]
         yield int(shape.metadata["max"]) + 1
 
 
+@pytest.mark.slow
 def test_every_constraint_of_the_model_is_enforced(world: World) -> None:
     """On members of requests, before anybody looks at what they name."""
     accepted = []

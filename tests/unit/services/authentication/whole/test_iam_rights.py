@@ -17,6 +17,8 @@ from keystead.errors import ServiceError
 from keystead.transport.unix import MAX_MESSAGE_BYTES
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 
+pytestmark = pytest.mark.slow
+
 IAM = f"arn:aws:iam::{ACCOUNT}:"
 ALLOW_ALL_POLICY = {"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}
 

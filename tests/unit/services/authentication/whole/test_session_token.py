@@ -115,6 +115,7 @@ def test_a_session_and_the_roles_that_it_assumed_end_together(world: World, caus
     assert list(map(world.find_credential, (session, role_session))) == [None, None]
 
 
+@pytest.mark.slow
 def test_each_user_has_its_own_quota() -> None:
     world = World(limiter=RequestLimiter({USER_SESSIONS_QUOTA: DEFAULT_RATES[USER_SESSIONS_QUOTA]}, lambda: 0.0))
     sts = world.clients.make_client("sts", world.key)

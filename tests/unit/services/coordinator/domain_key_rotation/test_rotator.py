@@ -253,6 +253,7 @@ def test_each_command_is_executed_once_and_only_for_its_rotation() -> None:
 
 
 @pytest.mark.parametrize(("action", "stage"), [(RotationAction.PAUSE, "resealing"), (RotationAction.ABORT, "aborted")])
+@pytest.mark.slow
 def test_a_paused_or_aborted_rotation_stops_immediately(action: RotationAction, stage: str) -> None:
     """Frames in progress are stored, and no other frame starts."""
 

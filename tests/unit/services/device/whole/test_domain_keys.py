@@ -283,6 +283,7 @@ def test_closed_domain_keys_leave_the_device(domain: DeviceDomain) -> None:
     assert count_secrets(host) == 1
 
 
+@pytest.mark.slow
 def test_a_key_that_cannot_be_wrapped_is_removed_from_the_device(
     domain: DeviceDomain, monkeypatch: pytest.MonkeyPatch
 ) -> None:

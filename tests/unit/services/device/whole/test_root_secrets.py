@@ -283,6 +283,7 @@ def test_hsms_that_need_other_key_attributes_can_store_root_secrets(
     assert key[Attribute.SENSITIVE]  # type: ignore[index]
 
 
+@pytest.mark.slow
 def test_a_wrapped_key_can_be_moved_between_two_cloudhsms(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """CloudHSM restricts the attributes of an unwrapped key in the same way as those of a new key."""
     hsm.emulate_cloudhsm()

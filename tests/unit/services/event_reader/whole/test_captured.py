@@ -167,6 +167,7 @@ TAMPERINGS: dict[str, Tamper] = {
 
 
 @pytest.mark.parametrize("lie", TAMPERINGS)
+@pytest.mark.slow
 def test_a_reader_that_leaves_events_out_is_noticed(lookup: EventLookupHost, lie: str) -> None:
     """The answer names the module, as if it were away."""
     assert not lookup.look_up()["ModulesAway"]

@@ -136,6 +136,7 @@ def test_nothing_is_read_for_a_denied_caller(domain):
     assert asyncio.run(fetch_description(domain, None, policies=())) == "AccessDeniedException"
 
 
+@pytest.mark.slow
 def test_an_installation_names_its_change_and_the_pending_members(domain, repository):  # noqa: F811
     async def scenario():
         async with open_repository_with_genesis(repository, domain) as stored:
@@ -161,6 +162,7 @@ def test_an_installation_names_its_change_and_the_pending_members(domain, reposi
     assert {"Rotation", "LastBackup"}.isdisjoint(spreading)
 
 
+@pytest.mark.slow
 def test_a_rotation_and_a_backup_are_described_despite_a_damaged_token(domain, repository):  # noqa: F811
     async def scenario():
         async with open_repository_with_genesis(repository, domain) as stored:

@@ -40,6 +40,8 @@ from tests.unit.services.link.joined_hosts import (
     run_on_uvloop,
 )
 
+pytestmark = pytest.mark.slow
+
 MODULE = "module-1"
 LARGE_MESSAGE = bytes(range(256)) * 16_384
 """More than what is buffered on the way."""

@@ -192,6 +192,7 @@ def test_a_token_for_a_lost_sealing_key_is_not_promised() -> None:
 
 
 @pytest.mark.parametrize("write", range(1, MAX_WRITES))
+@pytest.mark.slow
 def test_a_power_cut_at_any_write_of_a_renewal_loses_nothing(write: int) -> None:
     """The module restarts with the old or the new state and one root secret, and continues."""
     domain = ModuleDomain(seed=write).install_domain_key()

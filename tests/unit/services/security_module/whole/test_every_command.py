@@ -221,6 +221,7 @@ def test_every_kind_of_change_is_tested() -> None:
 
 
 @pytest.mark.parametrize("kind", RequestKind, ids=lambda kind: kind.name)
+@pytest.mark.slow
 def test_exactly_the_sufficient_sets_of_signers_are_accepted(kind: RequestKind) -> None:
     """Of all 32 sets."""
     # An undeletion withdraws the offers that a drop in the shared domain needs.

@@ -36,6 +36,8 @@ from tests.simulators.fixed_rsa_keys import check_once, load_fixed_private_key, 
 from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.shredded_key import collect_receipt, verify_domain_states
 
+pytestmark = pytest.mark.slow
+
 INTERNAL_ERROR_CODE = "KMSInternalException"
 WEEK_MS = 7 * 86_400_000
 MESSAGE = base64.b64encode(SECRET_PLAINTEXT).decode()

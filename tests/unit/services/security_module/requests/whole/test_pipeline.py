@@ -493,6 +493,7 @@ def test_a_symmetric_key_is_prepared_once_per_frame(service: Service, monkeypatc
         assert not vars(service.domain.hosts[0].module.vault)["_symmetric_keys"]
 
 
+@pytest.mark.slow
 def test_a_private_key_is_prepared_once_per_frame(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     """And dropped afterwards, even if a request fails."""
     made: list[str] = []
