@@ -17,6 +17,8 @@ from keystead.cli.options import (
     OutputOption,
     SignWithOption,
 )
+from keystead.errors import UsageError
+from keystead.host.arguments import parse_unique_pairs
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 if TYPE_CHECKING:
@@ -230,18 +232,33 @@ def remove_operator(
 @app.command("change-rules")
 def change_rules(
     context: typer.Context,
+    *,
     constitutional: Annotated[
-        str, typer.Option(help='The default quorum, such as "2 of (ada, ben, cy) and 1 of (dee)".')
-    ],
+        str | None, typer.Option(help='The default quorum, such as "2 of (ada, ben, cy) and 1 of (dee)".')
+    ] = None,
     rule: Annotated[
         list[str] | None,
         typer.Option(help='Quorum for one kind of change: "add-domain-key=1 of (ada, ben)". Can be repeated.'),
     ] = None,
+    replace: Annotated[
+        list[str] | None,
+        typer.Option(metavar="OLD=NEW", help="Replace an operator in all rules. Implies --keep. Can be repeated."),
+    ] = None,
+    keep: Annotated[bool, typer.Option("--keep", help="Keep the present rules that you do not give.")] = False,
 ) -> None:
-    """Replace all quorum rules. Changes without their own --rule need the quorum set with --constitutional."""
-    from keystead.admin.domain.changes import build_change_to_replace_rules
+    """Change the quorum rules. Without --keep or --replace, --constitutional and --rule replace all of them.
 
-    _request_change(context, lambda state, _: build_change_to_replace_rules(state, constitutional, rule or []))
+    Changes without a rule of their own need the constitutional quorum.
+    """
+    from keystead.admin.domain.changes import build_change_to_edit_rules, build_change_to_replace_rules
+
+    rules, successors = rule or [], parse_unique_pairs(replace, "--replace")
+    if successors or (keep and (constitutional or rules)):
+        _request_change(context, lambda state, _: build_change_to_edit_rules(state, constitutional, rules, successors))
+    elif constitutional is not None:
+        _request_change(context, lambda state, _: build_change_to_replace_rules(state, constitutional, rules))
+    else:
+        raise UsageError("the new rules are incomplete", "give --constitutional, --replace, or --keep with --rule")
 
 
 @app.command("change-parameters")

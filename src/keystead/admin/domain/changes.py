@@ -5,7 +5,7 @@ Each function raises FormatError for a name or ID that is not in the domain.
 
 import os
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -120,6 +120,11 @@ def build_change_to_replace_rules(
 
     Each entry of ``rules_by_kind`` is written as ``KIND=RULE``, and overrides ``default_rule`` for one kind of change.
     """
+    routine = _parse_rules_by_kind(state, rules_by_kind)
+    return change_request.ReplaceQuorumRules(quorum.QuorumRules(rule_syntax.parse_rule(default_rule, state), routine))
+
+
+def _parse_rules_by_kind(state: DomainState, rules_by_kind: Sequence[str]) -> tuple[quorum.RuleForRequestKind, ...]:
     kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.KEY_ROTATION_REQUEST_KINDS}
     rules = []
     for kind, words in parse_pairs(rules_by_kind, "--rule"):
@@ -129,8 +134,43 @@ def build_change_to_replace_rules(
                 f"choose from: {', '.join(sorted(kinds))}"
             )
         rules.append(quorum.RuleForRequestKind(kinds[kind], rule_syntax.parse_rule(words, state)))
-    ordered = tuple(sorted(rules, key=lambda rule: rule.kind))
-    return change_request.ReplaceQuorumRules(quorum.QuorumRules(rule_syntax.parse_rule(default_rule, state), ordered))
+    return tuple(sorted(rules, key=lambda rule: rule.kind))
+
+
+def build_change_to_edit_rules(
+    state: DomainState, default_rule: str | None, rules_by_kind: Sequence[str], replacements: Mapping[str, str]
+) -> change_request.ReplaceQuorumRules:
+    """Return the change that keeps the rules that are not given, and then replaces operators in all rules."""
+    default = state.rules.constitutional if default_rule is None else rule_syntax.parse_rule(default_rule, state)
+    given = _parse_rules_by_kind(state, rules_by_kind)
+    given_kinds = {entry.kind for entry in given}
+    kept = [entry for entry in state.rules.routine if entry.kind not in given_kinds]
+    routine = sorted((*kept, *given), key=lambda entry: entry.kind)
+    successors = _find_successors(state, [default, *(entry.rule for entry in routine)], replacements)
+    routine = [
+        quorum.RuleForRequestKind(entry.kind, quorum.replace_operators(entry.rule, successors)) for entry in routine
+    ]
+    return change_request.ReplaceQuorumRules(
+        quorum.QuorumRules(quorum.replace_operators(default, successors), tuple(routine))
+    )
+
+
+def _find_successors(
+    state: DomainState, rules: Sequence[quorum.Rule], replacements: Mapping[str, str]
+) -> dict[bytes, bytes]:
+    successors: dict[bytes, bytes] = {}
+    for old_name, new_name in replacements.items():
+        old, new = (rule_syntax.find_operator(name, state.operators).id for name in (old_name, new_name))
+        affected = [rule for rule in rules if old in quorum.iter_operators(rule)]
+        if not affected:
+            raise FormatError(f"no quorum rule names {old_name}")
+        if any(new in quorum.iter_operators(rule) for rule in affected):
+            raise ForbiddenError(
+                f"a quorum rule names both {old_name} and {new_name}, and nobody can count twice",
+                "choose another successor, or write that rule with --constitutional or --rule",
+            )
+        successors[old] = new
+    return successors
 
 
 def build_change_to_set_attributes(

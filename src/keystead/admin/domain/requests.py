@@ -301,7 +301,8 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
         signers = {signer for kind in RequestKind for signer in iter_operators(domain.state.rules.get_rule(kind))}
         if isinstance(request.change, change_request.RemoveOperator) and request.change.operator in signers:
             name = rule_syntax.format_operator_name(request.change.operator, domain.state)
-            reason, step = f"the quorum rules still name {name}", "first replace the rules with change-rules"
+            command = format_command("domain", "request", "change-rules", "--replace", f"{name}=SUCCESSOR")
+            reason, step = f"the quorum rules still name {name}", f"first run: {command}"
         raise ForbiddenError(f"the modules will reject this request: {reason}", step) from None
 
 

@@ -4,7 +4,7 @@ The constitutional rule is the default and strictest rule: it applies to every k
 own. Only the routine changes of domain keys can have their own rule, so that a rotation can run with fewer signatures.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from enum import IntEnum, unique
 from itertools import combinations, product
@@ -146,6 +146,14 @@ def remove_operators(rule: Rule, removed: AbstractSet[bytes]) -> Rule:
     if isinstance(rule, OperatorThreshold):
         return OperatorThreshold(rule.count, tuple(operator for operator in rule.operators if operator not in removed))
     return RuleThreshold(rule.count, tuple(remove_operators(part, removed) for part in rule.rules))
+
+
+def replace_operators(rule: Rule, successors: Mapping[bytes, bytes]) -> Rule:
+    """Return the rule with each of these operators replaced by its successor."""
+    if isinstance(rule, OperatorThreshold):
+        operators = sorted(successors.get(operator, operator) for operator in rule.operators)
+        return OperatorThreshold(rule.count, tuple(operators))
+    return RuleThreshold(rule.count, tuple(replace_operators(part, successors) for part in rule.rules))
 
 
 def count_min_signers(rule: Rule) -> int:
