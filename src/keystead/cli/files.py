@@ -136,9 +136,23 @@ def reencrypt(  # noqa: PLR0913 - one for each option
 
 
 @add_connection_options
-def inspect(files: FilesArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
+def inspect(
+    files: Annotated[list[str], typer.Argument(metavar="PATH...", help="Encrypted files, or directories to search.")],
+    *,
+    outdated: Annotated[
+        bool,
+        typer.Option(
+            "--outdated",
+            help="List only the files under an old version of a key. Needs kms:ListKeyRotations. "
+            "Exits with 6 if a file could not be checked.",
+        ),
+    ] = False,
+    connection: ConnectionOptions,
+    as_json: JsonOption = False,
+) -> None:
     """Show the keys, key versions and context of encrypted files without decrypting them. Needs no credentials."""
-    from keystead.client.file_headers import inspect_files
+    from keystead.client.file_headers import inspect_files, list_outdated_files
     from keystead.client.windows import expand_wildcards
 
-    raise typer.Exit(inspect_files(connection, expand_wildcards(files), as_json=as_json))
+    run = list_outdated_files if outdated else inspect_files
+    raise typer.Exit(run(connection, expand_wildcards(files), as_json=as_json))

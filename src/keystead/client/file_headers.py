@@ -1,7 +1,11 @@
 """``keystead inspect``: shows the keys, their versions and the context of encrypted files, without decrypting them."""
 
+import os
+import stat
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -9,22 +13,142 @@ from keystead import errors
 from keystead.client import messages, streams
 from keystead.client.connection import connect
 from keystead.client.key_names import ALIAS_PREFIX
+from keystead.client.kms_client import KmsClient
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.terminal import ExitStatus, print_json, print_message, stream_lines
+from keystead.output.coverage import Coverage, Unread
 from keystead.output.formatting import print_fields
 
+_MAX_NAMED_FILES: Final = 3
 
-def inspect_files(connection: ConnectionOptions, files: Sequence[str], *, as_json: bool) -> int:
-    """Print the header of each file, even if others fail; then raises the last OperatorError."""
-    headers = {}
-    failures = []
-    for file in files:
+
+class FileSearch:
+    """The headers of the named files, and of all encrypted files below the named directories."""
+
+    def __init__(self) -> None:
+        self.headers: dict[str, messages.Header] = {}
+        self.small_ciphertexts: list[str] = []
+        self.skipped: list[str] = []
+        """The files in directories that have no valid header."""
+        self.failures: list[errors.OperatorError] = []
+
+    def read(self, paths: Sequence[str]) -> None:
+        """Read all that can be read."""
+        for path in paths:
+            if path != streams.STANDARD_STREAM_ARGUMENT and os.path.isdir(path):  # noqa: PTH112 - never raises
+                self._read_directory(path)
+            else:
+                self._read_file(path, is_named=True)
+
+    def _read_directory(self, top: str) -> None:
+        for directory, subdirectories, names in os.walk(top, onerror=self._note_os_error):
+            subdirectories.sort()
+            # Path would shorten ./- to the name of standard input.
+            paths = [os.path.join(directory, name) for name in (*subdirectories, *sorted(names))]  # noqa: PTH118
+            for path in paths:
+                try:
+                    mode = Path(path).stat().st_mode
+                except OSError as error:
+                    self._note_os_error(error)
+                    continue
+                if stat.S_ISREG(mode):  # a pipe or a device could block
+                    self._read_file(path, is_named=False)
+                elif stat.S_ISDIR(mode) and not Path(path).resolve().is_relative_to(Path(top).resolve()):
+                    self.failures.append(
+                        errors.NotFoundError(f"the link {path} was not followed", "inspect it separately")
+                    )
+
+    def _note_os_error(self, error: OSError) -> None:
+        problem = f"cannot read {error.filename}: {error.strerror}"
+        self.failures.append(errors.NotFoundError(problem, "check the path and its permissions"))
+
+    def _read_file(self, file: str, *, is_named: bool) -> None:
         try:
-            headers[file] = _read_header(file)
+            self.headers[file] = self._read_header(file)
         except errors.OperatorError as error:
-            failures.append(error)
-    if headers:
-        _print_headers(connection, headers, as_json=as_json)
+            self.failures.append(error)
+        except errors.FormatError as error:
+            if is_named:
+                problem = f"cannot inspect {streams.describe_source(file)}: {error}"
+                self.failures.append(errors.OperatorError(problem, "name only encrypted files"))
+            else:
+                self.skipped.append(file)
+
+    def _read_header(self, file: str) -> messages.Header:
+        with streams.open_source(file) as source:
+            if file != streams.STANDARD_STREAM_ARGUMENT and source.size:
+                if small := messages.read_small_ciphertext(source):
+                    key_id, version = small
+                    self.small_ciphertexts.append(file)
+                    return messages.Header([key_id], [], {}, key_versions={key_id: version})
+                source.rewind()
+            return messages.read_header(source)
+
+
+class OutdatedFiles(msgspec.Struct, frozen=True):
+    """The output of ``keystead inspect --outdated --json``."""
+
+    outdated: list[str]
+    encrypted_files: int
+    skipped: list[str]
+    coverage: Coverage
+
+
+def list_outdated_files(connection: ConnectionOptions, paths: Sequence[str], *, as_json: bool) -> int:
+    """Print the files that are under an old version of a key; return WAITING if some may be missing."""
+    search = FileSearch()
+    search.read(paths)
+    with connect(connection) as client:
+        newest = _fetch_versions(client, {arn for header in search.headers.values() for arn in header.key_versions})
+    report = find_outdated_files(search, newest)
+    count = f"at least {len(report.outdated)}" if report.coverage.unread else len(report.outdated)
+    print_message(f"{count} of {report.encrypted_files} encrypted files are under an old version of their key")
+    if as_json:
+        print_json(report)
+    else:
+        stream_lines(report.outdated)
+    _print_skipped(report.skipped)
+    return report.coverage.report()
+
+
+def find_outdated_files(search: FileSearch, newest: Mapping[str, int]) -> OutdatedFiles:
+    """Compare each file with the current versions of its keys. What cannot be compared never counts as current."""
+    outdated = set()
+    unread = [Unread(failure.problem, failure.next_step) for failure in search.failures]
+    for file, header in search.headers.items():
+        for arn in header.keys:
+            version = header.key_versions.get(arn)
+            if version is None:
+                unread.append(Unread(f"{arn} is not a key of Keystead", "see docs/how-to/move-from-aws.md"))
+            elif arn not in newest:
+                advice = "check --region, that the key exists, and that you have kms:ListKeyRotations"
+                unread.append(Unread(f"the current version of {arn} could not be read", advice))
+            elif version > newest[arn]:
+                unread.append(Unread(f"{file} needs version {version}, which {arn} lacks", "check that it decrypts"))
+            elif version < newest[arn]:
+                outdated.add(file)
+    coverage = Coverage("old key versions", sorted(newest), list(dict.fromkeys(unread)))
+    return OutdatedFiles(sorted(outdated), len(search.headers), search.skipped, coverage)
+
+
+def _print_skipped(files: Sequence[str]) -> None:
+    if files:
+        more = f" and {len(files) - _MAX_NAMED_FILES} more" if len(files) > _MAX_NAMED_FILES else ""
+        print_message(f"skipped as not encrypted, or damaged: {', '.join(files[:_MAX_NAMED_FILES])}{more}")
+
+
+def inspect_files(connection: ConnectionOptions, paths: Sequence[str], *, as_json: bool) -> int:
+    """Print the header of each file, even if others fail; then raises the last OperatorError."""
+    search = FileSearch()
+    search.read(paths)
+    failures = search.failures
+    for file in search.small_ciphertexts:
+        print_message(f"{file} is a result of Encrypt, which does not record its context")
+    if search.headers:
+        _print_headers(connection, search.headers, as_json=as_json)
+    elif not failures:
+        failures.append(errors.NotFoundError(f"there is no encrypted file in {', '.join(paths)}", "check the path"))
+    _print_skipped(search.skipped)
     for failure in failures[:-1]:
         print_message(failure.problem, failure.next_step)
     if failures:
@@ -58,22 +182,6 @@ def _format_version(version: int | None, newest: int | None) -> str:
     return f"{version}, the current one" if version == newest else f"{version}, but the current one is {newest}"
 
 
-def _read_header(file: str) -> messages.Header:
-    try:
-        with streams.open_source(file) as source:
-            if file != streams.STANDARD_STREAM_ARGUMENT and source.size:
-                if small := messages.read_small_ciphertext(source):
-                    key_id, version = small
-                    print_message(f"{file} is a result of Encrypt, which does not record its context")
-                    return messages.Header([key_id], [], {}, key_versions={key_id: version})
-                source.rewind()
-            return messages.read_header(source)
-    except errors.FormatError as error:
-        raise errors.OperatorError(
-            f"cannot inspect {streams.describe_source(file)}: {error}", "name only encrypted files"
-        ) from None
-
-
 def _fetch_names_and_versions(
     connection: ConnectionOptions, arns: Collection[str]
 ) -> tuple[dict[str, str], dict[str, int]]:
@@ -84,6 +192,16 @@ def _fetch_names_and_versions(
             with suppress(errors.ServiceError):
                 aliases = client.list_all("ListAliases", "Aliases", KeyId=arn)
                 names[arn] = ", ".join(alias["AliasName"].removeprefix(ALIAS_PREFIX) for alias in aliases)
-            with suppress(errors.ServiceError):
-                newest[arn] = 1 + len(client.list_all("ListKeyRotations", "Rotations", KeyId=arn))
+        newest = _fetch_versions(client, arns)
     return names, newest
+
+
+def _fetch_versions(client: KmsClient, arns: Collection[str]) -> dict[str, int]:
+    newest = {}
+    for arn in arns:
+        try:
+            newest[arn] = 1 + len(client.list_all("ListKeyRotations", "Rotations", KeyId=arn))
+        except errors.ServiceError as error:
+            if error.code == "UnsupportedOperationException":  # a key in a custom key store is never rotated
+                newest[arn] = 1
+    return newest
