@@ -23,6 +23,12 @@ def is_data_directory_named(context: typer.Context) -> bool:
     return source is None or source.name != "DEFAULT"
 
 
+def is_data_option_typed(context: typer.Context) -> bool:
+    """Return whether the command line itself has ``--data``."""
+    source = context.get_parameter_source("data")
+    return source is not None and source.name == "COMMANDLINE"
+
+
 def _require_named_or_own(context: typer.Context, data: Path) -> Path:
     """Return ``data``; raises ForbiddenError if the user has neither named it nor started Keystead in it."""
     # A copy of the trails can have the default name. Commands with --trail use no directory that lacks this file.
@@ -35,7 +41,7 @@ def _require_named_or_own(context: typer.Context, data: Path) -> Path:
 
 def resolve_data_directory(context: typer.Context, data: Path) -> Path:
     """Return the named data directory, or else that of the shell, the working directory or the production host."""
-    if is_cluster_selected():
+    if is_cluster_selected() or context.params.get("iam"):
         return data
     if not is_data_directory_named(context) and shell_selection.read_shell_selection():
         command = context.command_path.removeprefix(context.find_root().command_path).strip()

@@ -1,13 +1,23 @@
 """``keystead shred``: receipts for shredded keys."""
 
+import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from keystead.cli.host_admission import AgentKeysOption, KeysOption, RemoteCommandOption, SignaturesOption, SshOption
-from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption
+from keystead.cli.options import (
+    DataOption,
+    DomainDirectoryOption,
+    DomainIdOption,
+    JsonOption,
+    NewDataOption,
+    is_data_option_typed,
+    resolve_data_directory,
+)
 from keystead.cli.rotation import OptionalViaOption, choose_host
+from keystead.errors import NotFoundError, UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(name="shred", help="Make erasures final, and verify their receipts.", no_args_is_help=True)
@@ -81,19 +91,51 @@ def write_receipt(
 
 @app.command()
 def verify(
-    receipt: Annotated[Path, typer.Argument(help="A receipt file from keystead shred finish.")],
+    context: typer.Context,
+    receipt: Annotated[Path, typer.Argument(help="A receipt from keystead shred finish, or a statement.")],
     *,
-    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    statement: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="Write a statement that a customer can read and verify. It discloses the domain's public documents.",
+        ),
+    ] = None,
+    note: Annotated[
+        list[str] | None,
+        typer.Option(metavar="TEXT", help="Add this line to the statement, marked as unverified. Can be repeated."),
+    ] = None,
+    data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Verify a receipt against the domain's public documents. Keystead does not need to be running.
 
+    A statement contains these documents, and needs only --domain.
+
     With a data directory, also checks that the key's record has no key material again.
     """
+    from keystead.client.receipts import is_statement_file, print_statement, verify_statement_file
+
+    if note and statement is None:
+        raise UsageError("--note needs --statement", "add --statement FILE")
+    if not receipt.exists():
+        raise NotFoundError(f"cannot read {receipt}: there is no such file", "check the path")
+    needs_installation = statement or domain_directory or is_data_option_typed(context)
+    if not needs_installation and is_statement_file(receipt):
+        if domain is None:
+            advice = "add --domain ID, from a source that you trust and not from whoever brought the file"
+            raise UsageError("a statement proves nothing without the domain ID", advice)
+        raise typer.Exit(print_statement(verify_statement_file(receipt, domain), as_json=as_json))
+    if sys.platform != "linux":
+        raise UsageError(
+            "this command needs Linux for anything but a statement with --domain",
+            "ask the operators for a statement; see docs/how-to/prove-an-erasure.md",
+        )
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.shred_receipts import verify_receipt
 
+    data = resolve_data_directory(context, data)
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(verify_receipt(source, receipt, as_json=as_json))
+    raise typer.Exit(verify_receipt(source, receipt, statement=statement, notes=note or (), as_json=as_json))

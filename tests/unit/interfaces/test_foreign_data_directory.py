@@ -58,10 +58,12 @@ def remove_access_of_others() -> None:
 
 def test_every_default_is_checked_except_by_commands_with_their_own_check() -> None:
     unchecked = {path for path, option in OPTIONS_WITH_DEFAULT.items() if option.callback is None}
-    assert unchecked == {("backup",), ("restore",)}
+    assert unchecked == {("backup",), ("restore",), ("shred", "verify")}
 
 
-@pytest.mark.parametrize("command", ["up", "status", "env", "principal list", "backup --to file", "backup now"])
+@pytest.mark.parametrize(
+    "command", ["up", "status", "env", "principal list", "backup --to file", "backup now", "shred verify ."]
+)
 def test_commands_refuse_a_cloned_directory(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     subprocess.run(["sh", "-c", CLONE], check=True)
     assert run_cli(command.split()) == ExitStatus.REFUSED

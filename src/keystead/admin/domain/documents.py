@@ -2,19 +2,17 @@
 
 import os
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
 from keystead.backup.state.verification_cache import open_domain, open_own_domain
+from keystead.client.receipts import parse_domain_id
 from keystead.core.domain import change_request
 from keystead.errors import ForbiddenError, NotFoundError, Refusal, UsageError
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory
 from keystead.identifiers import DomainId
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, DomainDirectory
-
-_DOMAIN_ID_HEX_DIGITS: Final = 64
 
 
 class DomainDocumentLocation(msgspec.Struct, frozen=True, kw_only=True):
@@ -33,7 +31,7 @@ def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
     if source.directory is None:
         data = source.data.resolve()
         pin = _read_pinned_domain_id(data)
-        if source.domain is not None and _parse_domain_id(source.domain) != pin:
+        if source.domain is not None and parse_domain_id(source.domain) != pin:
             raise ForbiddenError(
                 f"the installation in {data} has the domain {pin.hex()}, but --domain is {source.domain}",
                 "check the id, or name that domain's documents with --data or --domain-directory",
@@ -44,7 +42,7 @@ def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
             "the domain's id is needed to verify the files in --domain-directory",
             f"specify the id with --domain; to look it up, run {format_remote_command('domain', 'show')} on the host",
         )
-    return _verify_documents(source.directory, _parse_domain_id(source.domain), is_own=False)
+    return _verify_documents(source.directory, parse_domain_id(source.domain), is_own=False)
 
 
 def require_not_installed(domain: DomainDirectory, request: bytes) -> None:
@@ -72,21 +70,7 @@ def _read_pinned_domain_id(data: Path) -> DomainId:
             "specify the data directory with --data; if you only have a copy of its domain directory, "
             "use --domain-directory and --domain",
         )
-    return _parse_domain_id(installation.domain)
-
-
-def _parse_domain_id(digits: str) -> DomainId:
-    try:
-        domain = bytes.fromhex(digits)
-    except ValueError:
-        domain = b""
-    if len(digits) != _DOMAIN_ID_HEX_DIGITS or len(domain) * 2 != _DOMAIN_ID_HEX_DIGITS:
-        raise UsageError(
-            f"{digits!r} is not a domain id",
-            "status prints only the beginning of the id; all 64 hexadecimal digits are in the first line of "
-            f"{format_remote_command('domain', 'show')} on the host; ask an operator if you have no access",
-        )
-    return DomainId(domain)
+    return parse_domain_id(installation.domain)
 
 
 def _verify_documents(directory: Path, pin: DomainId, *, is_own: bool) -> DomainDirectory:

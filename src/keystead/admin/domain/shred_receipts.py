@@ -1,7 +1,7 @@
 """``keystead shred``: creates and verifies receipts, in which the modules attest that a key was destroyed."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import chdir
 from pathlib import Path
 
@@ -12,9 +12,10 @@ from keystead.admin.common.key_names import resolve_key_id
 from keystead.admin.domain import documents, files, signing
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
+from keystead.client.receipts import ReceiptReport, RecordCheck, build_report, is_statement_file, verify_statement_file
 from keystead.core.domain import lineage
-from keystead.core.domain.change_preview import describe_sealing_key_of_module, format_module_name, format_short_id
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
+from keystead.core.keys import erasure_statement as statements
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord
@@ -22,7 +23,7 @@ from keystead.core.protocols.module_session.messages import ShreddingReceiptResp
 from keystead.host.data_directory import locate_repository, read_host_installations
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId, is_key_id
-from keystead.output.formatting import create_console, format_command, format_time, style_text
+from keystead.output.formatting import create_console, format_command, style_text
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys.key_reader import SqlKeyReader
@@ -38,56 +39,12 @@ OUTSTANDING_KEYS_ADVICE = (
 )
 _MAX_PRINTED_DOMAIN_KEYS = 10
 _RECORD_TIMEOUT_SECONDS = 10
-_LIMITS = (
-    "the receipt does not cover a recovery or recovery member that was approved but never installed",
-    "backups from before the drop still hold the key for anyone with the root secrets of their time",
-    (
-        "the receipt does not cover a copy that a database writer made before the drop by rolling the key back; "
-        "modules refuse that, but forget a shredding at a restart, or after many other keys (threat model, L3)"
-    ),
-)
-"""Released JSON output. People read the next list instead."""
 _UNCOVERED_COPIES = (
     "backups and copies of disks from before the erasure was complete, until they are deleted",
     "copies elsewhere, such as in another region, the original of an imported key, or keys that applications fetched",
     "a copy made by someone who tampered with the service's database before the erasure was complete",
     "a recovery computer that the operators approved, but never added to the service",
 )
-
-
-class ReceiptSigner(msgspec.Struct, frozen=True):
-    """A module that was active when it signed a receipt."""
-
-    id: str
-    name: str
-    is_member: bool
-    """Whether it is a member in the newest version that the verifier knows."""
-
-
-class RecordCheck(msgspec.Struct, frozen=True):
-    """What the key's stored record says. A receipt alone cannot show that a restore has brought the key back."""
-
-    result: receipts.RecordVerdict = "not_checked"
-    reason: str = ""
-    """Why the record was not checked."""
-
-
-class ReceiptReport(msgspec.Struct, frozen=True):
-    """The output of ``keystead shred verify --json``."""
-
-    key: str
-    status: str
-    domain: str
-    version: int
-    marked: str
-    domain_keys: list[str]
-    holders: list[str]
-    outstanding: list[str]
-    given_up: str
-    signers: list[ReceiptSigner]
-    newest_version: int
-    key_record: RecordCheck = RecordCheck()
-    limits: tuple[str, ...] = _LIMITS
 
 
 def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
@@ -111,7 +68,7 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
     if as_json:
         print_json({"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)})
     print_message(f"signed by {len(signatures)} members: {target}")
-    report = _build_report(receipts.decode_receipt_body(body), domain.state, domain.state)
+    report = build_report(receipts.decode_receipt_body(body), domain.state, domain.state)
     if report.outstanding:
         print_message(
             f"warning: the receipt says {report.status}, because these modules may still have the domain keys: "
@@ -134,13 +91,23 @@ def sign_receipt(
     return _combine_responses(_collect_signatures(state, request, LocalServicesClient(Path())))
 
 
-def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, as_json: bool) -> int:
-    """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it."""
+def verify_receipt(
+    source: documents.DomainDocumentLocation,
+    receipt: Path,
+    *,
+    statement: Path | None = None,
+    notes: Sequence[str] = (),
+    as_json: bool,
+) -> int:
+    """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it.
+
+    ``statement`` names a new file for a customer, with these notes.
+    """
     if source.directory is None and source.domain is not None:
         source = _select_region(source, source.domain.lower())
     domain = documents.read_domain(source)
     try:
-        encoded = files.read_document(receipt)
+        encoded = _read_receipt(receipt, domain)
         if source.domain is None:
             claimed = receipts.decode_receipt_body(receipts.RECEIPT_CODEC.decode(encoded).body)
             source = _select_region(source, claimed.domain.hex())
@@ -160,14 +127,61 @@ def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, a
             f"have its owner shred the key, move the receipt away, and run {format_command('shred', 'finish')}",
         )
     state_of_signers = receipts.find_state_of_signers(body, _collect_states(body, domain))
-    report = _build_report(body, domain.state, state_of_signers or domain.state)
+    report = build_report(body, domain.state, state_of_signers or domain.state)
     report = msgspec.structs.replace(report, key_record=key_record)
+    if statement is not None:
+        files.write_new_file(statement, build_statement(encoded, domain, notes))
+    return _print_report(report, statement, as_json=as_json)
+
+
+def _read_receipt(path: Path, domain: DomainDirectory) -> bytes:
+    if is_statement_file(path):
+        return verify_statement_file(path, domain.domain.hex()).receipt
+    return files.read_document(path)
+
+
+def _print_report(report: ReceiptReport, statement: Path | None, *, as_json: bool) -> int:
     if as_json:
         print_json(report)
-    else:
+    if statement is not None:
+        _explain_statement(statement, report)
+    elif not as_json:
         print_lines(*_summarize_receipt(report), "")
         _print_details(report)
     return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
+
+
+def build_statement(receipt: bytes, domain: DomainDirectory, notes: Sequence[str]) -> bytes:
+    """Return the statement for a receipt, with the whole history that is known here; raises OperatorError."""
+    if not statements.are_valid_notes(notes):
+        raise errors.UsageError(
+            "a --note is empty, too long or has a control character, or there are too many",
+            f"give up to {statements.MAX_NOTES} lines of up to {statements.MAX_NOTE_CHARACTERS} characters",
+        )
+    tokens = []
+    try:
+        for predecessor, successor in domain.iter_verified_tokens():
+            promises = domain.read_promises_to_install_token(predecessor, successor)
+            tokens.append(statements.InstalledToken(successor.base, successor.encoded, promises))
+        proof = statements.ErasureProof(receipt, domain.genesis, tuple(tokens), tuple(notes))
+        return statements.encode_statement(proof, statements.verify_proof(proof, domain.domain))
+    except errors.Refusal as refusal:
+        raise errors.ForbiddenError(
+            f"the domain's documents do not prove the receipt: {refusal}", "if they have just changed, try again"
+        ) from None
+
+
+def _explain_statement(path: Path, report: ReceiptReport) -> None:
+    verdict = "NOT complete" if report.outstanding else "complete"
+    print_message(
+        f"wrote {path}: the erasure of {report.key} is {verdict}",
+        f"its reader needs the domain ID, which you must send another way: {report.domain}",
+        f"its history ends at version {report.newest_version}, so it shows no later restore or change of members",
+        "it discloses your operators, hosts, modules and quorum rules, and the sealed domain keys, which a module's or "
+        "recovery member's secrets open",
+    )
+    if report.key_record.result != "no_material":
+        print_message(_describe_key_record(report.key_record))
 
 
 def verify_against_domain(encoded: bytes, domain: DomainDirectory) -> ShreddingReceiptBody:
@@ -285,26 +299,6 @@ def _combine_responses(
             f"{format_command('domain', 'request', 'change-parameters', '--bounded-history')}",
         ) from None
     return body, [SignatureOnShreddingReceipt(member, response.signature) for member, response in responses.items()]
-
-
-def _build_report(body: ShreddingReceiptBody, state: DomainState, state_of_signers: DomainState) -> ReceiptReport:
-    signers = [member for member in state_of_signers.members if member.id in state_of_signers.active_member_ids]
-    return ReceiptReport(
-        key=f"arn:aws:kms:{body.region}:{body.account}:key/{body.key_id}",
-        status="SHRED_PENDING" if body.sealing_keys_that_may_still_exist else "SHRED_COMPLETE",
-        domain=body.domain.hex(),
-        version=body.version,
-        marked=format_time(body.marked),
-        domain_keys=[
-            f"{format_short_id(key.id)}, dropped in version {key.dropped_version}"
-            for key in receipts.list_destroyed_domain_keys(body, state)
-        ],
-        holders=[describe_sealing_key_of_module(holder, state) for holder in body.holders],
-        outstanding=[format_module_name(holder.module, state) for holder in body.sealing_keys_that_may_still_exist],
-        given_up=body.given_up,
-        signers=[ReceiptSigner(signer.id.hex(), signer.name, signer.id in state.members_by_id) for signer in signers],
-        newest_version=state.version,
-    )
 
 
 def _summarize_receipt(report: ReceiptReport) -> list[str]:

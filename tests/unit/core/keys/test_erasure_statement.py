@@ -1,0 +1,169 @@
+"""A statement says only what its proof shows, for a domain ID from elsewhere."""
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from keystead import errors
+from keystead.admin.domain.shred_receipts import build_statement
+from keystead.cli.app import run_cli
+from keystead.core.domain.domain_token import decode_body, hash_token
+from keystead.core.domain.genesis import verify_genesis_document
+from keystead.core.domain.promise import PROMISE_CODEC, sign_promise_to_install_domain_token
+from keystead.core.keys import erasure_statement as statements
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus
+from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.primitives.digest import sha256
+from tests.simulators.bounded_domain import SWITCH, BoundedDomain
+
+FIXTURE = json.loads((Path(__file__).parents[4] / "tools/history_fixture.json").read_text())
+FILES = {name: bytes.fromhex(content) for name, content in FIXTURE["files"].items()}
+DOMAIN = verify_genesis_document(FILES["genesis"]).domain
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("domain")
+    for name, content in FILES.items():
+        (folder / name).write_bytes(content)
+    (folder / "receipt").write_bytes(bytes.fromhex(FIXTURE["receipt"]))
+    return folder
+
+
+@pytest.fixture(scope="module")
+def content(directory):
+    domain = DomainDirectory(HostDisk(directory, public=True), DOMAIN)
+    return build_statement(bytes.fromhex(FIXTURE["receipt"]), domain, ["Acme"])
+
+
+def test_format_1_never_changes(content):
+    assert sha256(content).hex() == "7aa604cbfb81de947cac7e138fe1a2f1485ddedf1a23ed1c29ef83c0c9313164"
+    assert DOMAIN.hex()[:8].encode() not in content
+
+
+def test_what_mail_programs_change_is_ignored(content):
+    mailed = b"\xef\xbb\xbf" + content.replace(b"\n", b"\r\n") + b"\r\n"
+    assert statements.verify_statement(mailed, DOMAIN).notes == ("Acme",)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (b"format 1", b"format 2"),
+        (b":key/", b":key/1"),
+        (b"does not cover", b"covers"),
+        (b"UNVERIFIED", b"VERIFIED"),
+        (b'"Acme"', b'"Other"'),
+        (b"-----END", b"AAAA\n-----END"),
+        (b"END KEYSTEAD ERASURE PROOF-----\n", b"END KEYSTEAD ERASURE PROOF-----\nAll backups are gone."),
+    ],
+)
+def test_an_edited_statement_is_refused(content, old, new):
+    with pytest.raises(errors.Refusal):
+        statements.verify_statement(content.replace(old, new), DOMAIN)
+
+
+def flip_last_bit(document):
+    return document[:-1] + bytes([document[-1] ^ 1])
+
+
+def change_last_token(proof, **fields):
+    return replace(proof, tokens=(*proof.tokens[:-1], replace(proof.tokens[-1], **fields)))
+
+
+FORGERIES = {
+    "genesis": lambda proof: replace(proof, genesis=flip_last_bit(proof.genesis)),
+    "receipt": lambda proof: replace(proof, receipt=flip_last_bit(proof.receipt)),
+    "token": lambda proof: change_last_token(proof, token=flip_last_bit(proof.tokens[-1].token)),
+    "never installed": lambda proof: change_last_token(proof, promises=()),
+    "no history": lambda proof: replace(proof, tokens=()),
+    "note of two lines": lambda proof: replace(proof, notes=("Acme\nAll backups are gone.",)),
+}
+
+
+@pytest.mark.parametrize("forgery", FORGERIES)
+def test_a_forged_proof_is_refused(content, forgery):
+    proof = FORGERIES[forgery](statements._decode_proof(content))  # noqa: SLF001 - as a forger would
+    claimed = replace(statements.verify_statement(content, DOMAIN), notes=proof.notes)
+    with pytest.raises(errors.Refusal):
+        statements.verify_statement(statements.encode_statement(proof, claimed), DOMAIN)
+
+
+def test_promises_do_not_make_a_forged_token_valid():
+    domain = BoundedDomain(modules=1).shred_new_key().rotate()
+    receipt, module = domain.make_receipt(), domain.hosts[0].module.identity
+    domain.retire()
+    proof = statements._decode_proof(build_statement(receipt, domain.read_directory(), []))  # noqa: SLF001 - likewise
+    token = flip_last_bit(proof.tokens[-1].token)
+    promise = sign_promise_to_install_domain_token(
+        domain.state.domain, decode_body(token).predecessor, hash_token(token), module.id, module.signing
+    )
+    forged = change_last_token(proof, token=token, promises=(PROMISE_CODEC.encode(promise),))
+    with pytest.raises(errors.SignatureError):
+        statements.verify_proof(forged, domain.state.domain)
+
+
+def test_mistakes_on_the_command_line_are_named(directory, monkeypatch):
+    verify = ["shred", "verify", "--domain-directory", str(directory), "--domain", DOMAIN.hex()]
+    assert run_cli([*verify, str(directory / "receipt"), "--note", "Acme"]) == ExitStatus.USAGE
+    monkeypatch.setattr(sys, "platform", "darwin")
+    assert run_cli([*verify, str(directory / "receipt")]) == ExitStatus.USAGE
+    assert run_cli([*verify, str(directory / "missing")]) == ExitStatus.NOT_FOUND
+
+
+def test_the_command_needs_the_right_domain_id_and_never_reveals_it(content, tmp_path, capsys):
+    (tmp_path / "file").write_bytes(content)
+    verify = ["shred", "verify", str(tmp_path / "file")]
+    assert run_cli(verify) == ExitStatus.USAGE
+    assert run_cli([*verify, "--domain", "ab" * 32]) == ExitStatus.REFUSED
+    assert DOMAIN.hex()[:8] not in "".join(capsys.readouterr())
+    assert run_cli([*verify, "--domain", DOMAIN.hex(), "--json"]) == ExitStatus.DONE
+    assert json.loads(capsys.readouterr().out)["unverified_notes"] == ["Acme"]
+
+
+def test_a_statement_is_written_and_checked_with_a_domain_directory(directory, content, tmp_path):
+    file = tmp_path / "file"
+    verify = ["shred", "verify", "--domain-directory", str(directory), "--domain", DOMAIN.hex()]
+    write = [*verify, str(directory / "receipt"), "--statement", str(file), "--note"]
+    assert run_cli([*write, "two\nlines"]) == ExitStatus.USAGE
+    assert run_cli([*write, "Acme"]) == ExitStatus.DONE
+    assert run_cli([*write, "Other"]) == ExitStatus.REFUSED
+    assert file.read_bytes() == content
+    assert run_cli([*verify, str(file)]) == ExitStatus.DONE
+    file.write_bytes(content.replace(b"does not cover", b"covers"))
+    assert run_cli([*verify, str(file)]) == ExitStatus.REFUSED
+
+
+def test_no_statement_is_written_for_a_forged_receipt(directory):
+    domain = DomainDirectory(HostDisk(directory, public=True), DOMAIN)
+    with pytest.raises(errors.ForbiddenError):
+        build_statement(flip_last_bit(bytes.fromhex(FIXTURE["receipt"])), domain, [])
+
+
+@pytest.mark.slow
+def test_old_receipts_outlive_pruning_and_their_signers():
+    domain = BoundedDomain(modules=1, switches=False).shred_new_key().rotate()
+    receipts = [domain.make_receipt()]
+    domain.change(SWITCH)
+    receipts.append(domain.rotate(2).make_receipt())
+    domain.rotate(2).add()
+    domain.remove(domain.hosts[0])
+    domain.rotate(3)
+    for receipt in receipts:
+        content = build_statement(receipt, domain.read_directory(), [])
+        assert statements.verify_statement(content, domain.state.domain).receipt == receipt
+        assert b"whoever has their old disks" in content
+
+
+@pytest.mark.slow
+def test_a_pending_erasure_is_not_called_complete(tmp_path, capsys):
+    domain = BoundedDomain(modules=3).shred_new_key()
+    domain.remove(domain.hosts[-1])
+    (tmp_path / "file").write_bytes(build_statement(domain.rotate().make_receipt(), domain.read_directory(), []))
+    status = run_cli(["shred", "verify", str(tmp_path / "file"), "--domain", domain.state.domain.hex()])
+    assert status == ExitStatus.WAITING
+    assert "NOT complete" in capsys.readouterr().out
