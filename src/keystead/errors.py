@@ -610,14 +610,17 @@ class OperatorError(KeysteadError):
     """An error message for the person at the terminal, with the next step.
 
     ``is_transient`` marks errors that can disappear by themselves, such as a lock held by a process that is shutting
-    down.
+    down. ``details`` are lines to print before the next step.
     """
 
-    def __init__(self, problem: str, next_step: str, *, is_transient: bool = False) -> None:
+    def __init__(
+        self, problem: str, next_step: str, *, is_transient: bool = False, details: tuple[str, ...] = ()
+    ) -> None:
         super().__init__(f"{problem}; {next_step}")
         self.problem = problem
         self.next_step = next_step
         self.is_transient = is_transient
+        self.details = details
 
 
 class UsageError(OperatorError):

@@ -2,13 +2,18 @@
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from keystead.cli.options import DataOption, JsonOption, RegionOption
+from keystead.cli.options import DataOption, JsonOption, RegionOption, is_data_option_typed
+from keystead.errors import UsageError
 from keystead.host.arguments import parse_unique_pairs
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+
+if TYPE_CHECKING:
+    from keystead.client.access.store import AccessStore
 
 
 class Job(StrEnum):
@@ -42,7 +47,7 @@ CaBundleOption = Annotated[
     typer.Option(
         metavar="FILE",
         help="PEM file with the private certificate authority of this host's certificate.",
-        show_default="the host's trust file",
+        show_default="the host's trust file, or with --iam your profile's",
     ),
 ]
 ReadAsOption = Annotated[
@@ -50,12 +55,39 @@ ReadAsOption = Annotated[
     typer.Option(metavar="NAME", help="Read the key as this user or role.", show_default="its account's root user"),
 ]
 UserArgument = Annotated[str, typer.Argument(help="NAME, user/NAME or the ARN of a user.")]
+# Eager, so that it is known when --data looks for a directory.
+IamOption = Annotated[
+    bool,
+    typer.Option(
+        "--iam", is_eager=True, help="Work from any computer, through the identity service, as your AWS user."
+    ),
+]
+IamProfileOption = Annotated[str | None, typer.Option(metavar="NAME", help="With --iam, the AWS profile to use.")]
 
 app = typer.Typer(name="access", help="Let applications and people use keys.", no_args_is_help=True)
 
 
+def _open_store(
+    invocation: typer.Context, data: Path, connection: ConnectionOptions, ca_bundle: Path | None, *, iam: bool
+) -> "AccessStore":
+    """Return the store that ``--iam`` selects. Neither one ever stands in for the other."""
+    if iam and is_data_option_typed(invocation):
+        raise UsageError("--iam and --data each name an installation", "omit one of them")
+    if iam:
+        from keystead.client.access.iam_store import IamStore
+
+        return IamStore(connection, ca_bundle)
+    if connection.profile is not None:
+        raise UsageError("--profile needs --iam", "add --iam to act as that profile, or omit --profile on the host")
+    from keystead.admin.iam.host_lookup import LookupOptions
+    from keystead.admin.iam.host_store import HostStore
+
+    return HostStore(LookupOptions(data=data, region=connection.region, ca_bundle=ca_bundle))
+
+
 @app.command()
 def grant(  # noqa: PLR0913, options of a command
+    invocation: typer.Context,
     name: NameArgument,
     *,
     key: KeysOption = None,
@@ -82,15 +114,21 @@ def grant(  # noqa: PLR0913, options of a command
     ] = None,
     region: RegionOption = None,
     ca_bundle: CaBundleOption = None,
+    iam: IamOption = False,
+    profile: IamProfileOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Let a user or role use keys. Creates it if needed, and writes its AWS profile. Needs the host or --namespace."""
-    from keystead.admin.iam.access import AccessOptions, grant_access
+    """Let a user or role use keys. Creates it if needed, and writes its AWS profile.
 
-    options = AccessOptions(data=data, keys=tuple(key or ()), jobs=tuple(job or ()), region=region, ca_bundle=ca_bundle)
+    Needs the host, --namespace or --iam.
+    """
+    from keystead.client.access.jobs import AccessOptions, grant_access
+
+    options = AccessOptions(keys=tuple(key or ()), jobs=tuple(job or ()))
     pairs = frozenset(parse_unique_pairs(context, "--context").items())
-    raise typer.Exit(grant_access(name, options, pairs, output, as_json=as_json))
+    store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
+    raise typer.Exit(grant_access(store, name, options, pairs, output, as_json=as_json))
 
 
 @app.command("import")
@@ -110,24 +148,29 @@ def import_(
 
 
 @app.command("list")
-def list_(
+def list_(  # noqa: PLR0913, options of a command
+    invocation: typer.Context,
     name: Annotated[str | None, typer.Argument(help="Only this user or role.")] = None,
     *,
     key: KeysOption = None,
     region: RegionOption = None,
     ca_bundle: CaBundleOption = None,
+    iam: IamOption = False,
+    profile: IamProfileOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """List what keystead access has granted."""
-    from keystead.admin.iam.access import AccessOptions, list_access
+    from keystead.client.access.jobs import AccessOptions, list_access
 
-    options = AccessOptions(data=data, keys=tuple(key or ()), region=region, ca_bundle=ca_bundle)
-    raise typer.Exit(list_access(name, options, as_json=as_json))
+    options = AccessOptions(keys=tuple(key or ()))
+    store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
+    raise typer.Exit(list_access(store, name, options, as_json=as_json))
 
 
 @app.command()
-def revoke(
+def revoke(  # noqa: PLR0913, options of a command
+    invocation: typer.Context,
     name: NameArgument,
     *,
     key: KeysOption = None,
@@ -137,15 +180,18 @@ def revoke(
     context: ContextOption = None,
     region: RegionOption = None,
     ca_bundle: CaBundleOption = None,
+    iam: IamOption = False,
+    profile: IamProfileOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Revoke access to keys. Without --key, --job or --context, revoke all and delete the user's access keys."""
-    from keystead.admin.iam.access import AccessOptions, revoke_access
+    from keystead.client.access.jobs import AccessOptions, revoke_access
 
-    options = AccessOptions(data=data, keys=tuple(key or ()), jobs=tuple(job or ()), region=region, ca_bundle=ca_bundle)
+    options = AccessOptions(keys=tuple(key or ()), jobs=tuple(job or ()))
     pairs = frozenset(parse_unique_pairs(context, "--context").items())
-    raise typer.Exit(revoke_access(name, options, pairs, as_json=as_json))
+    store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
+    raise typer.Exit(revoke_access(store, name, options, pairs, as_json=as_json))
 
 
 @app.command()
@@ -159,7 +205,7 @@ def who(
     as_json: JsonOption = False,
 ) -> None:
     """List everyone who can use a key, by any policy or grant. Exits with 6 if something could not be read."""
-    from keystead.admin.iam.key_lookup import LookupOptions
+    from keystead.admin.iam.host_lookup import LookupOptions
     from keystead.admin.iam.who_can import show_key_access
 
     options = LookupOptions(data=data, region=region, ca_bundle=ca_bundle, read_as=read_as)
@@ -167,7 +213,8 @@ def who(
 
 
 @app.command()
-def issue(
+def issue(  # noqa: PLR0913, options of a command
+    invocation: typer.Context,
     name: UserArgument,
     *,
     output: Annotated[
@@ -176,26 +223,32 @@ def issue(
     ] = None,
     region: RegionOption = None,
     ca_bundle: CaBundleOption = None,
+    iam: IamOption = False,
+    profile: IamProfileOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Write a profile with a new access key. The user keeps its permissions and its old access key."""
-    from keystead.admin.iam.key_lookup import LookupOptions
-    from keystead.admin.iam.profiles import issue_profile
+    from keystead.client.access.profiles import issue_profile
 
-    options = LookupOptions(data=data, region=region, ca_bundle=ca_bundle)
-    raise typer.Exit(issue_profile(name, options, output, as_json=as_json))
+    store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
+    raise typer.Exit(issue_profile(store, name, output, as_json=as_json))
 
 
 @app.command()
 def retire(
+    invocation: typer.Context,
     name: UserArgument,
     *,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask, even if the access key may be in use.")] = False,
+    iam: IamOption = False,
+    profile: IamProfileOption = None,
+    ca_bundle: CaBundleOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Delete the older of a user's two access keys, or the inactive one."""
-    from keystead.admin.iam.profiles import retire_access_key
+    from keystead.client.access.profiles import retire_access_key
 
-    raise typer.Exit(retire_access_key(name, data, confirmed=yes, as_json=as_json))
+    store = _open_store(invocation, data, ConnectionOptions(profile, None, None), ca_bundle, iam=iam)
+    raise typer.Exit(retire_access_key(store, name, confirmed=yes, as_json=as_json))

@@ -382,7 +382,7 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
             commands(arguments)
     except OperatorError as error:
         with select_installation(selection):
-            print_message(complete_commands(error.problem), complete_commands(error.next_step))
+            print_message(complete_commands(error.problem), *error.details, complete_commands(error.next_step))
         return next(EXIT_STATUSES[kind] for kind in type(error).__mro__ if kind in EXIT_STATUSES)
     except SystemExit as system_exit:
         if system_exit.code == ExitStatus.USAGE:

@@ -46,8 +46,8 @@ def run_on_cluster(commands: Any, options: Mapping[str, str], arguments: list[st
     typed = {name for level in levels for option in level.typed for name in option.opts}
     if "--save-in" in typed:
         raise UsageError("the database can be saved only on the coordinator's volume", "omit --save-in")
-    if "--data" in typed:
-        raise UsageError("--data and --namespace each name an installation", "omit one of them")
+    for option in typed & {"--data", "--iam"}:
+        raise UsageError(f"{option} and --namespace each name an installation", "omit one of them")
     token = SELECTED_CLUSTER.set(cluster)
     try:
         if "--help" in typed or is_among(" ".join(levels[-1].path), DIRECT_COMMANDS):

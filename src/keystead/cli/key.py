@@ -1,6 +1,8 @@
 """``keystead key``: creates and manages KMS keys, as an ordinary client."""
 
+from collections.abc import Collection
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -160,21 +162,74 @@ def show(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption
     raise typer.Exit(show_key(connection, key, as_json=as_json))
 
 
+@app.command("tag")
+@add_connection_options
+def change_tags(
+    key: KeyArgument,
+    tags: Annotated[list[str] | None, typer.Argument(metavar="[NAME=VALUE]...", help="Tags to add or change.")] = None,
+    *,
+    remove: Annotated[list[str] | None, typer.Option(metavar="NAME", help="Remove this tag. Can be repeated.")] = None,
+    yes: YesOption = False,
+    connection: ConnectionOptions,
+    as_json: JsonOption = False,
+) -> None:
+    """Add and remove tags. Asks first if that may lock everybody out of the key's policy."""
+    from keystead.client.key_labels import change_labels, plan_tags, print_labels
+
+    added, removed = parse_unique_pairs(tags, "the tags"), remove or []
+    _check_label_arguments(added, removed)
+    changed = change_labels(connection, key, partial(plan_tags, added, removed), confirmed=yes)
+    raise typer.Exit(print_labels(changed, as_json=as_json))
+
+
+@app.command("name")
+@add_connection_options
+def change_names(
+    key: KeyArgument,
+    names: Annotated[list[str] | None, typer.Argument(help="Names to add.")] = None,
+    *,
+    remove: Annotated[list[str] | None, typer.Option(metavar="NAME", help="Remove this name. Can be repeated.")] = None,
+    yes: YesOption = False,
+    connection: ConnectionOptions,
+    as_json: JsonOption = False,
+) -> None:
+    """Add and remove names (aliases). Asks first if that may lock everybody out of the key's policy."""
+    from keystead.client.key_labels import change_labels, plan_names, print_labels
+
+    added = [name.removeprefix("alias/") for name in names or ()]
+    removed = [name.removeprefix("alias/") for name in remove or ()]
+    _check_label_arguments(added, removed)
+    changed = change_labels(connection, key, partial(plan_names, added, removed), confirmed=yes)
+    raise typer.Exit(print_labels(changed, as_json=as_json))
+
+
+def _check_label_arguments(added: Collection[str], removed: Collection[str]) -> None:
+    if not (added or removed):
+        raise UsageError("no change was specified", "write what to add after the key, or use --remove NAME")
+    if both := set(added) & set(removed):
+        raise UsageError(f"{min(both)} would be both added and removed", "omit one of the two")
+
+
 @app.command("who")
 @add_connection_options
 def show_who_used_key(
     key: KeyArgument,
     *,
     since: Annotated[
-        str, typer.Option(metavar="DURATION", help="How far to look back, such as 12h; at most 99d.")
+        str, typer.Option(metavar="TIME", help="How long ago, such as 12h, or a time in UTC, such as 2027-01-31.")
     ] = "30d",
+    until: Annotated[str | None, typer.Option(metavar="TIME", help="End of the period.", show_default="now")] = None,
+    operation: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Only this operation, such as Decrypt, and its batches. Can be repeated."),
+    ] = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Show who has used a key. Exits with 6 if callers may be missing. Requires keystead:LookupEvents."""
-    from keystead.client.key_callers import show_callers
+    from keystead.client.key_callers import CallersQuery, show_callers
 
-    raise typer.Exit(show_callers(connection, key, since, as_json=as_json))
+    raise typer.Exit(show_callers(connection, CallersQuery(key, since, until, operation or ()), as_json=as_json))
 
 
 @app.command()

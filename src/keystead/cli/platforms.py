@@ -6,11 +6,12 @@ from typing import Final
 
 from keystead.cli.app import build_cli, run_cli
 from keystead.cli.selection import split_cluster_options
+from keystead.host.advice import IAM_COMMANDS
 from keystead.host.terminal import ExitStatus, print_message, use_utf8_and_line_feeds
 
 CLIENT_COMMANDS: Final = (
     *("key", "encrypt", "decrypt", "reencrypt", "inspect", "sign", "verify", "login", "console"),
-    *("access import", "client-model", "help", "version"),
+    *("access import", "shred verify", "client-model", "help", "version"),
 )
 _HELP_OPTIONS: Final = frozenset(("-h", "--help"))
 
@@ -20,11 +21,14 @@ def run_client_cli(arguments: list[str]) -> int:
     if sys.platform == "win32":
         use_utf8_and_line_feeds()
     words = [argument for argument in arguments if argument != "--"]
-    if command := "--namespace" if split_cluster_options(words)[0] else _find_server_command(words):
-        print_message(
-            f"keystead {command} needs Linux",
-            f"run it on the Keystead host; this computer can run: {', '.join(CLIENT_COMMANDS)}",
-        )
+    command = "--namespace" if split_cluster_options(words)[0] else _find_server_command(words)
+    if command in IAM_COMMANDS and "--iam" in words:
+        return run_cli(arguments)
+    if command:
+        advice = f"run it on the Keystead host; this computer can run: {', '.join(CLIENT_COMMANDS)}"
+        if command in IAM_COMMANDS:
+            advice = "run it on the Keystead host, or add --iam; see docs/how-to/manage-access-remotely.md"
+        print_message(f"keystead {command} needs Linux", advice)
         return ExitStatus.USAGE
     return run_cli(arguments)
 

@@ -33,13 +33,9 @@ def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: A
 
     Raises ForbiddenError if the command would change the production host against the shell's selection.
     """
-    options: dict[str, str] = {}
-    path: tuple[str, ...] = ()
-    for level in parse_levels(root, arguments):
-        path = level.path
-        for option in level.command.params:
-            value = level.values.get(option.name)
-            options[option.opts[0]] = value if isinstance(value, str) else ""
+    path, options = _read_options(root, arguments)
+    if options.get("--iam"):
+        return _select_identity_service(options)
     named = options.get("--data") or os.environ.get("KEYSTEAD_DATA")
     data = Path(named) if named else None
     if "host" in path[:2] and path[1:] and not options.get("--root") and not {"-h", "--help"} & {*arguments}:
@@ -53,6 +49,27 @@ def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: A
     elif path == ("restore",) and data is not None and data.absolute() == STATE_DIRECTORY / INSTALL_STAGING_DIRECTORY:
         data = STATE_DIRECTORY  # where "keystead init" will move it
     return _build_selection(options, data)
+
+
+def _read_options(root: Any, arguments: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:  # noqa: ANN401
+    """Return the words of the command, and the value of each option that it takes."""
+    options: dict[str, str] = {}
+    path: tuple[str, ...] = ()
+    for level in parse_levels(root, arguments):
+        path = level.path
+        for option in level.command.params:
+            value = level.values.get(option.name)
+            options[option.opts[0]] = value if isinstance(value, str) else ""
+        if level.values.get("iam"):
+            options["--iam"] = "true"
+    if options.get("--iam") == "":  # without it, the command is no client
+        del options["--profile"]
+    return path, options
+
+
+def _select_identity_service(options: Mapping[str, str]) -> Selection:
+    iam_options = ("--iam", *_list_options(options, "--profile", "--ca-bundle"))
+    return Selection(client_options=_list_options(options, "--profile", "--region"), iam_options=iam_options)
 
 
 def _follow_shell(path: Sequence[str], options: Mapping[str, str]) -> Path | None:

@@ -70,6 +70,7 @@ def _explain_error_code(code: str) -> tuple[type[errors.OperatorError], str]:
                 f"for a deleted key: {format_command('key', 'undelete', 'KEY')}"
             ),
         ),
+        "AlreadyExistsException": (errors.ForbiddenError, "choose another name, or first remove it from its key"),
         "IncorrectKeyMaterialException": (errors.ForbiddenError, "check that the file has the material of this key"),
         "InvalidKeyUsageException": (
             errors.ForbiddenError,
@@ -97,17 +98,12 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
     from botocore.credentials import Credentials  # noqa: PLC0415 - see above
 
     from keystead.client.kms_client import KmsClient  # noqa: PLC0415
-    from keystead.client.profile import AwsProfile, suggest_setup  # noqa: PLC0415
+    from keystead.client.profile import suggest_setup  # noqa: PLC0415
 
-    profile = AwsProfile(options.profile)
-    if profile.is_overridden:
-        print_message(
-            "warning: the access key in AWS_ACCESS_KEY_ID is used, and not that of the profile in AWS_PROFILE",
-            "to use the profile, run: unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN",
-        )
+    profile = read_profile(options.profile)
     ca_bundle = profile.ca_bundle
     if profile.credentials is not None:
-        url, region = _require_configured_endpoint(profile, options, suggest_setup())
+        url, region = require_configured_endpoint(profile, options, suggest_setup())
         credentials, version = profile.credentials, profile.choose_signature_version()
     elif sys.platform != "linux":
         raise errors.NotFoundError(
@@ -126,7 +122,20 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
     return KmsClient(url, region, credentials, signature_version=version, ca_bundle=ca_bundle, user_agent=user_agent)
 
 
-def _require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptions, advice: str) -> tuple[str, str]:
+def read_profile(name: str | None) -> "AwsProfile":
+    """Return the AWS configuration, and warn if the shell overrides it; raises OperatorError."""
+    from keystead.client.profile import AwsProfile  # noqa: PLC0415 - see above
+
+    profile = AwsProfile(name)
+    if profile.is_overridden:
+        print_message(
+            "warning: the access key in AWS_ACCESS_KEY_ID is used, and not that of the profile in AWS_PROFILE",
+            "to use the profile, run: unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN",
+        )
+    return profile
+
+
+def require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptions, advice: str) -> tuple[str, str]:
     """Return the endpoint URL and region to use with an AWS profile; raises OperatorError if one is missing."""
     if profile.endpoint is None:
         raise errors.NotFoundError(

@@ -1,23 +1,31 @@
 """``keystead key who``: who has used a key, and whether that answer is complete."""
 
-from collections.abc import Iterator, Mapping
+import math
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Final
 
 import msgspec
 
 from keystead import errors
+from keystead.client.caller_counts import SLOT_SECONDS, CallerCounter, split_period
 from keystead.client.connection import connect
 from keystead.client.key_names import describe_key
 from keystead.client.key_reports import format_timestamp, warn_of_related_keys
+from keystead.client.kms_client import KmsClient
+from keystead.core.operations.table import OPERATIONS
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output import formatting
 
-_MAX_PERIOD_MS: Final = 99 * 86_400_000
-"""CountEvents accepts 100 days, and rounds the start down."""
-_MINUTES_PER_DAY: Final = 1_440
+
+class CallersQuery(msgspec.Struct, frozen=True):
+    """The question. Times are as on the command line."""
+
+    key: str
+    since: str = "30d"
+    until: str | None = None
+    operations: Sequence[str] = ()
 
 
 class Caller(msgspec.Struct):
@@ -36,34 +44,27 @@ class CallersReport(msgspec.Struct, frozen=True):
     callers: list[Caller]
     gaps: list[str]
     """Why callers may be missing; empty if the list is complete."""
+    until: str = ""
+    """Empty if the period lasts until now."""
+    operations: Sequence[str] = ()
+    """Empty for all cryptographic operations."""
 
 
-def show_callers(options: ConnectionOptions, key: str, since: str, *, as_json: bool) -> int:
-    """Print the callers of cryptographic operations with a key. The status is ``WAITING`` if some may be missing."""
-    period_ms = formatting.parse_duration(since)
+def show_callers(options: ConnectionOptions, query: CallersQuery, *, as_json: bool) -> int:
+    """Print the callers of operations with a key. The status is ``WAITING`` if some may be missing."""
+    key = query.key
     audit_command = formatting.format_command("audit", "show", "--key", key)
-    if period_ms > _MAX_PERIOD_MS:
-        raise errors.UsageError(
-            f"--since {since} is more than 99d", f"for older events, run on each host: {audit_command}"
-        )
+    _parse_period(query, HostClock().now())  # a wrong time is reported even without credentials
     with connect(options) as client:
-        metadata = describe_key(client, key)
-        start = max((HostClock().now() - period_ms) / 1000, metadata["CreationDate"])
-        query = {"StartTime": start, "PeriodInMinutes": _MINUTES_PER_DAY, "ResourceName": metadata["Arn"]}
-        last_use = 0
-        with suppress(errors.ServiceError):  # the caller may lack this permission
-            last_use = client.request("GetKeyLastUsage", KeyId=metadata["Arn"])["KeyLastUsage"].get("Timestamp", 0)
         try:
-            succeeded = client.request("Keystead.CountEvents", **query, Effects=["USE"], HasError=False)
-            failed = client.request("Keystead.CountEvents", **query, Effects=["USE"], HasError=True)
+            report = fetch_callers(client, query)
         except errors.ServiceError as error:
             if error.code != "UnsupportedOperationException":
                 raise
             raise errors.ForbiddenError(
                 f"cannot tell who used {key}: {error.message}", f"run on each host: {audit_command}"
             ) from None
-        warn_of_related_keys(client, metadata["Arn"])
-    report = build_report(metadata["Arn"], start, succeeded, failed, last_use)
+        warn_of_related_keys(client, report.key)
     if as_json:
         print_json(report)
     else:
@@ -78,39 +79,84 @@ def show_callers(options: ConnectionOptions, key: str, since: str, *, as_json: b
     return ExitStatus.WAITING if report.gaps else ExitStatus.DONE
 
 
-def build_report(
-    arn: str, start: float, succeeded: Mapping[str, Any], failed: Mapping[str, Any], last_use: float = 0
-) -> CallersReport:
-    """Combine the responses of CountEvents for successful and for failed requests since ``start``, in seconds."""
-    callers: dict[str, Caller] = {}
-    for entry in succeeded["Callers"]:
-        callers[entry["Name"]] = Caller(entry["Name"], succeeded=entry["Count"])
-    for entry in failed["Callers"]:
-        callers.setdefault(entry["Name"], Caller(entry["Name"])).failed = entry["Count"]
-    gaps = list(dict.fromkeys((*_describe_gaps(succeeded, start), *_describe_gaps(failed, start))))
+def fetch_callers(client: KmsClient, query: CallersQuery) -> CallersReport:
+    """Answer a query; raises ServiceError and OperatorError."""
+    now_ms = HostClock().now()
+    start, end = _parse_period(query, now_ms)
+    operations = sorted({name for typed in query.operations for name in _expand_operation(typed)})
+    effects = sorted({OPERATIONS[name].effect.upper() for name in operations}) or ["USE"]
+    metadata = describe_key(client, query.key)
+    arn = metadata["Arn"]
+    if end is None or metadata["CreationDate"] < end:
+        start = max(start, metadata["CreationDate"])
+    last_use = {}
+    with suppress(errors.ServiceError):  # the caller may lack this permission
+        last_use = client.request("GetKeyLastUsage", KeyId=arn)["KeyLastUsage"]
+    counter = CallerCounter(client, operations)
+    first_slot = int(max(start, metadata["CreationDate"]) // SLOT_SECONDS * SLOT_SECONDS)
+    for window in split_period(first_slot, end, now_ms / 1000):
+        for has_error in (False, True):
+            counter.add({**window, "ResourceName": arn, "Effects": effects, "HasError": has_error})
+    used = last_use.get("Timestamp", 0)
+    is_selected = (end is None or used < end) and (not operations or last_use.get("Operation") in operations)
+    report = build_report(arn, start, counter, used if is_selected else 0)
+    return msgspec.structs.replace(report, until="" if end is None else format_timestamp(end), operations=operations)
+
+
+def _parse_period(query: CallersQuery, now_ms: int) -> tuple[float, int | None]:
+    """Return the start in seconds, and the end of the last slot unless that is still to come; raises UsageError."""
+    start_ms = formatting.parse_time_or_age(query.since, now_ms)
+    end_ms = now_ms + 1 if query.until is None else formatting.parse_time_or_age(query.until, now_ms)
+    if start_ms >= end_ms or start_ms > now_ms:
+        raise errors.UsageError(
+            f"the period from {query.since} until {query.until or 'now'} is empty, or has not begun",
+            "for one day, give its date with --since, and the next date with --until",
+        )
+    end = math.ceil(end_ms / 1000 / SLOT_SECONDS) * SLOT_SECONDS
+    return start_ms / 1000, end if end * 1000 <= now_ms else None
+
+
+def _expand_operation(typed: str) -> list[str]:
+    """Return an operation with Keystead's own variants of it; raises UsageError, so that no typo finds nobody."""
+    name = typed.lower().removeprefix("kms:")
+    variants = (name, f"keystead.{name}", f"keystead.{name}batch")
+    if found := [operation for operation in OPERATIONS if operation.lower() in variants]:
+        return found
+    raise errors.UsageError(
+        f"{typed!r} is not an operation", "name one of docs/reference/operations.md, such as Decrypt"
+    )
+
+
+def build_report(arn: str, start: float, counter: CallerCounter, last_use: float = 0) -> CallersReport:
+    """Return the callers since ``start``, in seconds, and what may be missing."""
+    names = dict.fromkeys(name for (name, _), _ in counter.counts.most_common())
+    callers = [Caller(name, counter.counts[name, False], counter.counts[name, True]) for name in names]
+    gaps = list(_describe_gaps(counter, start))
     # The key's own record also reveals losses that no module knows of, such as a disk that went back to a snapshot.
-    if last_use >= start and not callers:
+    if last_use and last_use >= start and not callers:
         gaps.append(f"the key was used at {format_timestamp(last_use)}, but that event is not available")
-    return CallersReport(arn, format_timestamp(start), list(callers.values()), gaps)
+    return CallersReport(arn, format_timestamp(start), callers, gaps)
 
 
-def _describe_gaps(counts: Mapping[str, Any], start: float) -> Iterator[str]:
-    total = sum(period["Succeeded"] + period["Failed"] for period in counts["Periods"])
-    if unlisted := total - sum(entry["Count"] for entry in counts["Callers"]):
-        yield f"{unlisted} more requests came from less frequent callers"
-    if counts.get("CompleteSince", 0) > start:
-        yield f"events are complete only since {format_timestamp(counts['CompleteSince'])}"
-    for module in counts["ModulesAway"]:
-        yield f"the events of module {module['ModuleId']} are not available"
+def _describe_gaps(counter: CallerCounter, start: float) -> Iterator[str]:
+    if counter.unattributed:
+        yield f"{counter.unattributed} more requests came from less frequent callers"
+    if counter.complete_since > max(start, 0):
+        yield f"events are complete only since {format_timestamp(counter.complete_since)}"
+    for module in sorted(counter.modules_away):
+        yield f"the events of module {module} are not available"
 
 
 def _print_callers(key: str, report: CallersReport) -> None:
+    scope = f"from {report.since} until {report.until}" if report.until else f"since {report.since}"
+    if report.operations:
+        scope = f"with {' or '.join(report.operations)} {scope}"
     if not report.callers:
         finding = "no caller was found for" if report.gaps else "nobody has used"
-        print_message(f"{finding} {key} since {report.since}")
+        print_message(f"{finding} {key} {scope}")
         return
     table = formatting.create_table("caller", "succeeded", "failed")
     for caller in report.callers:
         table.add_row(caller.name, str(caller.succeeded), str(caller.failed))
     formatting.create_console().print(table)
-    print_message(f"uses of {report.key} since {report.since}")
+    print_message(f"uses of {report.key} {scope}")

@@ -17,9 +17,11 @@ from keystead import errors
 from keystead.client.connection import connect
 from keystead.client.key_names import build_new_alias, resolve_key
 from keystead.client.key_reports import (
+    KeyReport,
     build_report,
     describe_loss_of_data,
     warn_if_terraform_refuses_id,
+    warn_of_fragile_policy,
     warn_of_recent_use,
     warn_of_related_keys,
 )
@@ -131,11 +133,17 @@ def create_named_key(
         print_message(f"{metadata['Arn']} was created, but may have no name")
         raise
     report = build_report(metadata, [alias], tags)
+    if key.policy:
+        warn_of_fragile_policy(client, report.arn)
+    return _print_new_key(report, as_json=as_json)
+
+
+def _print_new_key(report: KeyReport, *, as_json: bool) -> int:
     warn_if_terraform_refuses_id(report)
     if as_json:
         print_json(report)
     else:
-        print_lines(metadata["Arn"])
+        print_lines(report.arn)
     return ExitStatus.DONE
 
 

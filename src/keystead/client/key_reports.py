@@ -8,7 +8,7 @@ import msgspec
 
 from keystead.client.connection import connect
 from keystead.client.key_names import ALIAS_PREFIX, HELD_STATE, describe_key, explain_hold
-from keystead.errors import ServiceError
+from keystead.errors import OperatorError, ServiceError
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
@@ -62,6 +62,7 @@ def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
     """Print everything about a key that the caller may read."""
     with connect(options) as client:
         details = _fetch_details(client, key)
+        warn_of_fragile_policy(client, details.arn)
     warn_if_terraform_refuses_id(details)
     is_held = details.state == HELD_STATE
     if is_held:
@@ -93,6 +94,14 @@ def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
         }
     )
     return ExitStatus.DONE
+
+
+def warn_of_fragile_policy(client: "KmsClient", arn: str) -> None:
+    """Warn if the caller can see that the right to change a key's policy depends on its names or tags."""
+    from keystead.client import key_labels  # noqa: PLC0415 - the policy evaluator is slow to import
+
+    with suppress(ServiceError, OperatorError):
+        key_labels.warn_of_needed_labels(key_labels.fetch_labeled_key(client, arn))
 
 
 def warn_if_terraform_refuses_id(key: KeyReport) -> None:

@@ -3,7 +3,7 @@
 import json
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -82,7 +82,7 @@ class KmsClient:
         Parameters that are None are left out. Throttled requests are retried. After a lost connection or a server
         error, a request may have taken effect, so it is retried only if it changes nothing.
         """
-        body = msgspec.json.encode({name: value for name, value in members.items() if value is not None})
+        body = self._encode({name: value for name, value in members.items() if value is not None})
         backoff = Backoff(_INITIAL_RETRY_DELAY_SECONDS, _MAX_RETRY_DELAY_SECONDS, jitter=SystemRandomness())
         retries_left = _MAX_FAILED_ATTEMPTS - 1 if _is_safe_to_repeat(operation) else 0
         for _ in range(_MAX_THROTTLED_ATTEMPTS - 1):
@@ -96,7 +96,7 @@ class KmsClient:
                     raise
                 retries_left -= 1
             except ServiceError as error:
-                if error.code != "ThrottlingException":
+                if error.code not in {"ThrottlingException", "Throttling"}:
                     raise
             time.sleep(backoff.next_delay())
         return self._decode(operation, self.call(operation, body))
@@ -129,6 +129,9 @@ class KmsClient:
         if "Signature" in fields["Code"]:
             advice += ", and that no reverse proxy changes the Host header"
         raise ForbiddenError(message, advice)
+
+    def _encode(self, members: Mapping[str, object]) -> bytes:
+        return msgspec.json.encode(members)
 
     def _decode(self, operation: str, response: HttpResponse) -> dict[str, Any]:
         try:

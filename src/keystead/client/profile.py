@@ -25,9 +25,9 @@ _INSTANCE_CREDENTIAL_PROVIDERS: Final = ("iam-role", "container-role")
 """botocore's names for the credential providers that query the metadata services of EC2 and ECS."""
 _PROVIDERS_WITHOUT_PROFILES: Final = ("ec2-credentials-file", "boto-config")
 _AWS_HOST_PATTERN: Final = re.compile(
-    r"(^|\.)(kms|sts)(-fips)?\.([a-z0-9-]+\.)*(amazonaws\.(com|com\.cn|eu)|api\.aws|api\.amazonwebservices\.com\.cn)\.?$"
+    r"(^|\.)(iam|kms|s3|sts)(-fips)?\.([a-z0-9-]+\.)*(amazonaws\.(com|com\.cn|eu)|api\.aws|api\.amazonwebservices\.com\.cn)\.?$"
 )
-"""Matches AWS KMS and AWS STS, but not other hosts at AWS, such as a load balancer in front of Keystead."""
+"""Matches the services of AWS, but not other hosts at AWS, such as a load balancer in front of Keystead."""
 CREDENTIAL_SETTINGS: Final = frozenset(
     {
         *("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ROLE_ARN"),
@@ -114,6 +114,13 @@ class AwsProfile:
         except (exceptions.BotoCoreError, ValueError) as error:
             raise NotFoundError(f"cannot find AWS KMS in {region}: {error}", "correct the region") from None
         return str(client.meta.endpoint_url)
+
+    def find_endpoint(self, service: str) -> str | None:
+        """Return the URL of another service than KMS; None if requests would go to AWS. Raises NotFoundError."""
+        try:
+            return self._find_endpoint(service)
+        except (exceptions.BotoCoreError, ValueError, AttributeError, TypeError) as error:
+            raise NotFoundError(f"cannot use the AWS profile: {error}", f"correct its endpoint for {service}") from None
 
     def _find_endpoint(self, service: str) -> str | None:
         """Return the URL that is configured for a service; None if there is none, or if it belongs to AWS."""

@@ -31,8 +31,8 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     """The URLs of the AWS services that ``endpoint`` does not serve, such as ``sts``."""
     certificates: bytes
     """The certificate authorities to trust, as PEM; empty for the public ones."""
-    access_key_id: str
-    secret_access_key: str
+    access_key_id: str = ""
+    secret_access_key: str = ""
 
     def __repr__(self) -> str:
         return f"Profile({self.name})"

@@ -29,6 +29,7 @@ _COMMANDS_WITHOUT_INSTALLATION: Final = (
 _CLIENT_COMMANDS: Final = (
     *("console", "decrypt", "encrypt", "inspect", "key", "kmip create-key", "reencrypt", "sign", "verify"),
 )
+IAM_COMMANDS: Final = ("access grant", "access issue", "access list", "access retire", "access revoke")
 _CLUSTER_COMMANDS: Final = ("host admit",)
 _COMMANDS_THAT_SIGN: Final = (
     *("rotation abort", "rotation begin", "rotation pause", "rotation resume", "rotation throttle"),
@@ -66,6 +67,7 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
     """The data directory with the services that all regions share."""
     root: Path = Path("/")
     client_options: tuple[str, ...] = ()
+    iam_options: tuple[str, ...] = ()
     document_options: tuple[str, ...] = ()
     """The options that name a copy of the domain's documents."""
     layout: Layout | None = None
@@ -128,11 +130,14 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
     It acts on the selected installation, unless ``data`` or ``root`` names another one.
     """
     command = " ".join(map(str, words))
+    selection = _SELECTION.get(Selection())
     options: Sequence[object]
     if is_cluster_selected():
         options = ("--key", "FILE") if is_among(command, _COMMANDS_THAT_SIGN) else ()
+    elif selection.iam_options and is_among(command, IAM_COMMANDS):
+        options = selection.iam_options
     else:
-        options = _choose_options(command, _SELECTION.get(Selection()), data, root)
+        options = _choose_options(command, selection, data, root)
     index = len(_COMMAND_WITH_LEADING_OPTIONS)
     if words[:index] != _COMMAND_WITH_LEADING_OPTIONS:
         index = len(words)

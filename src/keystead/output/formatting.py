@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_formulas, escape_unprintable
 from keystead.errors import UsageError
 from keystead.host.advice import format_command as format_command  # noqa: PLC0414 - commands import it from here
+from keystead.host.arguments import parse_time
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -48,6 +49,20 @@ def parse_duration(text: str) -> int:
     if match is None:
         raise UsageError(f"{text!r} is not a duration", "use a number followed by ms, s, min, h or d, such as 12h")
     return int(match[1]) * _MS_PER_UNIT[match[2]]
+
+
+def parse_time_or_age(text: str, now: int) -> int:
+    """Parse a time (UTC by default) or a duration before ``now``; return milliseconds since the Unix epoch."""
+    try:
+        return parse_time(text, UTC)
+    except UsageError:
+        try:
+            return now - parse_duration(text)
+        except UsageError:
+            raise UsageError(
+                f"{text!r} is not a time",
+                "use a time like 2026-01-31T12:00, or how long ago in s, min, h or d, such as 10min",
+            ) from None
 
 
 def create_console() -> "Console":

@@ -38,6 +38,7 @@ from tests.acceptance.console_data import (
 from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import call_extension_operation, modify_repository, run_keystead_command, running_keystead
+from tests.unit.core.access.label_policies import allow, build_policy, require_tag
 
 __all__ = ["company_keys", "console_server", "context", "kms", "page", "service", "tabs"]
 
@@ -590,3 +591,27 @@ def test_another_page_in_the_same_browser_can_do_nothing(page, tabs, console_ser
     assert other.goto(console_server.origin.replace("127.0.0.1", FOREIGN_HOSTNAME)).status == 403
     assert kms.describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
     assert (page.context.cookies(), "link" in page.url) == ([], False)
+
+
+def test_events_are_filtered_by_operation_for_as_long_as_they_last(page, kms):
+    key = kms.create_key()["KeyMetadata"]["KeyId"]
+    kms.decrypt(CiphertextBlob=kms.encrypt(KeyId=key, Plaintext=b"a")["CiphertextBlob"])
+    open_view(page, f"#/events?key={key}&operation=Decrypt&hours=all")
+    expect(page.get_by_role("group", name="Callers", exact=True).locator("tbody tr")).to_have_text(["root10"])
+    expect(page.get_by_role("group", name="Events", exact=True).locator("tbody tr")).to_have_count(1)
+    open_view(page, f"#/events?key={key}&operation=Sign&hours=yesterday")
+    expect(page.get_by_text("None were found.")).to_be_visible()
+
+
+def test_a_tag_that_the_policy_needs_has_a_warning_before_its_removal(page, kms):
+    tags = [{"TagKey": name, "TagValue": "red"} for name in ("team", "color")]
+    key = kms.create_key(Tags=tags)["KeyMetadata"]["KeyId"]
+    kms.put_key_policy(KeyId=key, Policy=build_policy(allow(require_tag("team"))))
+    open_view(page, f"#/keys/{key}")
+    expect(page.get_by_text("depends on the tag team")).to_be_visible()
+    for name, warnings in (("team", 1), ("color", 0)):
+        page.get_by_role("button", name=f"Remove tag {name}").click()
+        dialog = page.get_by_role("dialog")
+        expect(dialog.get_by_role("button", name="Remove tag")).to_be_enabled()
+        expect(dialog.get_by_text("lock everybody out")).to_have_count(warnings)
+        dialog.get_by_role("button", name="Cancel").click()

@@ -12,13 +12,15 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 
+from keystead.admin.domain.shred_receipts import build_statement
 from keystead.cli.app import build_cli, run_cli
 from keystead.cli.platforms import CLIENT_COMMANDS, run_client_cli
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.console_data import OWNER_PRIVATE_KEY, encode_owner_public_key
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import REPOSITORY, Service
+from tests.acceptance.service import REPOSITORY, Service, running_keystead
 from tests.certificates import create_localhost_certificate
+from tests.simulators.bounded_domain import BoundedDomain
 from tests.simulators.identity_provider import CLIENT_ID
 from tests.unit.client.login.provider_with_sts import ROLE, ProviderWithSts
 
@@ -134,6 +136,22 @@ def test_an_imported_profile_opens_the_console(laptop: Laptop, service: Service,
                 assert b"Keystead" in page.read()
         finally:
             console.terminate()
+
+
+def test_a_statement_is_verified_with_the_client_alone(laptop: Laptop) -> None:
+    domain = BoundedDomain().shred_new_key().rotate()
+    statement = build_statement(domain.make_receipt(), domain.read_directory(), ["給与"])
+    (laptop.home / "erasure.txt").write_bytes(statement.replace(b"\n", b"\r\n"))
+    assert "給与" in laptop.run(f"shred verify erasure.txt --domain {domain.state.domain.hex()}").decode()
+
+
+def test_access_and_tags_are_managed_through_the_api(laptop: Laptop, tmp_path: Path) -> None:
+    with running_keystead(tmp_path / "data", "--dev") as service:
+        laptop.environment |= service.environment
+        key = service.create_client().create_key()["KeyMetadata"]["KeyId"]
+        laptop.run(f"key tag {key} team=red")
+        laptop.run(f"access grant app --key {key} --iam")
+        assert json.loads(laptop.run("access revoke app --iam --json"))["deleted_access_keys"]
 
 
 def test_two_commands_share_one_sign_in(laptop: Laptop) -> None:

@@ -38,6 +38,7 @@ KEY_PAGES = (
     "docs/how-to/sign-files.md",
     "docs/how-to/give-access.md",
     "docs/how-to/laptops.md",
+    "docs/how-to/manage-access-remotely.md",
     "docs/how-to/who-used-a-key.md",
     "docs/how-to/clients.md",
     "docs/how-to/own-operations.md",
@@ -68,6 +69,7 @@ SOAK_PAGES = ("docs/how-to/audit-trail.md", "docs/how-to/users-and-roles.md")
 SEPARATELY_TESTED_PAGES = (
     "docs/how-to/continuous-backup.md",
     "docs/how-to/kmip.md",
+    "docs/how-to/prove-an-erasure.md",
     "docs/how-to/store-objects.md",
     "docs/how-to/web-identity.md",
 )
@@ -179,6 +181,24 @@ def test_transcripts_about_the_service_print_what_they_show(document: str, folde
     """In a new service."""
     with start_as_declared(document, folder):
         run_transcript(read_transcript_steps(document), folder)
+
+
+def test_transcripts_about_statements_print_what_they_show(folder: Path) -> None:
+    """After a real erasure, with short waits."""
+    data = folder / "keystead-data"
+    with running_keystead(data):
+        pass
+    settings = data / "run/coordinator.toml"
+    settings.write_text(f"rotation_settle = 5\n{settings.read_text()}")
+    erasure = (
+        "keystead domain request --sign-with keystead-data/operator/operator_key change-parameters --retirement 1s",
+        "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key",
+        "KEY=$(keystead key create acme | cut -d / -f 2)",
+        "keystead key allow acme shred; keystead key shred acme --yes; keystead shred finish --yes",
+    )
+    with running_keystead(data):
+        steps = read_transcript_steps("docs/how-to/prove-an-erasure.md")
+        run_transcript([*((command, []) for command in erasure), *steps], folder)
 
 
 @pytest.mark.essential

@@ -1,10 +1,24 @@
 """``keystead key who`` says when its list of callers may be incomplete."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from keystead.client.caller_counts import CallerCounter, split_period
 from keystead.client.key_callers import build_report
 
-COMPLETE = {"Periods": [{"Succeeded": 2, "Failed": 0}], "Callers": [{"Name": "app", "Count": 2}], "ModulesAway": []}
+COMPLETE = {
+    "Periods": [{"Succeeded": 2, "Failed": 0}],
+    "Callers": [{"Name": "app", "Count": 2}],
+    "ModulesAway": [],
+    "Operations": [],
+}
+
+
+def find_gaps(response):
+    counter = CallerCounter(SimpleNamespace(request=lambda *_, **__: response), ())
+    counter.add({"HasError": False})
+    return build_report("key", 100, counter).gaps
 
 
 @pytest.mark.parametrize(
@@ -16,6 +30,20 @@ COMPLETE = {"Periods": [{"Succeeded": 2, "Failed": 0}], "Callers": [{"Name": "ap
     ],
 )
 def test_each_kind_of_gap_is_reported(change, gap):
-    assert build_report("key", 100, COMPLETE | {"CompleteSince": 100}, COMPLETE).gaps == []
-    (reported,) = build_report("key", 100, COMPLETE | change, COMPLETE).gaps
+    assert find_gaps(COMPLETE | {"CompleteSince": 100}) == []
+    (reported,) = find_gaps(COMPLETE | change)
     assert gap in reported
+
+
+@pytest.mark.parametrize("slots", [1, 95, 96, 97, 99 * 96, 99 * 96 + 1, 3_650 * 96 + 7])
+@pytest.mark.parametrize("has_end", [True, False])
+def test_windows_cover_a_period_once_within_the_limits_of_the_service(slots, has_end):
+    position, end = 900, 900 + slots * 900
+    for window in split_period(position, end if has_end else None, end + 17.5):
+        assert window["StartTime"] == position
+        length = window.get("EndTime", end - 1) + 1 - position
+        assert length < 100 * 86_400
+        assert window["PeriodInMinutes"] in range(15, 1_441, 15)
+        assert "EndTime" not in window or length % (window["PeriodInMinutes"] * 60) == 0
+        position += length
+    assert position == end

@@ -94,6 +94,8 @@ def test_no_advice_is_written_by_hand():
 def test_every_command_gets_the_option_with_which_it_selects_an_installation():
     for command, options in OPTIONS.items():
         wanted = [name for name in ("--profile", "--data", "--root") if name in options][:1]
+        if "--iam" in options:  # only then do they use --profile
+            wanted = ["--data"]
         if command in {"access import", "join"}:  # they make a new profile or host
             wanted = []
         with select_installation(EVERYTHING):

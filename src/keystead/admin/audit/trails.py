@@ -4,7 +4,6 @@ import os
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC
 from functools import partial
 from heapq import merge
 from itertools import chain, product, takewhile
@@ -48,13 +47,12 @@ from keystead.core.operations.table import OPERATIONS, UNDELETE_KEY_ACTION
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UsageError
 from keystead.host import data_directory, service_names, system, terminal
 from keystead.host.advice import is_cluster_selected
-from keystead.host.arguments import parse_time
 from keystead.host.config import schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.config.pods import parse_pod_name
 from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.coverage import Coverage, Unread
-from keystead.output.formatting import format_command, format_time, parse_duration
+from keystead.output.formatting import format_command, format_time, parse_time_or_age
 from keystead.persistence.domain.domain_directory import GENESIS_FILE
 from keystead.services.archiver.archives import Archive, list_expected_trail_names
 
@@ -713,8 +711,8 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
         principal=options.principal,
         operation=options.operation,
         request=_parse_request_id(options.request) if options.request else b"",
-        since=_parse_time(options.since, now) if options.since else 0,
-        until=_parse_time(options.until, now) if options.until else None,
+        since=parse_time_or_age(options.since, now) if options.since else 0,
+        until=parse_time_or_age(options.until, now) if options.until else None,
         failed=options.failed,
     )
 
@@ -723,20 +721,6 @@ def _is_audited_operation(name: str) -> bool:
     """Return whether a trail can contain this operation. ``keystead principal X`` is logged as ``principal-X``."""
     known = {*OPERATIONS, *(operation for _, operation in IDENTITY_OPERATIONS), *_INTERNAL_OPERATIONS}
     return name in known or name.startswith(_COMMAND_PREFIXES)
-
-
-def _parse_time(text: str, now: int) -> int:
-    """Parse a time (UTC by default) or a duration before ``now``; return milliseconds since the Unix epoch."""
-    try:
-        return parse_time(text, UTC)
-    except UsageError:
-        try:
-            return now - parse_duration(text)
-        except UsageError:
-            raise UsageError(
-                f"{text!r} is not a time",
-                "use a time like 2026-01-31T12:00, or how long ago in s, min, h or d, such as 10min",
-            ) from None
 
 
 def _parse_request_id(text: str) -> bytes:

@@ -9,8 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.common.key_names import resolve_key_arn
-from keystead.admin.iam.key_facts import GrantListEntry, fetch_key_facts
-from keystead.admin.iam.key_lookup import LookupOptions, open_lookup
+from keystead.admin.iam.host_lookup import LookupOptions, open_lookup
 from keystead.admin.iam.policy_review import KNOWN_ACTIONS, describe_bucket_contexts
 from keystead.admin.iam.principals import (
     describe_json_error,
@@ -19,6 +18,7 @@ from keystead.admin.iam.principals import (
     read_text,
 )
 from keystead.admin.iam.who_can import warn_of_unread_parts
+from keystead.client.access.key_facts import GrantListEntry, fetch_key_facts
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.core.access import prediction
 from keystead.core.access.callers import Caller, CallerDirectory, NamedPolicy

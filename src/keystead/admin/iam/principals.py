@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.common.identity_store import build_unreadable_store_error, open_identity_store
-from keystead.admin.iam.access_key_usage import AccessKeyReport, AccessKeyUsage
 from keystead.admin.iam.other_hosts import warn_of_hosts_without_change
 from keystead.admin.iam.policy_review import (
     describe_bucket_contexts,
@@ -22,6 +21,7 @@ from keystead.admin.iam.policy_review import (
     describe_misplaced_claims,
     find_policy_problems,
 )
+from keystead.client.access.access_key_usage import AccessKeyReport, AccessKeyUsage, warn_of_keys_in_use
 from keystead.client.streams import read_file
 from keystead.core.identities import principals
 from keystead.core.identities.issuers import Issuers
@@ -387,12 +387,6 @@ def read_access_key_usage(data: Path) -> AccessKeyUsage:
         except (OSError, errors.OperatorError, errors.FormatError) as error:  # must not prevent a revocation
             print_message(f"warning: cannot read when access keys were last used: {error}")
     return AccessKeyUsage(uses, system.HostClock().now())
-
-
-def warn_of_keys_in_use(usage: AccessKeyUsage, deleted: Iterable[principals.LongTermKey]) -> None:
-    """Warn of deleted access keys that clients have used recently."""
-    for warning in usage.list_warnings(deleted):
-        print_message(warning, "clients that still have it now fail")
 
 
 @contextmanager

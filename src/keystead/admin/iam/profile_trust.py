@@ -5,9 +5,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from keystead.admin.common.differing_hosts import compare_with_hosts, is_about_trust
-from keystead.client.streams import read_file
-from keystead.core.key_text import normalize_key
-from keystead.errors import ForbiddenError
+from keystead.client.access.profiles import read_certificates
 from keystead.host import certificate_store
 from keystead.host.advice import SHARING_WITHOUT_SSH, format_command, format_remote_command
 from keystead.host.config import production
@@ -24,7 +22,7 @@ def collect_certificates(data: Path, endpoint: Endpoint, ca_bundle: str) -> byte
 
     Without ``ca_bundle``, clients rely on their system's authorities, which any certificate here would displace.
     """
-    trusted = _read_certificates(ca_bundle) if ca_bundle else b""
+    trusted = read_certificates(ca_bundle)
     directory = production.find_configuration_directory(data)
     if directory is None or endpoint.isolation != SEPARATE_USERS_ISOLATION:
         return trusted
@@ -37,14 +35,6 @@ def collect_certificates(data: Path, endpoint: Endpoint, ca_bundle: str) -> byte
         if chain and urls.get(service):
             _warn_if_rejected(root, urls[service], chain, trusted)
     return trusted
-
-
-def _read_certificates(ca_bundle: str) -> bytes:
-    """Return only the certificates of a PEM file, so that a private key in it never reaches a profile."""
-    certificates = merge_certificates(normalize_key(read_file(Path(ca_bundle)), "CERTIFICATE"))
-    if not certificates:
-        raise ForbiddenError(f"{ca_bundle} has no certificate", "name a PEM file with --ca-bundle")
-    return certificates
 
 
 def _warn_of_other_hosts(data: Path) -> None:

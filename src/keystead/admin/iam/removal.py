@@ -14,9 +14,9 @@ from keystead.admin.iam.principals import (
     print_identity,
     read_access_key_usage,
     read_identity_store,
-    warn_of_keys_in_use,
 )
 from keystead.admin.iam.stored_policies import PolicySearch
+from keystead.client.access.access_key_usage import warn_of_keys_in_use
 from keystead.core.access.administrators import AdministratorFinder, list_unique_ids
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts

@@ -9,7 +9,6 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.admin.iam.principal_names import warn_of_similar_names
 from keystead.admin.iam.principals import (
     PrincipalAttachments,
     find_trust_problems,
@@ -18,6 +17,7 @@ from keystead.admin.iam.principals import (
     print_identity,
     warn_of_misplaced_claims,
 )
+from keystead.client.access.principal_names import warn_of_similar_names
 from keystead.client.key_names import expand_key_name
 from keystead.core.identities import principals
 from keystead.core.identities.principals import Identity

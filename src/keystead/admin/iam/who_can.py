@@ -1,24 +1,20 @@
 """``keystead access who``: everyone who can use a key, and why."""
 
-from collections.abc import Sequence
-from typing import Final
-
 import msgspec
 
-from keystead.admin.iam.key_facts import fetch_key_facts
-from keystead.admin.iam.key_lookup import LookupOptions, open_lookup
-from keystead.admin.iam.principal_names import format_principal
+from keystead.admin.iam.host_lookup import LookupOptions, open_lookup
 from keystead.admin.iam.principals import read_identity_store
 from keystead.admin.iam.removal import print_way_to_key
+from keystead.client.access.key_facts import fetch_key_facts
+from keystead.client.access.principal_names import format_permissions, format_principal, join_actions
+from keystead.client.key_labels import warn_of_needed_labels
 from keystead.core.access.callers import CallerDirectory
-from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
+from keystead.core.access.keys import KeyFacts
+from keystead.core.access.lockout import Labels, find_needed_labels
 from keystead.core.access.permissions import PrincipalAccess, list_key_access
 from keystead.host.advice import format_command
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-
-_MAX_EXCEPTIONS: Final = 8
-"""With more missing actions than this, the allowed ones are listed."""
 
 
 class KeyAccessReport(msgspec.Struct, frozen=True):
@@ -30,6 +26,8 @@ class KeyAccessReport(msgspec.Struct, frozen=True):
     """What could not be read. Unless this is empty, principals may be missing."""
     related_keys: list[str]
     """The ARNs of a multi-Region key in its other regions, whose users are not listed."""
+    policy_depends_on: Labels
+    """The names and tags without which nobody may be able to change the key's policy."""
 
 
 def show_key_access(name: str, options: LookupOptions, *, as_json: bool) -> int:
@@ -41,7 +39,7 @@ def show_key_access(name: str, options: LookupOptions, *, as_json: bool) -> int:
     found = list_key_access(key, CallerDirectory(stored, HostClock().now()))
     related = _list_related_keys(key)
     if as_json:
-        print_json(KeyAccessReport(prefix or key.arn, found, key.unread, related))
+        print_json(KeyAccessReport(prefix or key.arn, found, key.unread, related, find_needed_labels(key)))
     else:
         for access in found:
             print_lines(_format_heading(access, key), *(f"  {line}" for line in format_permissions(access, key)))
@@ -57,6 +55,7 @@ def show_key_access(name: str, options: LookupOptions, *, as_json: bool) -> int:
         )
     if prefix is None:
         warn_of_unread_parts(key)
+        warn_of_needed_labels(key)
         has_administrator = key.policy and any("kms:PutKeyPolicy" in access.delegates_with for access in found)
         if key.metadata is not None and not has_administrator:
             print_way_to_key(options.data, stored, key.arn)
@@ -88,32 +87,10 @@ def warn_of_unread_parts(key: KeyFacts) -> None:
     print_message("warning: the answer is incomplete", *(f"could not read {part}" for part in key.unread), advice)
 
 
-def format_permissions(access: PrincipalAccess, key: KeyFacts) -> list[str]:
-    """Return a line for each group of actions, followed by indented lines with its reasons."""
-    lines = []
-    for permission in access.permissions:
-        lines.append(_format_actions(permission.actions, key) + (" (conditional)" if permission.depends_on else ""))
-        lines += [f"  allowed by {source}" for source in permission.allowed_by]
-        lines += [f"  depends on: {dependency}" for dependency in permission.depends_on]
-    return lines or ["nothing, unlike the other sessions of its role"]
-
-
 def _format_heading(access: PrincipalAccess, key: KeyFacts) -> str:
     heading = format_principal(access.principal, key.account)
     if key.metadata is not None and key.policy is None:
         heading += " (may have no access: the key policy could not be read, so this assumes the default one)"
     elif access.delegates_with:
-        heading += f" (can give access to others: {_join_actions(access.delegates_with)})"
+        heading += f" (can give access to others: {join_actions(access.delegates_with)})"
     return heading
-
-
-def _format_actions(actions: Sequence[str], key: KeyFacts) -> str:
-    possible = [action for action in OPERATIONS_BY_ACTION if not key.find_obstacle(action, key.account)]
-    missing = [action for action in possible if action not in actions]
-    if len(missing) > _MAX_EXCEPTIONS:
-        return _join_actions(actions)
-    return f"all operations other than {_join_actions(missing)}" if missing else "all operations"
-
-
-def _join_actions(actions: Sequence[str]) -> str:
-    return ", ".join(action.removeprefix("kms:") for action in actions)

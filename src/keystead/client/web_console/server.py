@@ -10,11 +10,13 @@ from http.server import BaseHTTPRequestHandler
 from importlib.resources import files
 from io import BufferedReader
 from socketserver import ThreadingTCPServer
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import msgspec
 
+from keystead.client.kms_client import KmsClient
 from keystead.client.login.http_requests import HttpResponse
+from keystead.client.web_console.reports import build_report
 from keystead.client.web_console.sessions import NO_SESSION_ERROR_CODE, SessionStore
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import OperatorError, ServiceError
@@ -73,16 +75,6 @@ _STATUS_BY_ERROR_CODE: Final = {
 }
 
 
-class ServiceClient(Protocol):
-    """A Keystead client with one caller's credentials. Both methods raise OperatorError."""
-
-    def call(self, operation: str, body: bytes) -> HttpResponse:
-        """Send one request and return the response."""
-
-    def get_caller_identity(self) -> msgspec.Struct:
-        """Return the principal that signs the requests."""
-
-
 class ConsoleServer(ThreadingTCPServer):
     """An HTTP server on the loopback address. Set ``sessions`` before serving; its login links need the port."""
 
@@ -92,7 +84,7 @@ class ConsoleServer(ThreadingTCPServer):
     request_queue_size = 64
     sessions: SessionStore
 
-    def __init__(self, port: int, service: ServiceClient) -> None:
+    def __init__(self, port: int, service: KmsClient) -> None:
         """Listen on a port, 0 for any; raises OSError."""
         super().__init__((_LOOPBACK, port), _RequestHandler)
         self.service: Final = service
@@ -201,6 +193,8 @@ class _RequestHandler(BaseHTTPRequestHandler):
         if self.path == "/caller":
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(self.server.service.get_caller_identity()))
         prefix, _, operation = self.path.rpartition("/")
+        if self.path in {"/reports/callers", "/reports/lockout"}:
+            return HttpResponse(HTTPStatus.OK, msgspec.json.encode(build_report(self.server.service, operation, body)))
         if prefix != "/operations" or operation not in ALLOWED_OPERATIONS:
             raise ServiceError("Forbidden", "The console does not allow this operation.")
         return self.server.service.call(operation, body)
@@ -224,7 +218,7 @@ class _RequestHandler(BaseHTTPRequestHandler):
 
     def _send_error_response(self, error: ServiceError) -> None:
         self._send_response(
-            _STATUS_BY_ERROR_CODE[error.code],
+            _STATUS_BY_ERROR_CODE.get(error.code, HTTPStatus.BAD_REQUEST),
             _JSON_CONTENT_TYPE,
             msgspec.json.encode({"__type": error.code, "message": error.message}),
         )

@@ -29,6 +29,8 @@ class RelaxedStatement(msgspec.Struct, frozen=True):
     label: str
     compiled: CompiledStatement
     open_tests: tuple[str, ...]
+    open_keys: frozenset[str]
+    """The condition keys and variables of the open conditions."""
 
     @property
     def is_allow(self) -> bool:
@@ -46,8 +48,15 @@ class BoundedPolicy:
         compiled = compile_policy(replace(document, statements=tuple(source for source, _ in relaxed)))
         self.kind = policy.kind
         self._statements = [
-            RelaxedStatement(_format_label(policy, statement), statement, open_tests)
-            for statement, (_, open_tests) in zip(compiled.statements, relaxed, strict=True)
+            RelaxedStatement(
+                _format_label(policy, statement),
+                statement,
+                open_tests,
+                _list_open_keys(source, settled, variables=document.supports_variables),
+            )
+            for source, statement, (settled, open_tests) in zip(
+                document.statements, compiled.statements, relaxed, strict=True
+            )
         ]
         self._by_action: dict[str, list[RelaxedStatement]] = {}
         self.best = self._select(keeps_open_allows=True)
@@ -112,6 +121,15 @@ def _relax(source: Statement, is_known: Callable[[str], bool], *, variables: boo
         open_tests.append(f"{'NotResource' if resources.negated else 'Resource'} {json.dumps(resources.texts)}")
         resources = PolicyElementValues(("*",))
     return replace(source, conditions=tuple(settled), resources=resources), tuple(open_tests)
+
+
+def _list_open_keys(source: Statement, settled: Statement, *, variables: bool) -> frozenset[str]:
+    keys = set()
+    for condition in source.conditions:
+        if condition not in settled.conditions:
+            keys.add(fold_case(condition.key))
+            keys.update(variable.key for variable in find_variables(condition.values, variables=variables))
+    return frozenset(keys)
 
 
 def _format_label(policy: NamedPolicy, statement: CompiledStatement) -> str:

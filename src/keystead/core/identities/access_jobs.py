@@ -124,17 +124,27 @@ def list_other_policies(identity: Identity) -> list[str]:
 
 
 def replace_access(identity: Identity, access: Access) -> Identity:
-    """Return the principal with exactly these jobs, and with all of its other policies."""
-    policies = {name: text for name, text in identity.inline_policies.items() if _parse_policy(name, text) is None}
+    """Return the principal with exactly these jobs, and with all of its other policies.
+
+    No policy name passes from one scope to another, because IAM changes policies one at a time.
+    """
+    existing = identity.inline_policies
+    policies, names = {}, {}
+    for name, text in existing.items():
+        if parsed := _parse_policy(name, text):
+            scope, _ = parsed
+            names[scope] = name
+        else:
+            policies[name] = text
     for scope, jobs in access.items():
         if not jobs:
             continue
         name = _POLICY_NAME_PREFIX + _format_policy_name(scope.resource)
         if scope.context:
             name += "-" + sha256(json.dumps(sorted(scope.context)).encode()).hex()[:8]
-        while name in policies:  # edited by hand, or for a replica with the same key ID
+        while name in policies or name in existing:  # edited by hand, or for a replica with the same key ID
             name += "+"
-        policies[name] = _format_policy(scope, jobs)
+        policies[names.get(scope, name)] = _format_policy(scope, jobs)
     return replace(identity, policies=tuple(policies.values()), policy_names=tuple(policies))
 
 

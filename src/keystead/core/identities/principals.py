@@ -193,21 +193,26 @@ def add_access_key(
     function rejects an id that is already in use.
     """
     identity = find_identity(identities, arn)
-    if identity.kind == "role":
-        raise ForbiddenError(
-            f"{arn} is a role, which cannot have access keys",
-            "create a session for the role: keystead principal session",
-        )
-    if len(identity.keys) >= MAX_ACCESS_KEYS:
-        raise ForbiddenError(
-            f"{arn} has {MAX_ACCESS_KEYS} access keys already", "revoke one with keystead principal revoke"
-        )
+    require_room_for_access_key(identity)
     if any(known.id == key.id for other in identities for known in other.keys):
         raise ForbiddenError(
             f"access key {key.id} already exists", "run keystead signer to generate a new asymmetric access key"
         )
     added = LongTermKey(key.id, key.secret, created, public=public)
     return _replace_identity_with_same_arn(identities, replace(identity, keys=(*identity.keys, added)))
+
+
+def require_room_for_access_key(identity: Identity) -> None:
+    """Raise ForbiddenError unless an identity can have another access key."""
+    if identity.kind == "role":
+        raise ForbiddenError(
+            f"{identity.arn} is a role, which cannot have access keys",
+            "create a session for the role: keystead principal session",
+        )
+    if len(identity.keys) >= MAX_ACCESS_KEYS:
+        raise ForbiddenError(
+            f"{identity.arn} has {MAX_ACCESS_KEYS} access keys already", "revoke one with keystead principal revoke"
+        )
 
 
 def remove_access_key(identities: Identities, key_id: str) -> Identities:

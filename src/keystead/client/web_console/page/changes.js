@@ -148,6 +148,7 @@ export const ADD_TAG = {
             field("Value", input("value", { maxlength: 256 })),
         ),
     parameters: ({ name, value }) => ({ Tags: [{ TagKey: name, TagValue: value }] }),
+    touches: ({ tags }) => tags.length > 0,
     successMessage: "The tag is added.",
 };
 
@@ -157,6 +158,7 @@ export const removeAlias = (name) => ({
     explanation: [["Requests that use ", code(name), " will fail from now on. The key is not deleted."]],
     parameters: () => ({ KeyId: undefined, AliasName: name }),
     isDangerous: true,
+    touches: ({ aliases }) => aliases.includes(name),
     successMessage: "The alias is removed.",
 });
 
@@ -166,6 +168,7 @@ export const removeTag = (name) => ({
     explanation: [["Policies with conditions on the tag ", code(name), " may grant more or less access to the key."]],
     parameters: () => ({ TagKeys: [name] }),
     isDangerous: true,
+    touches: ({ tags }) => tags.includes(name),
     successMessage: "The tag is removed.",
 });
 

@@ -74,7 +74,8 @@ export function renderEventList(filter, request, signal) {
 }
 
 /** The service accepts only one lookup attribute, so the other filters are applied here. */
-function matchesFilter(event, { caller, kind, keyId }) {
+function matchesFilter(event, { caller, kind, keyId, operation }) {
+    if (operation && event.name.replace(/^Keystead\.|Batch$/g, "") !== operation) return false;
     if (caller && caller !== event.user && caller !== event.role) return false;
     if (keyId && !event.keys.some((arn) => arn === keyId || arn.endsWith(`/${keyId}`))) return false;
     if (kind === "changes") return event.isChange;

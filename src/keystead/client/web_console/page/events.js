@@ -22,7 +22,8 @@ import {
 import { renderEventList } from "./event-list.js";
 import { expandKeyName, formatCount, formatNumber, formatTime, getCallerName, isAlias } from "./format.js";
 import { keyLink } from "./key-names.js";
-import { call } from "./service.js";
+import { call, fetchReport } from "./service.js";
+import { table } from "./table.js";
 
 const RANKING_SIZE = 5;
 const OTHER_ACCOUNT_PREFIX = "account:";
@@ -31,7 +32,17 @@ const TIME_RANGES = new Map([
     ["6", "Last 6 hours"],
     ["24", "Last 24 hours"],
     ["168", "Last 7 days"],
+    ["yesterday", "Yesterday"],
+    ["720", "Last 30 days"],
+    ["all", "As long as events last"],
 ]);
+const CHARTED_RANGES = ["6", "24", "168"];
+const OPERATION_NAMES = [
+    ...["Decrypt", "Encrypt", "ReEncrypt", "ReKey", "GenerateDataKey", "GenerateDataKeyWithoutPlaintext"],
+    ...["GenerateDataKeyPair", "GenerateDataKeyPairWithoutPlaintext", "Sign", "Verify", "GenerateMac", "VerifyMac"],
+    ...["DeriveSharedSecret", "Encapsulate", "Decapsulate", "GetKmipObject"],
+];
+const OPERATIONS = new Map([["", "Any"], ...OPERATION_NAMES.map((name) => [name, name])]);
 const REQUEST_KINDS = new Map([
     ["", "Uses and changes"],
     ["changes", "Changes"],
@@ -51,6 +62,7 @@ export function renderEventsView({ query, signal }) {
         caller: query.get("caller") ?? "",
         accessKey: query.get("accessKey") ?? "",
         kind: REQUEST_KINDS.has(query.get("kind")) ? query.get("kind") : "",
+        operation: OPERATIONS.has(query.get("operation")) ? query.get("operation") : "",
         hours,
     };
     const results = h("div", {});
@@ -82,6 +94,7 @@ export function renderEventsView({ query, signal }) {
         field("Caller", input("caller", { value: filter.caller, placeholder: "User, role or session" })),
         field("Access key", input("accessKey", { value: filter.accessKey, placeholder: "AKIA… or ASIA…" })),
         field("Requests", select("kind", REQUEST_KINDS, filter.kind)),
+        field("Operation", select("operation", OPERATIONS, filter.operation)),
         field("Time", timeRange),
         h("button", { class: "primary" }, "Look up"),
     ];
@@ -115,6 +128,7 @@ async function loadResults(typedFilter, signal) {
     if (isUnknown && !keyId)
         return notice("warning", `No key has the name ${key}`, "For a deleted or shredded key, enter its ID.");
     if (filter.accessKey) return loadEventsOfAccessKey({ ...filter, keyId }, signal);
+    if (filter.operation || !CHARTED_RANGES.includes(hours)) return loadPeriod({ ...filter, keyId }, signal);
     const thisHour = new Date().setMinutes(0, 0, 0) / 1000;
     const range = { StartTime: thisHour - (hours - 1) * SECONDS_PER_HOUR, EndTime: thisHour };
     const criteria = { ResourceName: keyId || undefined, Username: caller || undefined };
@@ -153,6 +167,50 @@ async function loadResults(typedFilter, signal) {
         canCount ? renderCounts(counts, filter, showEvents) : errorNotice(counts),
         list,
     );
+}
+
+/** List a key's callers and the events, without a chart: the service cannot count an operation by the hour. */
+async function loadPeriod(filter, signal) {
+    const { start, end } = computePeriod(filter.hours);
+    const request = {
+        StartTime: start,
+        EndTime: end && end - 1,
+        LookupAttributes: chooseLookupAttribute(filter, true),
+    };
+    const gaps = await call("Keystead.LookupEvents", { ...request, MaxResults: 1 }, signal).catch((error) => error);
+    if (gaps.code === "UnsupportedOperationException") return renderNoReaderNotice();
+    if (gaps instanceof Error) throw gaps;
+    const title = filter.operation ? `All callers of ${filter.operation}` : "All who used this key";
+    return h(
+        "div",
+        { class: "stack" },
+        renderGapWarnings(gaps, start),
+        filter.keyId && card(title, asyncContent(loadCallers(filter, start, end, signal))),
+        card("Latest events", renderEventList(filter, request, signal)),
+    );
+}
+
+/** Return times in seconds. Yesterday is a day of the browser's time zone, like all times on the page. */
+function computePeriod(hours) {
+    if (hours === "all") return { start: 0 };
+    if (hours !== "yesterday") return { start: new Date().setMinutes(0, 0, 0) / 1000 - (hours - 1) * SECONDS_PER_HOUR };
+    return { start: new Date().setHours(-24, 0, 0, 0) / 1000, end: new Date().setHours(0, 0, 0, 0) / 1000 };
+}
+
+async function loadCallers({ keyId, operation }, start, end, signal) {
+    const toText = (seconds) => new Date(seconds * 1000).toISOString();
+    const query = {
+        key: keyId,
+        since: toText(start),
+        until: end && toText(end),
+        operations: operation ? [operation] : [],
+    };
+    const { callers, gaps } = await fetchReport("callers", query, signal);
+    const rows = callers.map(({ name, succeeded, failed }) => [name, formatNumber(succeeded), formatNumber(failed)]);
+    return [
+        gaps.length > 0 && notice("warning", "Callers may be missing", gaps.join("; ")),
+        rows.length ? table("Callers", ["Caller", "Succeeded", "Failed"], rows) : mutedParagraph("None were found."),
+    ];
 }
 
 /** List all retained events, because nobody knows when a credential leaked. The service has no counts for them. */

@@ -38,7 +38,7 @@ import {
 import { principalName, renderAccess } from "./key-access.js";
 import { clearAliasCache } from "./key-names.js";
 import { downloadButton, hasPublicKey } from "./public-key.js";
-import { call, listAllPages, ServiceError } from "./service.js";
+import { call, fetchReport, listAllPages, ServiceError } from "./service.js";
 import { table } from "./table.js";
 
 const ACTIONS_BY_KEY_USAGE = new Map([
@@ -75,17 +75,18 @@ async function loadKey(id, signal, reload) {
     const list = (operation, entries) => listAllPages(operation, { KeyId: key.Arn }, entries, signal);
     const actions = [...(ACTIONS_BY_KEY_USAGE.get(key.KeyUsage) ?? []), ...DELEGATION_ACTIONS];
     const aliases = list("ListAliases", "Aliases");
-    const [aliasList, permissionCheck, suspension] = await Promise.all([
+    const [aliasList, permissionCheck, suspension, lockout] = await Promise.all([
         aliases.catch(() => []),
         callForKey("Keystead.CheckPermissions", { Actions: [...actions, ...changes.CHANGE_ACTIONS] }).catch(() => ({
             Permissions: [],
         })),
         key.KeyState === "Enabled" ? undefined : callForKey("Keystead.DescribeSuspension").catch(() => undefined),
+        fetchReport("lockout", { key: key.Arn }, signal).catch(() => undefined),
     ]);
     const decisions = new Map(permissionCheck.Permissions.map((decision) => [decision.Action, decision]));
     const isSuspended = suspension !== undefined && suspension.SuspensionStatus !== "NONE";
     const name = aliasList[0]?.AliasName.replace("alias/", "") ?? key.KeyId;
-    return { ...key, name, aliases, actions, decisions, suspension, isSuspended, callForKey, list, reload };
+    return { ...key, name, aliases, actions, decisions, suspension, isSuspended, lockout, callForKey, list, reload };
 }
 
 /** Changes use the ARN in the response, so a compromised front end must not be able to substitute another key's. */
@@ -127,6 +128,7 @@ function renderKey(key) {
                 absoluteTime(key.DeletionDate),
                 ". Until then you can cancel the deletion.",
             ),
+        key.lockout && renderLockoutNotice(key.lockout.needed),
         key.isSuspended && renderSuspensionNotice(key.suspension),
         h("div", { class: "columns" }, h("div", { class: "stack" }, parts), h("div", { class: "stack" }, side)),
     ];
@@ -301,7 +303,7 @@ function removeButton(key, change, subject) {
 
 /** The page never blocks a change itself: a policy condition on the request's own values may still allow it. */
 function confirmChange(key, change) {
-    const useWarning = change.warnsOfRecentUse && renderRecentUse(key);
+    const warning = change.touches ? checkLockout(key, change) : change.warnsOfRecentUse && renderRecentUse(key);
     const denied = findDenialReason(key, change);
     showConfirmDialog({
         title: `${change.label}: ${key.name}`,
@@ -314,7 +316,7 @@ function confirmChange(key, change) {
                     "This covers only one region",
                     "Related keys keep working, and decrypt the same data.",
                 ),
-            useWarning && h("div", { "aria-live": "polite" }, asyncContent(useWarning)),
+            warning && h("div", { "aria-live": "polite" }, asyncContent(warning)),
             denied &&
                 notice(
                     "warning",
@@ -327,7 +329,7 @@ function confirmChange(key, change) {
         fields: change.fields?.(key),
         label: denied ? `${change.label} anyway` : change.label,
         isDangerous: change.isDangerous,
-        ready: useWarning,
+        ready: warning,
         async submit(values) {
             await call(change.operation, { KeyId: key.Arn, ...(await change.parameters?.(values, key)) });
             return () => {
@@ -349,6 +351,26 @@ async function renderRecentUse(key) {
     } catch (error) {
         return notice("warning", "This key may be in use", `Its last use cannot be checked: ${error.message}`);
     }
+}
+
+/** Asks again, because the policy may have changed since the page was loaded. */
+async function checkLockout(key, change) {
+    const report = fetchReport("lockout", { key: key.Arn });
+    const { needed, unread } = await report.catch((error) => ({ unread: [`the key: ${error.message}`] }));
+    if (needed && change.touches(needed)) return renderLockoutNotice(needed);
+    const title = "This change was not checked for a lockout";
+    return unread.length > 0 && notice("warning", title, `Could not read ${unread.join(", ")}`);
+}
+
+function renderLockoutNotice({ aliases, tags }) {
+    const labels = [...aliases, ...tags.map((name) => `the tag ${name}`)];
+    if (!labels.length) return undefined;
+    return notice(
+        "bad",
+        `The right to change this key’s policy depends on ${labels.join(", ")}`,
+        "Removing or changing that may lock everybody out for ever, because nobody can override a key policy. ",
+        "First let an administrator call kms:PutKeyPolicy without a condition.",
+    );
 }
 
 function renderSuspensionNotice({ SuspendedDate, PublicKeyDigest, AwaitedDomainKeys }) {

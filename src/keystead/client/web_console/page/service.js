@@ -35,6 +35,11 @@ export async function call(operation, parameters = {}, signal = undefined) {
     }
 }
 
+/** Return the report `callers` or `lockout`, which the console process computes from several requests. */
+export function fetchReport(name, query, signal = undefined) {
+    return post(`/reports/${name}`, getToken(), query, signal);
+}
+
 /** Return the entries of all pages of a listing. */
 export async function listAllPages(operation, parameters, resultKey, signal) {
     const items = [];

@@ -79,3 +79,12 @@ def test_a_grant_says_that_a_bare_name_was_taken_for_a_role(access, shell):
     shell.run_for_json("put", "role/billing")
     assert "all who can assume" in access("grant", "billing", "--job", "view").err
     assert "all who can assume" not in access("grant", "role/billing", "--job", "view").err
+
+
+def test_a_profile_is_replaced_only_once_it_is_revoked(access, data, tmp_path):
+    write_endpoint_file(data, Endpoint("http://127.0.0.1:1", "us-east-1"))  # a profile needs a valid port
+    grant = ("grant", "dana", "--job", "view", "--output", str(tmp_path / "dana.profile"))
+    access(*grant)
+    assert run_cli(["access", *grant, "--data", str(data)]) == ExitStatus.REFUSED
+    access("revoke", "dana")
+    access(*grant)

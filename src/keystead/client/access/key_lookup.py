@@ -1,83 +1,44 @@
-"""Looks up keys for ``keystead access``, through the front end and with a short session of the root user.
+"""Looks up keys for ``keystead access``, through the front end.
 
 The database is not asked, because only a security module can vouch for the key that a name stands for.
 """
 
 import re
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from functools import cache, cached_property
 from itertools import filterfalse
-from pathlib import Path
-from typing import Any, Final
-
-import msgspec
+from typing import Any, Final, TypeAlias
 
 from keystead import errors
-from keystead.admin.cluster.endpoints import CLUSTER_VIEW
-from keystead.admin.iam.principals import PrincipalAttachments, TemporaryCredentialsOptions, issue_session
 from keystead.client.key_names import ALIAS_PREFIX, HELD_STATE, describe_key, expand_key_name, explain_hold
-from keystead.client.kms_client import KmsClient, build_credentials
+from keystead.client.kms_client import KmsClient
 from keystead.core.identities.access_jobs import is_prefix
-from keystead.core.identities.principals import Identities, find_identity
-from keystead.core.identities.session import MIN_SESSION_SECONDS
 from keystead.host.advice import format_command
-from keystead.host.endpoint import read_endpoint_file
-from keystead.identifiers import is_key_id, parse_arn, root_arn
+from keystead.identifiers import is_key_id, parse_arn
 
 _PREFIX_PATTERN: Final = re.compile(r"arn:aws:kms:[a-z0-9-]+:[0-9]{12}:alias/(?!aws/)[A-Za-z0-9/_-]{1,250}\*")
 
 
-class LookupOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """How a command on the host reaches the keys."""
-
-    data: Path
-    region: str | None
-    ca_bundle: Path | None
-    read_as: str | None = None
-    """The user or role that reads keys instead of the root user."""
-
-
 class KeyLookup:
-    """The keys of one account and region. The session is created when it is first needed."""
+    """The keys of one account and region."""
 
-    def __init__(self, options: LookupOptions, account: str) -> None:
-        """``options.read_as`` must be an ARN, if it is set."""
-        self.data = options.data
+    def __init__(self, url: str, region: str, account: str, connect: Callable[[], KmsClient]) -> None:
+        """``connect`` is called when the first request is needed."""
+        self.url = url
+        self.region = region
         self._account = account
-        self._reader = options.read_as
-        self._cluster = CLUSTER_VIEW.get()
-        self.endpoint = read_endpoint_file(options.data) if self._cluster is None else self._cluster.endpoint
-        self.region = options.region or self.endpoint.region
-        self.ca_bundle = str(options.ca_bundle or self.endpoint.ca_bundle)
+        self._connect = connect
 
     @cached_property
     def client(self) -> KmsClient:
         """The client of the principal that reads keys."""
-        return self._connect(self._reader) if self._reader else self.root_client
+        return self._connect()
 
     @cached_property
-    def root_client(self) -> KmsClient:
-        """The client of the account's root user; raises NotFoundError if there is none."""
-        return self._connect(root_arn(self._account))
-
-    def _connect(self, principal: str) -> KmsClient:
-        options = TemporaryCredentialsOptions(
-            name="keystead-access" if ":role/" in principal else "",
-            seconds=MIN_SESSION_SECONDS,
-            second_factor=False,
-            attachments=PrincipalAttachments(policies=(), tags=()),
-        )
-        session, token = issue_session(self.data, principal, options)
-        return KmsClient(
-            self.endpoint.url,
-            self.region,
-            build_credentials(session.key.id, session.key.secret.decode(), token),
-            signature_version="v4",
-            ca_bundle=self.ca_bundle or None,
-            user_agent="keystead-access",
-            post=None if self._cluster is None else self._cluster.post,
-        )
+    def search_client(self) -> KmsClient:
+        """The client of the principal that searches for keys."""
+        return self.client
 
     def build_arn(self, key: str) -> str | None:
         """Return the ARN for a key's ID or ARN, without a request; None for a name."""
@@ -114,36 +75,41 @@ class KeyLookup:
                     f"check the name and --region with {format_command('key', 'list')}",
                 ) from None
             if error.code in {"KMSInternalException", "DependencyTimeoutException"}:
-                status = format_command("status", data=self.data)
+                status = format_command("status")
                 raise errors.UnreachableError(f"cannot look up the key {key}: {error}", f"run {status}") from None
             raise errors.ForbiddenError(
                 f"cannot look up the key {key}: {error}",
-                "check --region; if the key policy does not allow the account, name the principal in the key policy",
+                "check --region, and with --iam that you have the job view; "
+                "if the key policy does not allow the account, name the principal in the key policy",
             ) from None
         if metadata["KeyState"] == HELD_STATE and not may_be_held:
             raise errors.NotFoundError(*explain_hold(key))
         return metadata
 
 
-def fetch_key_names(options: LookupOptions, keys: Iterable[str]) -> dict[str, str]:
+LookupOpener: TypeAlias = Callable[[str, str], KeyLookup]
+"""Takes an account and a region."""
+
+
+def fetch_key_names(open_lookup: LookupOpener, keys: Iterable[str]) -> dict[str, str]:
     """Return one name for each key ARN in the accounts and regions of these keys, if the service can tell."""
     names = {}
     for region, account in {(key.region, key.account) for key in map(parse_arn, filterfalse(is_prefix, keys)) if key}:
         with suppress(errors.OperatorError, errors.ServiceError):
-            lookup = KeyLookup(msgspec.structs.replace(options, region=region), account)
+            lookup = open_lookup(account, region)
             for alias in lookup.client.list_all("ListAliases", "Aliases"):
                 if arn := lookup.build_arn(alias.get("TargetKeyId", "")):
                     names[arn] = alias["AliasName"].removeprefix(ALIAS_PREFIX)
     return names
 
 
-def fetch_alias_arns(options: LookupOptions, keys: Iterable[str], named: Container[str]) -> dict[str, list[str]]:
+def fetch_alias_arns(open_lookup: LookupOpener, keys: Iterable[str], named: Container[str]) -> dict[str, list[str]]:
     """Return the alias ARNs of each of these key ARNs for which the service can tell.
 
     A destroyed key has none. But a key that the user has ``named`` may be mistyped, so it must exist.
     """
     aliases = {}
-    connect = cache(lambda region, account: KeyLookup(msgspec.structs.replace(options, region=region), account).client)
+    connect = cache(lambda region, account: open_lookup(account, region).client)
     with suppress(errors.OperatorError):
         for key in keys:
             if arn := parse_arn(key):
@@ -163,18 +129,3 @@ def _is_destroyed(client: KmsClient, key: str) -> bool:
     except errors.ServiceError as error:
         return error.code == "NotFoundException"
     return False
-
-
-def open_lookup(options: LookupOptions, identities: Identities, key: str) -> KeyLookup:
-    """Return a lookup in the account and region of a key; raises OperatorError."""
-    arn = parse_arn(key)
-    reader = find_identity(identities, options.read_as) if options.read_as else identities[0]
-    if options.read_as:
-        options = msgspec.structs.replace(options, read_as=reader.arn)
-    if arn is None:
-        return KeyLookup(options, reader.account)
-    if options.read_as and reader.account != arn.account:
-        raise errors.UsageError(
-            f"{reader.arn} cannot read the policy of {key}", f"name a principal of account {arn.account} with --read-as"
-        )
-    return KeyLookup(msgspec.structs.replace(options, region=arn.region), arn.account)

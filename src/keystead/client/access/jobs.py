@@ -1,37 +1,39 @@
 """``keystead access grant``, ``list`` and ``revoke``: who may do which job with which key."""
 
+import json
 import shlex
 from collections.abc import Iterable, Mapping
 from functools import partial
 from itertools import filterfalse, permutations, product
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
 from keystead import errors
-from keystead.admin.iam.key_facts import fetch_key_facts
-from keystead.admin.iam.key_lookup import KeyLookup, LookupOptions, fetch_alias_arns, fetch_key_names, open_lookup
-from keystead.admin.iam.principal_names import format_principal, warn_of_similar_names
-from keystead.admin.iam.principals import (
-    lock_identity_store,
-    read_access_key_usage,
-    read_identity_store,
-    warn_of_keys_in_use,
-)
-from keystead.admin.iam.profiles import explain_profile, issue_profile, write_profile
-from keystead.admin.iam.who_can import format_permissions
-from keystead.core.access.callers import CallerDirectory
+from keystead.client.access.access_key_usage import warn_of_keys_in_use
+from keystead.client.access.key_facts import fetch_key_facts
+from keystead.client.access.key_lookup import KeyLookup, fetch_alias_arns, fetch_key_names
+from keystead.client.access.principal_names import format_permissions, format_principal, warn_of_similar_names
+from keystead.client.access.profiles import explain_profile, issue_profile, write_profile
+from keystead.client.access.store import AccessStore, Change, Outcome
 from keystead.core.access.permissions import list_key_access
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, CREATE_JOB, ContextPairs, Scope, is_prefix
-from keystead.core.identities.principals import AccessKey, Identities, Identity
-from keystead.host.system import HostClock
+from keystead.core.identities.iam_steps import EMPTY_TRUST_POLICY
+from keystead.core.identities.principals import Identities, Identity
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.formatting import create_console, create_table, format_command, format_multiline_cell
 
+_SESSIONS_BY_KIND: Final = {
+    "user": "sessions that an operator created for the user, and those of the roles that they assumed",
+    "role": "the role's sessions, which lose only these jobs, and those of the roles that they assumed",
+}
+"""The sessions that do not end with a principal's access keys."""
 
-class AccessOptions(LookupOptions, frozen=True, kw_only=True):
+
+class AccessOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options that the commands share."""
 
     keys: tuple[str, ...]
@@ -51,16 +53,16 @@ class AccessReport(msgspec.Struct, frozen=True):
 
 
 def grant_access(
-    name: str, options: AccessOptions, context: ContextPairs, output: Path | None, *, as_json: bool
+    store: AccessStore, name: str, options: AccessOptions, context: ContextPairs, output: Path | None, *, as_json: bool
 ) -> int:
     """Let a principal do jobs, creating it if needed. A user without an access key also gets a profile."""
     if output is not None and not (options.keys or options.jobs or context):
-        return issue_profile(name, options, output, as_json=as_json)
+        return issue_profile(store, name, output, as_json=as_json)
     access_jobs.check_context(context, options.jobs)
-    identities = read_identity_store(options.data).identities
+    identities = store.read_identities(name, "inline policies", "access keys")
     arn = _expand_principal(identities, name)
     existing = _find_or_default(identities, Identity(arn, ""))
-    lookup = KeyLookup(options, existing.account)
+    lookup = store.open_lookup(existing.account)
     granted = _choose_jobs(options, context, lookup)
     if output is None and existing.kind == "user" and not any(key.active for key in existing.keys):
         output = Path(f"{existing.name[2]}.profile")
@@ -69,13 +71,13 @@ def grant_access(
         kept, _ = _split_access(held, [scope.resource for scope in granted], (), context)
         kept_resources = {scope.resource for scope in kept}
         granted = kept | {scope: jobs for scope, jobs in granted.items() if scope.resource not in kept_resources}
-    _refuse_pointless_limits(arn, held, granted, options)
+    _refuse_pointless_limits(arn, held, granted, store)
+    change = Change(arn=arn, event="grant-access", decide=partial(_add_jobs, granted), may_create=True)
     profile = None
     if output is None:
-        _store_access(options.data, arn, granted, None)
+        store.apply(change)
     else:
-        store = partial(_store_access, options.data, arn, granted)
-        profile = write_profile(output, existing, identities, lookup, store)
+        profile = write_profile(store, output, lookup.region, change)
     if as_json:
         print_json({"principal": arn, **_build_json("granted", granted), "profile": output and str(output)})
     print_message(f"granted to {arn}:", *_format_access(granted, {}))
@@ -92,13 +94,13 @@ def grant_access(
 
 
 def _refuse_pointless_limits(
-    arn: str, held: access_jobs.Access, granted: access_jobs.Access, options: AccessOptions
+    arn: str, held: access_jobs.Access, granted: access_jobs.Access, store: AccessStore
 ) -> None:
     """Raise ForbiddenError if the principal would have a job both with an encryption context and without it."""
     access = {scope: [*held.get(scope, ()), *granted.get(scope, ())] for scope in (*held, *granted)}
     for wide, narrow in permutations(access, 2):
         if (wide in granted or narrow in granted) and access_jobs.lifts_limit(wide, narrow, access):
-            matching, coverage = _match_resources({wide.resource}, [narrow.resource], options)
+            matching, coverage = _match_resources({wide.resource}, [narrow.resource], store)
             if wide.resource in matching or coverage.unread:
                 wider, narrower = _format_access({wide: access[wide], narrow: access[narrow]}, {})
                 raise errors.ForbiddenError(
@@ -140,55 +142,52 @@ def _explain_credentials(identity: Identity, name: str) -> None:
     if identity.kind == "user":
         issue = format_command("access", "issue", name)
         print_message(f"the user's access key stays valid; for another one, run: {issue}")
-    elif not identity.trust:
+    elif not identity.trust or json.loads(identity.trust) == json.loads(EMPTY_TRUST_POLICY):
         print_message("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
     if identity.kind == "role" and "/" not in name:
         print_message(f"warning: {name} is a role, so all who can assume it get this access; a user is user/{name}")
 
 
-def _store_access(data: Path, arn: str, granted: access_jobs.Access, key: AccessKey | None) -> None:
-    with lock_identity_store(data, "grant-access") as credentials:
-        now = HostClock().now()
-        new = Identity(arn, credentials.generate_id(principals.get_unique_id_prefix(arn)), created=now)
-        identity = _find_or_default(credentials.identities, new)
-        access = access_jobs.read_access(identity)
-        for scope, jobs in granted.items():
-            access.setdefault(scope, []).extend(jobs)
-        identity = access_jobs.replace_access(identity, access)
-        if identity.total_policy_bytes > principals.MAX_TOTAL_POLICY_BYTES:
-            raise errors.ForbiddenError(
-                f"the policies of {arn} have no room for {len(access)} keys or contexts, so nothing was granted",
-                "revoke single keys, and grant a prefix of their names instead, such as --key 'tenant/*'; "
-                "see docs/how-to/give-access.md#a-key-per-tenant",
-            )
-        identities = principals.put_identity(credentials.identities, identity)
-        if key is not None:
-            identities = principals.add_access_key(identities, arn, key, now)
-        credentials.replace_identities(identities)
+def _add_jobs(granted: access_jobs.Access, identity: Identity) -> Identity:
+    access = access_jobs.read_access(identity)
+    for scope, jobs in granted.items():
+        access.setdefault(scope, []).extend(jobs)
+    identity = access_jobs.replace_access(identity, access)
+    if identity.total_policy_bytes > principals.MAX_TOTAL_POLICY_BYTES:
+        raise errors.ForbiddenError(
+            f"the policies of {identity.arn} have no room for {len(access)} keys or contexts, so nothing was granted",
+            "revoke single keys, and grant a prefix of their names instead, such as --key 'tenant/*'; "
+            "see docs/how-to/give-access.md#a-key-per-tenant",
+        )
+    return identity
 
 
-def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> int:
+def list_access(store: AccessStore, name: str | None, options: AccessOptions, *, as_json: bool) -> int:
     """Print the jobs of all principals or of one, for all keys or for some."""
-    identities = read_identity_store(options.data).identities
+    identities = store.read_identities(name)
     chosen = identities if name is None else (principals.find_identity(identities, name),)
-    lookup = KeyLookup(options, chosen[0].account)
+    lookup = store.open_lookup(chosen[0].account)
     wanted = [_resolve_key(key, lookup) for key in options.keys]
     rows = [
         (identity.arn, scope, jobs) for identity in chosen for scope, jobs in access_jobs.read_access(identity).items()
     ]
     coverage = Coverage("granted access")
     if wanted:
-        matching, coverage = _match_resources({scope.resource for _, scope, _ in rows}, wanted, options)
+        matching, coverage = _match_resources({scope.resource for _, scope, _ in rows}, wanted, store)
         rows = [(arn, scope, jobs) for arn, scope, jobs in rows if scope.resource in matching]
+    unread = store.list_unread("inline policies", "managed policies", "access keys")
+    coverage = msgspec.structs.replace(coverage, unread=[*coverage.unread, *unread])
     keys = [scope.resource for _, scope, _ in rows]
-    names = fetch_key_names(options, keys) | {key: key.partition(":alias/")[2] for key in keys if is_prefix(key)}
+    names = fetch_key_names(store.open_lookup, keys) | {
+        key: key.partition(":alias/")[2] for key in keys if is_prefix(key)
+    }
     reports = [
         AccessReport(arn, key, names.get(key, ""), jobs, dict(sorted(pairs))) for arn, (key, pairs), jobs in rows
     ]
     if as_json:
         print_json(reports)
     elif reports:
-        _print_table(reports, identities, options.data, lookup.region)
+        _print_table(reports, identities, store, lookup.region)
     elif not coverage.unread:
         print_message("keystead access has granted nothing that matches")
     others = [
@@ -196,17 +195,17 @@ def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> i
     ]
     print_message(
         "not listed: the root user, and what key policies and grants allow",
-        f"for everyone who can use a key, run: {_format_who_command(wanted)}",
+        f"for everyone who can use a key, on the host run: {_format_who_command(wanted)}",
         *(f"{arn} has other policies; see {format_command('principal', 'show')}" for arn in others),
     )
     return coverage.report()
 
 
-def _match_resources(granted: set[str], wanted: list[str], options: AccessOptions) -> tuple[set[str], Coverage]:
+def _match_resources(granted: set[str], wanted: list[str], store: AccessStore) -> tuple[set[str], Coverage]:
     """Return the resources that can stand for one of the wanted keys, or for a key with a wanted prefix."""
     pairs = [pair for pair in product(granted - {ALL_KEYS}, wanted) if any(map(is_prefix, pair))]
     keys = {resource for pair in pairs for resource in pair if not is_prefix(resource)}
-    aliases = fetch_alias_arns(options, keys, wanted)
+    aliases = fetch_alias_arns(store.open_lookup, keys, wanted)
     advice = "check that Keystead is running, and that the key exists"
     unread = [
         Unread(f"{key} was not compared with prefixes, because its names could not be read", advice)
@@ -220,9 +219,10 @@ def _match_resources(granted: set[str], wanted: list[str], options: AccessOption
     return matching, Coverage("granted access", sorted(aliases), unread)
 
 
-def _print_table(reports: list[AccessReport], identities: Identities, data: Path, region: str) -> None:
-    usage = read_access_key_usage(data)
-    unlisted_keys = {identity.arn: identity.keys for identity in identities}
+def _print_table(reports: list[AccessReport], identities: Identities, store: AccessStore, region: str) -> None:
+    listed = {report.principal for report in reports}
+    unlisted_keys = {identity.arn: identity.keys for identity in identities if identity.arn in listed}
+    usage = store.read_usage(key for keys in unlisted_keys.values() for key in keys)
     table = create_table("principal", "key", "may", "access keys")
     for report in reports:
         key = report.name or _format_resource(report.key, {})
@@ -241,52 +241,72 @@ def _format_who_command(keys: list[str]) -> str:
     return format_command("access", "who", keys[0] if keys else "KEY")
 
 
-def revoke_access(name: str, options: AccessOptions, context: ContextPairs, *, as_json: bool) -> int:
+def revoke_access(
+    store: AccessStore, name: str, options: AccessOptions, context: ContextPairs, *, as_json: bool
+) -> int:
     """Take some jobs away from a principal. If nothing selects some, take all, and a user's credentials."""
-    identities = read_identity_store(options.data).identities
+    identities = store.read_identities(name)
     identity = principals.find_identity(identities, _expand_principal(identities, name))
-    lookup = KeyLookup(options, identity.account)
+    lookup = store.open_lookup(identity.account)
     wanted = [_resolve_key(key, lookup) for key in options.keys]
     for key in set(filterfalse(is_prefix, wanted)) - {scope.resource for scope in access_jobs.read_access(identity)}:
         lookup.describe(key, may_be_held=True)  # a mistyped ID must not pass for access that is already revoked
-    usage = read_access_key_usage(options.data)
-    with lock_identity_store(options.data, "revoke-access") as credentials:
-        identity = principals.find_identity(credentials.identities, identity.arn)
-        revoked, remaining = _split_access(access_jobs.read_access(identity), wanted, options.jobs, context)
-        revokes_all = not (wanted or options.jobs or context)
-        deleted = [key.id for key in identity.keys] if revokes_all else []
-        identities = principals.put_identity(credentials.identities, access_jobs.replace_access(identity, remaining))
-        for key_id in deleted:
-            identities = principals.remove_access_key(identities, key_id)
-        credentials.replace_identities(identities)
-        # Sessions that an operator created depend on no access key, and could still assume roles.
-        ends_sessions = revokes_all and identity.kind == "user" and credentials.has_rotatable_keys
-        if ends_sessions:
-            now = HostClock().now()
-            credentials.revoke_sessions(identity.unique_id, now, now)
+    usage = store.read_usage(identity.keys)
+    revokes_all = not (wanted or options.jobs or context)
+    remove_jobs = partial(_remove_jobs, wanted, options.jobs, context)
+    # Sessions that an operator created depend on no access key, and could still assume roles.
+    ends_sessions = revokes_all and identity.kind == "user"
+    outcome = store.apply(
+        Change(arn=identity.arn, event="revoke-access", decide=remove_jobs, ends_sessions=ends_sessions)
+    )
+    identity = outcome.before
+    revoked, remaining = _split_access(access_jobs.read_access(identity), wanted, options.jobs, context)
+    deleted = [key.id for key in identity.keys] if revokes_all else []
+    unread = store.list_unread("inline policies")
+    if revokes_all:
+        unread += store.list_unread("access keys")
+    open_sessions = _SESSIONS_BY_KIND[identity.kind] if revokes_all and not outcome.has_ended_sessions else ""
     if as_json:
-        print_json({"principal": identity.arn, **_build_json("revoked", revoked), "deleted_access_keys": deleted})
+        report = {"principal": identity.arn, **_build_json("revoked", revoked), "deleted_access_keys": deleted}
+        print_json({**report, "sessions_not_ended": open_sessions, "coverage": Coverage("revoked access", (), unread)})
+    if unread:
+        reasons = [f"{place.what}; {place.next_step}" for place in unread]
+        print_message(f"the revocation is not complete, so {identity.arn} may keep its access", *reasons)
     revoked_keys = [scope.resource for scope in revoked]
-    names = fetch_key_names(options, (*wanted, *revoked_keys, *(scope.resource for scope in remaining)))
+    names = fetch_key_names(store.open_lookup, (*wanted, *revoked_keys, *(scope.resource for scope in remaining)))
     if revoked or deleted:
         lines = (*_format_access(revoked, names), *(f"access key {key}" for key in deleted))
         print_message(f"revoked from {identity.arn}:", *lines)
-    if ends_sessions:
-        print_message("all sessions of the user are revoked, with those of the roles that it assumed")
+    _explain_sessions(outcome, open_sessions)
     matched = {*revoked_keys, *(job for jobs in revoked.values() for job in jobs)}
     unmatched = [option for option in (*wanted, *options.jobs) if option not in matched]
-    if unmatched or not (revoked or deleted):
+    if not unread and (unmatched or not (revoked or deleted)):
         print_message(
             f"keystead access had granted {identity.arn} nothing for {_format_jobs(unmatched or ['any key'], context)}",
-            f"see {format_command('access', 'list', name, data=options.data)}",
+            f"see {format_command('access', 'list', name)}",
         )
     warn_of_keys_in_use(usage, identity.keys if deleted else ())
     warn_of_similar_names(identities, identity)
-    print_message("these jobs remain:" if remaining else "no jobs remain", *_format_access(remaining, names))
+    if remaining or not unread:
+        print_message("these jobs remain:" if remaining else "no jobs remain", *_format_access(remaining, names))
     _explain_reencrypt_job(remaining)
     _warn_of_other_access(identity, revoked, remaining)
-    _print_remaining_access(identity, sorted({*wanted, *revoked_keys} - {ALL_KEYS}), options, names)
-    return ExitStatus.DONE
+    _print_remaining_access(remove_jobs(identity), sorted({*wanted, *revoked_keys} - {ALL_KEYS}), store, names)
+    return ExitStatus.WAITING if unread else ExitStatus.DONE
+
+
+def _remove_jobs(keys: list[str], jobs: tuple[str, ...], context: ContextPairs, identity: Identity) -> Identity:
+    _, kept = _split_access(access_jobs.read_access(identity), keys, jobs, context)
+    identity = access_jobs.replace_access(identity, kept)
+    return identity if keys or jobs or context else msgspec.structs.replace(identity, keys=())
+
+
+def _explain_sessions(outcome: Outcome, open_sessions: str) -> None:
+    if outcome.has_ended_sessions:
+        print_message("all sessions of the user are revoked, with those of the roles that it assumed")
+    elif open_sessions:
+        command = format_command("principal", "end-sessions", outcome.before.arn)
+        print_message(f"not ended: {open_sessions}", f"to end them, run on the host: {command}")
 
 
 def _warn_of_other_access(identity: Identity, revoked: access_jobs.Access, remaining: access_jobs.Access) -> None:
@@ -305,15 +325,15 @@ def _warn_of_other_access(identity: Identity, revoked: access_jobs.Access, remai
         print_message(f"warning: its KMIP certificates stay valid; to revoke them, run: {command}")
 
 
-def _print_remaining_access(
-    identity: Identity, keys: list[str], options: AccessOptions, names: Mapping[str, str]
-) -> None:
+def _print_remaining_access(identity: Identity, keys: list[str], store: AccessStore, names: Mapping[str, str]) -> None:
     """Say what all policies and grants still allow on these keys. A failure must not look like a failed revocation."""
-    stored = read_identity_store(options.data)
-    directory = CallerDirectory(stored, HostClock().now())
+    directory, left_out = store.read_callers(identity)
+    if left_out:
+        print_message(f"not read, so the remaining access may differ: {', '.join(left_out)}")
     for arn in filterfalse(is_prefix, keys):
+        region, account = arn.split(":")[3:5]
         try:
-            key = fetch_key_facts(open_lookup(options, stored.identities, arn), arn)
+            key = fetch_key_facts(store.open_lookup(account, region), arn)
         except errors.OperatorError as error:
             print_message(f"the remaining access to {arn} was not checked: {error.problem}")
             continue
@@ -326,7 +346,7 @@ def _print_remaining_access(
             print_message(f"more access to {arn} may remain", *(f"could not read {part}" for part in key.unread))
         if key.metadata is None:  # every further key would wait for the same timeout
             break
-    print_message(f"the policies and grants of other keys were not checked; see {_format_who_command([])}")
+    print_message(f"the policies and grants of other keys were not checked; on the host, see {_format_who_command([])}")
 
 
 def _split_access(
@@ -389,7 +409,7 @@ def _choose_jobs_for_key(
     except errors.UnreachableError:
         if not jobs or CREATE_JOB in jobs or lookup.build_arn(key) != key:
             raise
-        print_message(f"warning: {lookup.endpoint.url} cannot be reached from here, so {key} was not checked")
+        print_message(f"warning: {lookup.url} cannot be reached from here, so {key} was not checked")
         return Scope(key, context), jobs
     arn, usage = metadata["Arn"], metadata["KeyUsage"]
     if context and metadata["KeySpec"] != "SYMMETRIC_DEFAULT":

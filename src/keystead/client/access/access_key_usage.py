@@ -8,6 +8,7 @@ import msgspec
 from keystead.core.identities.last_used import LastUses
 from keystead.core.identities.principals import LongTermKey
 from keystead.core.identities.session import format_iso_time
+from keystead.host.terminal import print_message
 from keystead.output.formatting import format_elapsed
 
 _IN_USE_MS: Final = 7 * 86_400_000
@@ -27,12 +28,16 @@ class AccessKeyUsage(msgspec.Struct, frozen=True):
 
     uses: LastUses
     now: int
+    unread: frozenset[str] = frozenset()
+    """The access keys whose uses could not be read."""
 
     def describe(self, key: LongTermKey) -> str:
         """Return the ID, the age and the last use of an access key."""
         use = self.uses.get(key.id)
         age = f"{format_elapsed(key.created, self.now)} old" if key.created else "age unknown"
         last_use = f"last use recorded {format_elapsed(use.time, self.now)} ago" if use else "no use recorded"
+        if key.id in self.unread:
+            last_use = "last use unknown"
         return f"{key.id}{'' if key.active else ' (inactive)'}: {age}, {last_use}"
 
     def build_report(self, key: LongTermKey) -> AccessKeyReport:
@@ -48,3 +53,9 @@ class AccessKeyUsage(msgspec.Struct, frozen=True):
             for key in deleted
             if key.active and (use := self.uses.get(key.id)) and self.now - use.time < _IN_USE_MS
         ]
+
+
+def warn_of_keys_in_use(usage: AccessKeyUsage, deleted: Iterable[LongTermKey]) -> None:
+    """Warn of deleted access keys that clients have used recently."""
+    for warning in usage.list_warnings(deleted):
+        print_message(warning, "clients that still have it now fail")

@@ -1,52 +1,42 @@
 """``keystead access issue`` and ``retire``: replace a user's credentials, and never change its permissions."""
 
-from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.admin.iam.key_lookup import KeyLookup, LookupOptions
-from keystead.admin.iam.principals import (
-    lock_identity_store,
-    read_access_key_usage,
-    read_identity_store,
-)
-from keystead.admin.iam.profile_trust import collect_certificates
+from keystead.client.access.key_lookup import KeyLookup
+from keystead.client.access.store import AccessStore, Change
 from keystead.client.output_file import create_output_file
 from keystead.client.profile_file import Profile, format_profile_file, parse_profile_file
 from keystead.client.profile_overrides import format_switch_command, warn_of_installed_access_key
 from keystead.client.streams import read_file
 from keystead.core.identities import principals
 from keystead.core.identities.access_jobs import read_access
-from keystead.core.identities.principals import AccessKey, Identities, Identity
-from keystead.host.system import HostClock
+from keystead.core.identities.principals import Identities, Identity, LongTermKey
+from keystead.core.key_text import normalize_key
+from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
 from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command
-from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.access_key_generation import generate_access_key
+from keystead.primitives.server_certificates import merge_certificates
 
 
-def issue_profile(name: str, options: LookupOptions, output: Path | None, *, as_json: bool) -> int:
+def issue_profile(store: AccessStore, name: str, output: Path | None, *, as_json: bool) -> int:
     """Give an existing user another access key, and write its profile."""
-    identities = read_identity_store(options.data).identities
+    identities = store.read_identities(name, "access keys")
     user = _find_user(identities, name)
     retire = format_command("access", "retire", name)
     if len(user.keys) >= principals.MAX_ACCESS_KEYS:
         raise errors.ForbiddenError(f"{name} has {len(user.keys)} access keys already", f"first run: {retire}")
     now = HostClock().now()
     output = output or Path(f"{user.name[2]}-{datetime.fromtimestamp(now // 1000, UTC).date()}.profile")
-
-    def store(key: AccessKey) -> None:
-        with lock_identity_store(options.data, "key") as credentials:
-            credentials.replace_identities(principals.add_access_key(credentials.identities, user.arn, key, now))
-
-    lookup = KeyLookup(replace(options, region=options.region or _find_region(user)), user.account)
-    profile = write_profile(output, user, identities, lookup, store)
+    lookup = store.open_lookup(user.account, store.region or _find_region(user))
+    profile = write_profile(store, output, lookup.region, Change(arn=user.arn, event="key"))
     if as_json:
         print_json({"principal": user.arn, "access_key": profile.access_key_id, "profile": str(output)})
     print_message(f"{name} has the new access key {profile.access_key_id}; its permissions are unchanged")
@@ -74,18 +64,15 @@ def _warn_if_unreachable(lookup: KeyLookup) -> None:
         )
 
 
-def retire_access_key(name: str, data: Path, *, confirmed: bool, as_json: bool) -> int:
+def retire_access_key(store: AccessStore, name: str, *, confirmed: bool, as_json: bool) -> int:
     """Delete the access key that a user's other one replaces. On a terminal, ask first if clients may fail."""
-    user = _find_user(read_identity_store(data).identities, name)
-    if len(user.keys) < principals.MAX_ACCESS_KEYS:
-        raise errors.ForbiddenError(
-            f"{name} has no access key that another one replaces",
-            f"first run: {format_command('access', 'issue', name)}",
-        )
-    old, *_, new = sorted(user.keys, key=lambda key: (key.active, key.created))
-    usage = read_access_key_usage(data)
+    user = _find_user(store.read_identities(name, "access keys"), name)
+    old, new = _order_access_keys(user, name)
+    usage = store.read_usage(user.keys)
     warnings = usage.list_warnings([old])
-    if old.active and new.id not in usage.uses:
+    if old.active and usage.unread:
+        warnings.append(f"warning: the last uses could not be read, so clients may still use {old.id}")
+    elif old.active and new.id not in usage.uses:
         warnings.append(
             f"warning: no use of the new access key {new.id} is recorded, so clients may still use {old.id}"
         )
@@ -93,14 +80,33 @@ def retire_access_key(name: str, data: Path, *, confirmed: bool, as_json: bool) 
         print_message(warning)
     if warnings and not confirmed and confirm(f"Delete {old.id}?") is False:
         raise errors.ForbiddenError(f"{old.id} was not deleted", "repeat this once all clients use the new profile")
-    with lock_identity_store(data, "revoke") as credentials:
-        if principals.find_identity(credentials.identities, user.arn).keys != user.keys:
+
+    def keep_new_key(current: Identity) -> Identity:
+        if current.keys != user.keys:
             raise errors.OperatorError(f"the access keys of {name} have changed meanwhile", "check them, and try again")
-        credentials.replace_identities(principals.remove_access_key(credentials.identities, old.id))
+        return _remove_access_key(old.id, current)
+
+    store.apply(Change(arn=user.arn, event="revoke", decide=keep_new_key))
     if as_json:
         print_json({"principal": user.arn, "retired": old.id, "kept": new.id})
     print_message(f"deleted {usage.describe(old)}", f"kept {usage.describe(new)}")
     return ExitStatus.DONE
+
+
+def _order_access_keys(user: Identity, name: str) -> tuple[LongTermKey, LongTermKey]:
+    """Return the access key to retire, and the one to keep; raises ForbiddenError."""
+    if len(user.keys) < principals.MAX_ACCESS_KEYS:
+        raise errors.ForbiddenError(
+            f"{name} has no access key that another one replaces",
+            f"first run: {format_command('access', 'issue', name)}",
+        )
+    old, *_, new = sorted(user.keys, key=lambda key: (key.active, key.created))
+    if old.created and (old.active, old.created) == (new.active, new.created):  # IAM tells only whole seconds
+        raise errors.ForbiddenError(
+            f"{old.id} and {new.id} have the same age, so neither was deleted",
+            f"choose one: aws iam delete-access-key --user-name {user.name[2]} --access-key-id ID",
+        )
+    return old, new
 
 
 def _find_user(identities: Identities, name: str) -> Identity:
@@ -111,24 +117,42 @@ def _find_user(identities: Identities, name: str) -> Identity:
     return identity
 
 
-def write_profile(
-    path: Path, user: Identity, identities: Identities, lookup: KeyLookup, store: Callable[[AccessKey], None]
-) -> Profile:
-    """Generate an access key, pass it to ``store``, and write its profile; raises OperatorError."""
-    certificates = collect_certificates(lookup.data, lookup.endpoint, lookup.ca_bundle)
-    overwrite = _is_revoked_profile(path, user, identities, lookup.endpoint.url)
-    key = generate_access_key("AKIA", SystemRandomness())
-    profile = _build_profile(user.name[2], lookup, certificates, key)
-    with ExitStack() as files:
-        # The files are opened first, so that a wrong path creates no access key whose secret nobody has.
-        advice = "choose another file with --output"
-        file = files.enter_context(create_output_file(path, overwrite=overwrite, advice=advice))
-        if certificates:
-            ca_file = create_output_file(_locate_ca_bundle(path), overwrite=True, advice=advice)
-            files.enter_context(ca_file).write(certificates)
-        store(key)
-        file.write(format_profile_file(profile, _locate_ca_bundle(path)).encode())
+def _remove_access_key(key_id: str, user: Identity) -> Identity:
+    return replace(user, keys=tuple(key for key in user.keys if key.id != key_id))
+
+
+def write_profile(store: AccessStore, path: Path, region: str, change: Change) -> Profile:
+    """Make a change together with a new access key, and write its profile; raises OperatorError."""
+    profile = store.prepare_profile(change.arn.rpartition("/")[2], region)
+    overwrite = _is_revoked_profile(store, path, profile)
+    try:
+        with ExitStack() as files:
+            # The files are opened first, so that a wrong path creates no access key whose secret nobody has.
+            advice = "choose another file with --output"
+            file = files.enter_context(create_output_file(path, overwrite=overwrite, advice=advice))
+            if profile.certificates:
+                ca_file = create_output_file(_locate_ca_bundle(path), overwrite=True, advice=advice)
+                files.enter_context(ca_file).write(profile.certificates)
+            key = store.apply(replace(change, adds_access_key=True)).access_key
+            profile = replace(profile, access_key_id=key.id, secret_access_key=key.secret.decode())
+            file.write(format_profile_file(profile, _locate_ca_bundle(path)).encode())
+    except errors.OperatorError as error:
+        if not profile.access_key_id:
+            raise
+        store.apply(Change(arn=change.arn, event="revoke", decide=partial(_remove_access_key, profile.access_key_id)))
+        problem = f"{error.problem}, so the new access key was deleted again; any new jobs remain"
+        raise errors.OperatorError(problem, f"{error.next_step}, and repeat the command") from None
     return profile
+
+
+def read_certificates(ca_bundle: str) -> bytes:
+    """Return only the certificates of a PEM file, so that a private key in it never reaches a profile."""
+    if not ca_bundle:
+        return b""
+    certificates = merge_certificates(normalize_key(read_file(Path(ca_bundle)), "CERTIFICATE"))
+    if not certificates:
+        raise errors.ForbiddenError(f"{ca_bundle} has no certificate", "name a PEM file with --ca-bundle")
+    return certificates
 
 
 def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> None:
@@ -144,30 +168,16 @@ def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> 
         print_message(f"{url} can be reached only from this host; for other computers, see docs/how-to/tls.md")
 
 
-def _is_revoked_profile(path: Path, user: Identity, identities: Identities, url: str) -> bool:
+def _is_revoked_profile(store: AccessStore, path: Path, new: Profile) -> bool:
     """Return whether a file is the user's profile for this host, with an access key that has been deleted."""
     try:
         profile = parse_profile_file(read_file(path).decode()) if path.is_file() else None
     except (errors.OperatorError, errors.FormatError, UnicodeDecodeError):
         return False
-    if profile is None or (profile.name, profile.endpoint) != (user.name[2], url):
+    if profile is None or (profile.name, profile.endpoint) != (new.name, new.endpoint):
         return False
-    return all(key.id != profile.access_key_id for identity in identities for key in identity.keys)
+    return store.is_revoked(profile)
 
 
 def _locate_ca_bundle(profile: Path) -> Path:
     return Path(f"{profile.absolute()}.ca.pem")
-
-
-def _build_profile(name: str, lookup: KeyLookup, certificates: bytes, key: AccessKey) -> Profile:
-    endpoint = lookup.endpoint
-    services = {"sts": endpoint.identity, "iam": endpoint.identity, "s3": endpoint.storage}
-    return Profile(
-        name=name,
-        region=lookup.region,
-        endpoint=endpoint.url,
-        services={service: url for service, url in services.items() if url},
-        certificates=certificates,
-        access_key_id=key.id,
-        secret_access_key=key.secret.decode(),
-    )

@@ -7,8 +7,9 @@ from typing import Any, TypeVar
 import msgspec
 
 from keystead import errors
-from keystead.admin.iam.key_lookup import KeyLookup
+from keystead.client.access.key_lookup import KeyLookup
 from keystead.client.key_names import expand_key_name
+from keystead.client.kms_client import KmsClient
 from keystead.core.access.keys import KeyFacts
 from keystead.core.policy.document import parse_policy
 from keystead.core.policy.grants import ContextConstraint, Grant
@@ -55,7 +56,7 @@ class GrantListEntry(msgspec.Struct, frozen=True, rename="pascal"):
 def fetch_key_facts(lookup: KeyLookup, key: str) -> KeyFacts:
     """Return what can be read about a key; raises OperatorError if not even its ARN is known."""
     try:
-        return _fetch_parts(lookup, _find_key(lookup, key))
+        return fetch_key_parts(lookup.client, _find_key(lookup, key))
     except errors.UnreachableError as error:
         if arn := lookup.build_arn(key):
             return KeyFacts(arn=arn, unread=(f"the key: {error.problem}",))
@@ -79,14 +80,15 @@ def _search(lookup: KeyLookup, key: str) -> dict[str, Any] | None:
     arn = parse_arn(key)
     name = expand_key_name(key) if arn is None else arn.resource.removeprefix("key/")
     with suppress(errors.ServiceError, errors.NotFoundError):
-        for found in lookup.root_client.list_all("Keystead.SearchKeys", "Keys", Text=name):
+        for found in lookup.search_client.list_all("Keystead.SearchKeys", "Keys", Text=name):
             if name in (found["KeyMetadata"]["KeyId"], *found["Aliases"]):
                 return {"KmipClient": "", **found}
     return None
 
 
-def _fetch_parts(lookup: KeyLookup, found: dict[str, Any]) -> KeyFacts:
-    client, arn = lookup.client, found["KeyMetadata"]["Arn"]
+def fetch_key_parts(client: KmsClient, found: dict[str, Any], *, reads_grants: bool = True) -> KeyFacts:
+    """Read what a result of DescribeKey or SearchKeys lacks; raises OperatorError."""
+    arn = found["KeyMetadata"]["Arn"]
     unread = []
 
     def read(part: str, fetch: Callable[[], T]) -> T | None:
@@ -118,7 +120,7 @@ def _fetch_parts(lookup: KeyLookup, found: dict[str, Any]) -> KeyFacts:
         arn=arn,
         metadata=msgspec.convert(found["KeyMetadata"], KeyMetadata),
         policy=read("the key policy", fetch_policy),
-        grants=read("the grants", fetch_grants),
+        grants=read("the grants", fetch_grants) if reads_grants else None,
         tags=read("the tags", fetch_tags),
         aliases=read("the aliases", fetch_aliases),
         kmip_client=found.get("KmipClient"),

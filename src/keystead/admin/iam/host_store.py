@@ -1,0 +1,83 @@
+"""Lets the access commands read and write the identity store of this host."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from keystead.admin.iam.host_lookup import HostKeyLookup, LookupOptions, read_endpoint
+from keystead.admin.iam.principals import lock_identity_store, read_access_key_usage, read_identity_store
+from keystead.admin.iam.profile_trust import collect_certificates
+from keystead.client.access.access_key_usage import AccessKeyUsage
+from keystead.client.access.store import Change, Outcome, Part
+from keystead.client.profile_file import Profile
+from keystead.core.access.callers import CallerDirectory
+from keystead.core.identities import principals
+from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
+from keystead.host.system import HostClock
+from keystead.output.coverage import Unread
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.authentication.access_key_generation import generate_access_key
+
+
+class HostStore:
+    """An ``AccessStore`` that reads everything, and makes each change at once."""
+
+    def __init__(self, options: LookupOptions) -> None:
+        self._options = options
+        self._data = options.data
+        self.region = options.region
+
+    def read_identities(self, _name: str | None, *_needed: Part) -> Identities:
+        """Return the principals of all accounts."""
+        return read_identity_store(self._data).identities
+
+    def list_unread(self, *_parts: Part) -> list[Unread]:
+        """Return nothing, because no policy limits the host."""
+        return []
+
+    def read_callers(self, _identity: Identity) -> tuple[CallerDirectory, list[str]]:
+        """Return all policies."""
+        return CallerDirectory(read_identity_store(self._data), HostClock().now()), []
+
+    def read_usage(self, _keys: Iterable[LongTermKey]) -> AccessKeyUsage:
+        """Return the last uses of all access keys."""
+        return read_access_key_usage(self._data)
+
+    def open_lookup(self, account: str, region: str | None = None) -> HostKeyLookup:
+        """Return the keys as the account's root user sees them."""
+        return HostKeyLookup(replace(self._options, region=region or self.region), account)
+
+    def prepare_profile(self, name: str, region: str) -> Profile:
+        """Return a profile with this host's endpoints and certificates."""
+        endpoint = read_endpoint(self._options)
+        urls = {"sts": endpoint.identity, "iam": endpoint.identity, "s3": endpoint.storage}
+        services = {service: url for service, url in urls.items() if url}
+        certificates = collect_certificates(self._data, endpoint, endpoint.ca_bundle)
+        return Profile(name=name, region=region, endpoint=endpoint.url, services=services, certificates=certificates)
+
+    def is_revoked(self, profile: Profile) -> bool:
+        """Return whether no principal has the profile's access key."""
+        return all(key.id != profile.access_key_id for identity in self.read_identities(None) for key in identity.keys)
+
+    def apply(self, change: Change) -> Outcome:
+        """Decide and write while the store is locked."""
+        with lock_identity_store(self._data, change.event) as credentials:
+            identities, now = credentials.identities, HostClock().now()
+            if change.may_create and all(identity.arn != change.arn for identity in identities):
+                unique_id = credentials.generate_id(principals.get_unique_id_prefix(change.arn))
+                identities = principals.put_identity(identities, Identity(change.arn, unique_id, created=now))
+            before = principals.find_identity(identities, change.arn)
+            after = change.decide(before)
+            identities = principals.put_identity(identities, after)
+            for deleted in set(before.keys) - set(after.keys):
+                identities = principals.remove_access_key(identities, deleted.id)
+            key = AccessKey("", b"")
+            if change.adds_access_key:
+                key = generate_access_key("AKIA", SystemRandomness())
+                identities = principals.add_access_key(identities, change.arn, key, now)
+            credentials.replace_identities(identities)
+            ends_sessions = change.ends_sessions and credentials.has_rotatable_keys
+            if ends_sessions:
+                now = HostClock().now()
+                credentials.revoke_sessions(before.unique_id, now, now)
+        return Outcome(before, key, ends_sessions)

@@ -1,0 +1,1 @@
+"""The parts of ``keystead access`` that work both on a host and through the IAM API."""

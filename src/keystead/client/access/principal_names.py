@@ -1,0 +1,52 @@
+"""Principals and their permissions in the output of commands."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
+from keystead.core.access.permissions import PrincipalAccess
+from keystead.core.identities.principals import Identities, Identity
+from keystead.host.terminal import print_message
+
+_MAX_EXCEPTIONS: Final = 8
+"""With more missing actions than this, the allowed ones are listed."""
+
+
+def format_principal(arn: str, own_account: str) -> str:
+    """Return a name such as ``user/ada`` or ``ROLE/SESSION``, with the account if it is another one."""
+    account, name = arn.split(":", 5)[4:]
+    name = name.removeprefix("assumed-role/")
+    return name if account == own_account else f"{name} of account {account}"
+
+
+def warn_of_similar_names(identities: Identities, identity: Identity) -> None:
+    """Warn if the name of another user or role in the account differs only in case."""
+    account, _, name = identity.name
+    for other in identities:
+        other_account, _, other_name = other.name
+        if other_account == account and other_name != name and other_name.lower() == name.lower():
+            names = [format_principal(entry.arn, identities[0].account) for entry in (identity, other)]
+            print_message(f"warning: {names[0]} and {names[1]} are different principals; this changed only {names[0]}")
+
+
+def format_permissions(access: PrincipalAccess, key: KeyFacts) -> list[str]:
+    """Return a line for each group of actions, followed by indented lines with its reasons."""
+    lines = []
+    for permission in access.permissions:
+        lines.append(_format_actions(permission.actions, key) + (" (conditional)" if permission.depends_on else ""))
+        lines += [f"  allowed by {source}" for source in permission.allowed_by]
+        lines += [f"  depends on: {dependency}" for dependency in permission.depends_on]
+    return lines or ["nothing, unlike the other sessions of its role"]
+
+
+def _format_actions(actions: Sequence[str], key: KeyFacts) -> str:
+    possible = [action for action in OPERATIONS_BY_ACTION if not key.find_obstacle(action, key.account)]
+    missing = [action for action in possible if action not in actions]
+    if len(missing) > _MAX_EXCEPTIONS:
+        return join_actions(actions)
+    return f"all operations other than {join_actions(missing)}" if missing else "all operations"
+
+
+def join_actions(actions: Sequence[str]) -> str:
+    """Return actions without the prefix that most of them share."""
+    return ", ".join(action.removeprefix("kms:") for action in actions)

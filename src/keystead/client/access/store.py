@@ -1,0 +1,69 @@
+"""What the access commands need from the place where principals are stored."""
+
+from collections.abc import Callable, Iterable
+from typing import Literal, Protocol, TypeAlias
+
+import msgspec
+
+from keystead.client.access.access_key_usage import AccessKeyUsage
+from keystead.client.access.key_lookup import KeyLookup
+from keystead.client.profile_file import Profile
+from keystead.core.access.callers import CallerDirectory
+from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
+from keystead.output.coverage import Unread
+
+Part: TypeAlias = Literal["inline policies", "managed policies", "access keys"]
+"""The parts of a principal that IAM lets a caller read separately."""
+
+
+class Change(msgspec.Struct, frozen=True, kw_only=True):
+    """A change to one user or role."""
+
+    arn: str
+    event: str
+    """Its name in the audit trail of a host."""
+    decide: Callable[[Identity], Identity] = lambda identity: identity
+    """Returns the principal with the inline policies that it should have, and the access keys that it keeps."""
+    may_create: bool = False
+    adds_access_key: bool = False
+    ends_sessions: bool = False
+
+
+class Outcome(msgspec.Struct, frozen=True):
+    """The result of a change."""
+
+    before: Identity
+    access_key: AccessKey
+    """Empty unless the change adds one."""
+    has_ended_sessions: bool = False
+
+
+class AccessStore(Protocol):
+    """Reads and writes principals, and decides nothing about their access. All methods raise OperatorError."""
+
+    region: str | None
+    """The region that the user has chosen with an option."""
+
+    def read_identities(self, name: str | None, *needed: Part) -> Identities:
+        """Return the root user, and at least those whom ``name`` can mean. Parts that are not needed may be unread."""
+
+    def list_unread(self, *parts: Part) -> list[Unread]:
+        """Return where reading these parts has been denied."""
+
+    def read_callers(self, identity: Identity) -> tuple[CallerDirectory, list[str]]:
+        """Return the policies of a principal that was just changed, and the names of those that are left out."""
+
+    def read_usage(self, keys: Iterable[LongTermKey]) -> AccessKeyUsage:
+        """Return the last uses of at least these access keys."""
+
+    def open_lookup(self, account: str, region: str | None = None) -> KeyLookup:
+        """Return the keys of a region, by default the chosen one."""
+
+    def prepare_profile(self, name: str, region: str) -> Profile:
+        """Return a profile that lacks only its access key."""
+
+    def is_revoked(self, profile: Profile) -> bool:
+        """Return whether the access key of a profile is known to be revoked."""
+
+    def apply(self, change: Change) -> Outcome:
+        """Make a change. If only a part of it is made, the error says which."""

@@ -1,0 +1,100 @@
+"""Counts the requests for a key by caller, for any period and any operations (``spec/event-lookup.md``)."""
+
+import json
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from keystead.client.kms_client import KmsClient
+
+SLOT_SECONDS: Final = 900
+"""The service counts events by the quarter of an hour."""
+_DAY_SECONDS: Final = 86_400
+_MAX_WINDOW_SECONDS: Final = 99 * _DAY_SECONDS
+"""CountEvents accepts 100 days."""
+_MAX_LISTED_PAGES: Final = 100
+"""These take about a minute at the default request quota."""
+
+
+def split_period(start: int, end: int | None, now: float) -> Iterator[dict[str, int]]:
+    """Yield the times for CountEvents that cover exactly a period of whole slots, which may have no end."""
+    this_slot = int(now - now % SLOT_SECONDS)
+    closed_until = this_slot - _MAX_WINDOW_SECONDS if end is None else end
+    while start < closed_until:
+        length = min(closed_until - start, _MAX_WINDOW_SECONDS)
+        period = min(length, _DAY_SECONDS)
+        length -= length % period  # the service counts the last period in full
+        yield {"StartTime": start, "EndTime": start + length - 1, "PeriodInMinutes": period // 60}
+        start += length
+    if end is None:  # this computer's clock may be behind
+        yield {"StartTime": start, "PeriodInMinutes": _DAY_SECONDS // 60}
+
+
+class CallerCounter:
+    """Adds up the answers to several queries, with what they lack."""
+
+    def __init__(self, client: "KmsClient", operations: Collection[str]) -> None:
+        """Without ``operations``, all that a query covers are counted."""
+        self._client = client
+        self._operations = operations
+        self.counts: Counter[tuple[str, bool]] = Counter()
+        """By the caller's name, and whether the requests failed."""
+        self.unattributed = 0
+        """At most this many requests came from callers who are not counted."""
+        self.complete_since = 0.0
+        self.modules_away: set[str] = set()
+
+    def add(self, query: Mapping[str, Any]) -> None:
+        """Count the requests that a query for CountEvents selects; raises ServiceError and OperatorError."""
+        response = self._request("Keystead.CountEvents", **query)
+        total = sum(period["Succeeded"] + period["Failed"] for period in response["Periods"])
+        unwanted = sum(entry["Count"] for entry in response["Operations"] if not self._is_wanted(entry["Name"]))
+        if unwanted == total:
+            return
+        callers = Counter({entry["Name"]: entry["Count"] for entry in response["Callers"]})
+        if self._operations and self._count_wanted(response) < total:
+            callers = Counter({name: self._count_for_caller(query, name) for name in callers})
+        is_complete = callers.total() >= total - unwanted
+        # A rare caller is the most interesting one, but the service names only the ten most frequent ones.
+        if self._operations and not is_complete:
+            listed, is_complete = self._list_callers(query)
+            callers |= listed
+        if not is_complete:
+            self.unattributed += max(total - unwanted - callers.total(), 0)
+        self.counts += Counter({(name, query["HasError"]): count for name, count in callers.items()})
+
+    def _is_wanted(self, operation: str) -> bool:
+        return not self._operations or operation in self._operations
+
+    def _count_wanted(self, response: Mapping[str, Any]) -> int:
+        return sum(entry["Count"] for entry in response["Operations"] if self._is_wanted(entry["Name"]))
+
+    def _count_for_caller(self, query: Mapping[str, Any], name: str) -> int:
+        response = self._request("Keystead.CountEvents", **query, Username=name)
+        # The filter also matches the name of a session, with which a role could put its requests on someone else.
+        is_unambiguous = all(entry["Name"] == name for entry in response["Callers"])
+        return self._count_wanted(response) if is_unambiguous else 0
+
+    def _list_callers(self, query: Mapping[str, Any]) -> tuple[Counter[str], bool]:
+        """Count single events, and return whether these were all."""
+        attribute = {"AttributeKey": "ResourceName", "AttributeValue": query["ResourceName"]}
+        request = {"LookupAttributes": [attribute], "StartTime": query["StartTime"], "EndTime": query.get("EndTime")}
+        callers, token = Counter[str](), None
+        for _ in range(_MAX_LISTED_PAGES):
+            page = self._request("Keystead.LookupEvents", **request, NextToken=token)
+            for event in page["Events"]:
+                details = json.loads(event["CloudTrailEvent"])
+                if self._is_wanted(event["EventName"]) and ("errorCode" in details) == query["HasError"]:
+                    identity = details["userIdentity"]
+                    role = identity.get("sessionContext", {}).get("sessionIssuer", {}).get("userName")
+                    callers[role or event.get("Username") or f"account:{identity['accountId']}"] += 1
+            if not (token := page.get("NextToken")):
+                break
+        return callers, not token
+
+    def _request(self, operation: str, **members: object) -> dict[str, Any]:
+        response = self._client.request(operation, **members)
+        self.complete_since = max(self.complete_since, response.get("CompleteSince", 0))
+        self.modules_away.update(module["ModuleId"] for module in response["ModulesAway"])
+        return response

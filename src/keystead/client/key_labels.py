@@ -1,0 +1,139 @@
+"""``keystead key tag`` and ``key name``, and the warning that a key's policy depends on its tags or names."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead import errors
+from keystead.client.access.key_facts import fetch_key_parts
+from keystead.client.connection import connect, explain_service_errors
+from keystead.client.key_names import ALIAS_PREFIX, build_new_alias, expand_key_name
+from keystead.client.kms_client import KmsClient
+from keystead.core.access.keys import KeyFacts
+from keystead.core.access.lockout import Labels, LockoutCheck, find_needed_labels, remove_labels
+from keystead.host.advice import format_command
+from keystead.host.client_options import ConnectionOptions
+from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
+
+_LOCKOUT_ADVICE: Final = (
+    "nobody can override a key policy, so first let an administrator call kms:PutKeyPolicy without a condition"
+)
+
+
+class LabelStep(msgspec.Struct, frozen=True):
+    """One request that changes names or tags, and the key after it."""
+
+    description: str
+    operation: str
+    members: Mapping[str, object]
+    key: KeyFacts
+
+
+def plan_tags(added: Mapping[str, str], removed: Sequence[str], key: KeyFacts) -> Iterator[LabelStep]:
+    """Yield the requests that change a key's tags; raises NotFoundError for a tag that it lacks."""
+    if added:
+        key = replace(key, tags=None if key.tags is None else {**key.tags, **added})
+        tags = [{"TagKey": name, "TagValue": value} for name, value in added.items()]
+        yield LabelStep(f"set the tag {', '.join(added)}", "TagResource", {"KeyId": key.arn, "Tags": tags}, key)
+    for name in removed:
+        if key.tags is not None and name not in key.tags:
+            raise _build_missing_error(key, f"tag {name}")
+    if removed:
+        key = remove_labels(key, Labels(tags=removed))
+        members = {"KeyId": key.arn, "TagKeys": removed}
+        yield LabelStep(f"remove the tag {', '.join(removed)}", "UntagResource", members, key)
+
+
+def plan_names(added: Sequence[str], removed: Sequence[str], key: KeyFacts) -> Iterator[LabelStep]:
+    """Yield the requests that change a key's names; raises OperatorError. A new name comes before an old one goes."""
+    if key.aliases is None:
+        raise errors.ForbiddenError(f"the names of {key.arn} cannot be read", "get the permission kms:ListAliases")
+    present = list(key.aliases)
+    for alias in map(build_new_alias, added):
+        if alias not in present:
+            present.append(alias)
+            members = {"AliasName": alias, "TargetKeyId": key.arn}
+            yield LabelStep(f"add {alias}", "CreateAlias", members, replace(key, aliases=tuple(present)))
+    for name in dict.fromkeys(removed):
+        alias = ALIAS_PREFIX + name
+        if alias not in present:  # DeleteAlias takes no key, and would remove the name of another one
+            raise _build_missing_error(key, f"name {name}")
+        present.remove(alias)
+        yield LabelStep(f"remove {alias}", "DeleteAlias", {"AliasName": alias}, replace(key, aliases=tuple(present)))
+
+
+def _build_missing_error(key: KeyFacts, label: str) -> errors.OperatorError:
+    show = format_command("key", "show", key.arn)
+    return errors.NotFoundError(f"nothing was changed, because the key has no {label}", f"see {show}")
+
+
+def change_labels(
+    options: ConnectionOptions, name: str, plan: Callable[[KeyFacts], Iterator[LabelStep]], *, confirmed: bool
+) -> KeyFacts:
+    """Make the planned changes, and return the key after them. Ask first if they may lock everybody out."""
+    with connect(options) as client:
+        key = fetch_labeled_key(client, name)
+        steps = list(plan(key))
+        if risk := describe_risk(key, steps):
+            print_message(*risk)
+            if not confirmed and not confirm("Change the key anyway?"):
+                raise errors.ForbiddenError("nothing was changed", "to accept that risk, add --yes")
+        _send_steps(client, steps)
+    return steps[-1].key if steps else key
+
+
+def describe_risk(key: KeyFacts, steps: Sequence[LabelStep]) -> tuple[str, ...]:
+    """Return a warning if the policy may be beyond repair after any step, because the next one can fail."""
+    for step in steps:
+        labels = key.aliases if "AliasName" in step.members else key.tags
+        if key.policy is None or labels is None:
+            unread = (f"could not read {part}" for part in key.unread)
+            return ("warning: cannot check whether this change locks everybody out of the key's policy", *unread)
+        if LockoutCheck(key).may_lock_out(step.key):
+            warning = f"warning: if you {step.description}, everybody may be locked out of the key's policy for ever"
+            return warning, _LOCKOUT_ADVICE
+    return ()
+
+
+def _send_steps(client: KmsClient, steps: Sequence[LabelStep]) -> None:
+    for index, step in enumerate(steps):
+        try:
+            with explain_service_errors(client):
+                client.request(step.operation, **step.members)
+        except errors.OperatorError as error:
+            done = tuple(f"done: {earlier.description}" for earlier in steps[:index])
+            kind = errors.OperatorError if done else type(error)  # a refusal's status means that nothing was changed
+            raise kind(f"cannot {step.description}: {error.problem}", error.next_step, details=done) from None
+
+
+def fetch_labeled_key(client: KmsClient, name: str) -> KeyFacts:
+    """Return a key with its policy, names and tags, as far as the caller may read them; raises ServiceError."""
+    return fetch_key_parts(client, client.request("DescribeKey", KeyId=expand_key_name(name)), reads_grants=False)
+
+
+def print_labels(key: KeyFacts, *, as_json: bool) -> int:
+    """Print the names and tags that a key has now."""
+    names = key.aliases and sorted(alias.removeprefix(ALIAS_PREFIX) for alias in key.aliases)
+    if as_json:
+        print_json({"id": key.arn.rpartition("/")[2], "names": names, "tags": key.tags})
+    tags = None if key.tags is None else [f"{name}={value}" for name, value in sorted(key.tags.items())]
+    print_message(f"{key.arn} now has", f"names: {_format_list(names)}", f"tags: {_format_list(tags)}")
+    warn_of_needed_labels(key)
+    return ExitStatus.DONE
+
+
+def _format_list(items: Sequence[str] | None) -> str:
+    return "(you may not read this)" if items is None else ", ".join(items) or "(none)"
+
+
+def warn_of_needed_labels(key: KeyFacts) -> None:
+    """Warn if the right to change a key's policy depends on its names or tags."""
+    needed = find_needed_labels(key)
+    if labels := [*needed.aliases, *(f"the tag {name}" for name in needed.tags)]:
+        print_message(
+            f"warning: the right to change the key's policy depends on {', '.join(labels)}; "
+            "removing that may lock everybody out for ever",
+            _LOCKOUT_ADVICE,
+        )
