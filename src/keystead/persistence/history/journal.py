@@ -116,6 +116,10 @@ class SqlJournal:
                 for content in entry.changes:
                     yield content
 
+    async def has_pending_changes(self) -> bool:
+        """Return whether any recorded change has not been appended to the journal yet."""
+        return bool(await self._database.fetch(_SELECT_PENDING_CHANGE_SIZES, (0, 1)))
+
     async def sequence_pending_changes(self, now: int) -> bool:
         """Append a batch of pending changes to the journal as one entry; return whether more may be pending."""
         sizes = await self._database.fetch(_SELECT_PENDING_CHANGE_SIZES, (0, MAX_BATCH_ROWS))

@@ -138,6 +138,8 @@ class JournalManager:
             raise InstallationDenied(f"the rows of some keys were rolled back or deleted: {LOST_CHANGES_ADVICE}")
 
     async def _append_pending_changes(self) -> bool:
+        if not await self._journal.has_pending_changes():
+            return False
         is_in_use = await self._journal.read_newest() is not None
         if (
             is_in_use

@@ -278,10 +278,17 @@ class Agent:
         # Require a standby only once there is one, or changes would block while the second host clones the database.
         require_standby = False if is_alone else True if "synchronous" in standings.values() else None
         if "primary" in standings.values() or require_standby is not None:  # before that, there may be no settings yet
-            changed = await self._patroni.update_settings(require_standby=require_standby)
-            if changed:
-                self._log.info("settings_changed", settings=sorted(changed))
+            await self._update_settings(require_standby=require_standby)
         self._problem = ""
+
+    async def _update_settings(self, *, require_standby: bool | None) -> None:
+        # Ask etcd first, which keeps its connection open. Each request to Patroni costs a TLS handshake.
+        stored = await self._records.read_settings()
+        if not patroni.plan_settings_patch(stored, require_standby=require_standby):
+            return
+        changed = await self._patroni.update_settings(require_standby=require_standby)
+        if changed:
+            self._log.info("settings_changed", settings=sorted(changed))
 
     def _store_accepted_hosts(self, accepted: files.AcceptedHosts) -> None:
         self._disk.write(files.ACCEPTED_HOSTS_FILE, msgspec.msgpack.encode(accepted))

@@ -116,6 +116,13 @@ class ClusterStateStore:
         self._host = host
         self._etcd = etcd
 
+    async def read_settings(self) -> dict[str, object]:
+        """Return Patroni's cluster-wide settings as this host's etcd has them; empty if missing or malformed."""
+        values = await self._etcd.read_prefix(_CONFIG_ETCD_KEY)
+        with suppress(KeyError, msgspec.DecodeError):
+            return msgspec.json.decode(values[""], type=dict[str, object])
+        return {}
+
     async def read(self) -> EtcdSnapshot:
         """Return a snapshot of the cluster's state in etcd, from a quorum read."""
         return EtcdSnapshot(await self._etcd.read_all())

@@ -74,6 +74,14 @@ def find_outdated_settings(
     return patch
 
 
+def plan_settings_patch(current: Mapping[str, Any], *, require_standby: bool | None) -> dict[str, Any]:
+    """Return the changes that ``Patroni.update_settings`` would make to these settings."""
+    patch = find_outdated_settings(current)
+    if require_standby is not None and current.get("synchronous_mode_strict", False) != require_standby:
+        patch["synchronous_mode_strict"] = require_standby
+    return patch
+
+
 def build_configuration(
     own: DatabaseHostAnnouncement,
     folders: DatabaseDirectories,
@@ -240,9 +248,7 @@ class Patroni:
         after a failover. If it is False, they do not. If it is None, the current setting is kept.
         """
         current = await self._local.request_json("GET", "/config", dict[str, Any])
-        patch = find_outdated_settings(current)
-        if require_standby is not None and current.get("synchronous_mode_strict", False) != require_standby:
-            patch["synchronous_mode_strict"] = require_standby
+        patch = plan_settings_patch(current, require_standby=require_standby)
         if patch:
             await self._local.send("PATCH", "/config", patch)
         return patch

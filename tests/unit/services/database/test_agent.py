@@ -28,6 +28,7 @@ def collect_etcd_calls(
     """Return what etcd was told by agents of which each saw one state, and began with the files of the one before."""
     local_etcd = AsyncMock()
     local_etcd.list_members.return_value = MEMBERS
+    local_etcd.read_prefix.return_value = {}
     monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
     monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.make_signed_introduction()))
@@ -54,6 +55,7 @@ def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_com
 ) -> None:
     """The removed host may have been the only standby with the last commits."""
     local_etcd, disk = AsyncMock(), MemoryDisk(SeededRandomness(0, "disk"))
+    local_etcd.read_prefix.return_value = {}
     monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
     monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.make_signed_introduction()))
@@ -142,6 +144,7 @@ def test_a_full_host_starts_etcd_again_if_nobody_takes_over(poll_etcd):
 def poll_etcd(tmp_path, monkeypatch):
     """A function that returns whether host A's agent started or stopped etcd at each poll."""
     local_etcd, disk = AsyncMock(), MemoryDisk(SeededRandomness(0, "disk"))
+    local_etcd.read_prefix.return_value = {}
     monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
     monkeypatch.setattr(agent, "POLL_INTERVAL_SECONDS", 0)
@@ -175,3 +178,23 @@ def test_the_status_that_the_monitor_has_is_fetched_again_only_for_a_reload(
         asyncio.run(one.run(Mock(side_effect=[None, None, None, EOFError]), dict, bool))
     assert local_patroni.fetch_status.await_count == query_count
     assert local_patroni.reload.await_count == 1
+
+
+CURRENT_SETTINGS = patroni.plan_settings_patch({}, require_standby=False)
+
+
+@pytest.mark.parametrize(
+    ("stored", "is_asked"),
+    [(CURRENT_SETTINGS, False), (CURRENT_SETTINGS | {"synchronous_mode_strict": True}, True), ("malformed", True)],
+)
+def test_patroni_is_asked_only_about_settings_that_need_a_change(tmp_path, monkeypatch, stored, is_asked):
+    local_etcd, local_patroni, disk = AsyncMock(), AsyncMock(), MemoryDisk(SeededRandomness(0, "disk"))
+    local_etcd.list_members.return_value = MEMBERS[:1]
+    local_etcd.read_prefix.return_value = {"": json.dumps(stored).encode()}
+    monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
+    monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: local_patroni)
+    monkeypatch.setattr(agent, "POLL_INTERVAL_SECONDS", 0)
+    alone = agent.Agent(A.introduction, files.DatabaseDirectories(*[tmp_path] * 4), disk, disk, Mock(), Mock())
+    with pytest.raises(EOFError):
+        asyncio.run(alone.run(Mock(side_effect=[make_domain_state(A), EOFError]), dict, bool))
+    assert local_patroni.update_settings.called is is_asked
