@@ -14,6 +14,7 @@ from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
 from keystead.core.policy.compiled import CompiledPolicy
 from keystead.core.policy.decision import Allow
 from keystead.core.policy.document import PolicyKind
+from keystead.core.policy.equivalents import get_aws_equivalent
 from keystead.core.policy.grants import Grant, NewGrant, match_grantee
 from keystead.core.policy.named_principals import find_policy_principals
 from keystead.core.policy.principals import parse_grant_principal
@@ -77,43 +78,54 @@ class _Analyzer:
         self._key = key
         self._key_conditions = key.build_conditions()
         self._has_signers = bool(key.list_signers())
-        known = known_of_callers | self._key_conditions.keys()
-        self._bound = cache(lambda policy: BoundedPolicy(policy, lambda name: strip_name(name) in known))
+        self._known = known_of_callers | self._key_conditions.keys()
+        self._bound = cache(self._bound_policy)
         name = "key policy" if key.policy else "assumed default key policy"
-        self._key_policy = self._bound(NamedPolicy(name, PolicyKind.KEY, key.assumed_policy))
+        self._key_policy = NamedPolicy(name, PolicyKind.KEY, key.assumed_policy)
+
+    def _bound_policy(self, policy: NamedPolicy, *known_of_action: str) -> BoundedPolicy:
+        known = self._known.union(known_of_action)
+        return BoundedPolicy(policy, lambda name: strip_name(name) in known)
 
     def list_permissions(self, caller: Caller) -> list[Permission]:
         """Return the caller's actions, grouped by their reasons."""
         key, principal = self._key, caller.principal
-        attached = [self._bound(policy) for policy in caller.policies]
         grants = [grant for grant in key.grants or () if match_grantee(grant, principal)]
-        context = {**caller.context, **self._key_conditions, **get_principal_conditions(principal)}
-        # The evaluator spares requests of the storage service some limits.
-        best_context = context | {"aws:viaawsservice": "true"}
+        shared_context = {**caller.context, **self._key_conditions, **get_principal_conditions(principal)}
         groups: dict[tuple[tuple[str, ...], tuple[str, ...]], list[str]] = {}
         for action in OPERATIONS_BY_ACTION:
             if key.find_obstacle(action, principal.account):
                 continue
+            fixed_values = get_aws_equivalent(action).conditions
+            key_policy = self._bound(self._key_policy, *fixed_values)
+            attached = [self._bound(policy, *fixed_values) for policy in caller.policies]
+            context = {**shared_context, **fixed_values}
+            # The evaluator spares requests of the storage service some limits.
+            best_context = context | {"aws:viaawsservice": "true"}
             request = EvaluationRequest(
                 principal=principal, action=action, resource=key.arn, resource_account=key.account, context=context
             )
             best_request = replace(request, context=best_context, new_grant=SMALLEST_GRANT)
-            if sources := tuple(self._list_sources(best_request, attached, grants)):
-                dependencies = tuple(self._list_dependencies(request, attached, grants))
+            if sources := tuple(self._list_sources(best_request, key_policy, attached, grants)):
+                dependencies = tuple(self._list_dependencies(request, key_policy, attached, grants))
                 groups.setdefault((sources, dependencies), []).append(action)
         return [Permission(actions, *reasons) for reasons, actions in groups.items()]
 
     def _list_sources(
-        self, request: EvaluationRequest, attached: Sequence[BoundedPolicy], grants: Sequence[Grant]
+        self,
+        request: EvaluationRequest,
+        key_policy: BoundedPolicy,
+        attached: Sequence[BoundedPolicy],
+        grants: Sequence[Grant],
     ) -> Iterator[str]:
         """Yield every statement and grant that allows the request in the best case, because each must be revoked."""
         best = [policy.best for policy in attached]
         unconstrained = [replace(grant, constraint=None) for grant in grants]
-        if not is_allowed(decide(request, self._key_policy.best, best, unconstrained)):
+        if not is_allowed(decide(request, key_policy.best, best, unconstrained)):
             return
         decisions = {
             entry.label: decide(request, CompiledPolicy(PolicyKind.KEY, (entry.compiled,)), best)
-            for entry in self._key_policy.find_matches(request)
+            for entry in key_policy.find_matches(request)
         }
         for grant in unconstrained:
             decisions[_format_grant(grant)] = decide(request, CompiledPolicy(PolicyKind.KEY, ()), best, (grant,))
@@ -125,15 +137,19 @@ class _Analyzer:
                 yield from (entry.label for entry in policy.find_matches(request) if entry.is_allow)
 
     def _list_dependencies(
-        self, request: EvaluationRequest, attached: Sequence[BoundedPolicy], grants: Sequence[Grant]
+        self,
+        request: EvaluationRequest,
+        key_policy: BoundedPolicy,
+        attached: Sequence[BoundedPolicy],
+        grants: Sequence[Grant],
     ) -> Iterator[str]:
         if self._key.policy is None:
             yield "the key policy, which could not be read"
         if self._has_signers and OPERATIONS_BY_ACTION[request.action].effect != "reading":
             yield "one of the key's signers must sign the request"
-        if is_allowed(decide(request, self._key_policy.worst, [policy.worst for policy in attached], grants)):
+        if is_allowed(decide(request, key_policy.worst, [policy.worst for policy in attached], grants)):
             return
-        open_tests = describe_open_tests(request, (self._key_policy, *attached))
+        open_tests = describe_open_tests(request, (key_policy, *attached))
         lines = [*open_tests, *describe_grant_limits(request.action, grants)]
         yield from lines or ["the request must come through the storage service"]
 

@@ -96,6 +96,8 @@ def _parse_condition(
     if parts is None or (parts[2] not in OPERATORS and operator_name != "Null"):
         raise build_malformed_policy_error(f"The condition operator {quote_value(operator_name)} is unknown.")
     if not any(form.fullmatch(key) for form in key_patterns):
+        if _PROVIDER_CLAIM_PATTERN.fullmatch(key):
+            raise build_malformed_policy_error(f"Only a trust policy can test the token claim {quote_value(key)}.")
         raise build_invalid_value_error("A condition key must have the form prefix:Name", key)
     qualifier = _QUALIFIERS[parts[1]]
     if qualifier == "ForAllValues" and fold_case(key).startswith(_SINGLE_VALUED_KEY_PREFIXES):

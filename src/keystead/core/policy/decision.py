@@ -5,6 +5,7 @@ from typing import Final, NoReturn, TypeAlias
 import msgspec
 
 from keystead.core.policy.document import PolicyKind
+from keystead.core.policy.equivalents import get_aws_equivalent
 from keystead.core.policy.request import ANY_KEY_WILDCARD, WILDCARD_FOR_MULTI_REGION_KEY_IDS, EvaluationRequest
 from keystead.errors import ServiceError
 
@@ -99,6 +100,9 @@ class AccessDenied(ServiceError):
             if key_policy_may_deny and _is_cross_account(request)
             else format_denial_reason(decision, request)
         )
+        equivalents = get_aws_equivalent(request.action).actions
+        if equivalents and isinstance(decision, ExplicitDeny) and not self.hides_resource:
+            self._reason += f" (a Deny of {' or '.join(equivalents)} also applies to this action)"
         resource_text = (
             ERROR_TEXT_ON_THIS_RESOURCE if self._reason is _UNKNOWN_RESOURCE_REASON else _format_resource(request)
         )

@@ -79,7 +79,11 @@ def _describe_missing_value(deny: Statement, document: PolicyDocument, *, is_for
         keys += [variable.key for variable in find_variables(templates, variables=True)]
         for key in keys:
             if not is_known_condition_key(key):
-                return f"This Deny has no effect: no request has the condition key {quote_value(key)}. Correct it."
+                may_be_claim = not key.startswith(("aws:", *_KEY_ACTION_PREFIXES))
+                hint = " If it is a token's claim, test it in the role's trust policy." if may_be_claim else ""
+                return (
+                    f"This Deny has no effect: no request has the condition key {quote_value(key)}. Correct it.{hint}"
+                )
     return ""
 
 

@@ -63,3 +63,10 @@ def test_signers_limit_statements_that_do_not_name_them(who_can) -> None:
 def test_a_deny_of_aws_actions_removes_the_equivalent_actions(who_can) -> None:
     found = who_can({"Action": "keystead:*"}, {"Effect": "Deny", "Action": ["kms:ReEncrypt*", "kms:Schedule*"]})
     assert found[ROLE.arn][0].actions == ["keystead:ReinstateKey"]
+
+
+def test_a_deny_of_short_waiting_periods_always_stops_shredding(who_can) -> None:
+    short = {"NumericLessThan": {"kms:ScheduleKeyDeletionPendingWindowInDays": "30"}}
+    denial = {"Effect": "Deny", "Action": "kms:Schedule*", "Condition": short}
+    (found,) = who_can({"Action": ["keystead:ShredKey", "kms:Schedule*"]}, denial)[ROLE.arn]
+    assert (found.actions, bool(found.depends_on)) == (["kms:ScheduleKeyDeletion"], True)

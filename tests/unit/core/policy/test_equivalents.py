@@ -9,8 +9,10 @@ from keystead.cli.app import run_cli
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import covers_action
+from keystead.core.policy.decision import AccessDenied
 from keystead.core.policy.document import parse_policy
 from keystead.core.policy.equivalents import get_aws_equivalent
+from keystead.errors import ServiceError
 from tests.simulators.operations import ACCOUNT, SimulatedService, expect_service_error
 
 ALLOW = {"Effect": "Allow", "Principal": "*", "Action": ["kms:*", "keystead:*"], "Resource": "*"}
@@ -78,7 +80,7 @@ def test_a_guard_against_deletion_stops_every_way_to_destroy_a_key(service, cond
         "EndKeyMaterial": {"key_material_id": "old"},
     }
     for operation, members in requests.items():
-        with expect_service_error("AccessDeniedException"):
+        with pytest.raises(AccessDenied, match="kms:ScheduleKeyDeletion also applies"):
             service.call(f"Keystead.{operation}", key_id=key, **members)
 
 
@@ -111,3 +113,9 @@ def test_a_new_action_needs_an_equivalent_or_a_reason():
         "keystead:DescribeDomain",  # AWS has nothing like it
         "keystead:RewrapObject",  # S3 requests list their permissions in core.objects.access
     }
+
+
+@pytest.mark.parametrize("claim", ["corp:groups", "login.example:groups"])
+def test_a_refused_deny_on_a_claim_says_where_it_belongs(service, claim):
+    with pytest.raises(ServiceError, match="trust policy"):
+        create_key(service, Action="kms:*", Condition={"StringEquals": {claim: "guests"}})
