@@ -110,7 +110,7 @@ policies.
 | Encryption headers on UploadPart, UploadPartCopy and CompleteMultipartUpload | accepted if they name the upload's key, and otherwise `InvalidArgument`. An alias and `AES256` stand for the key that they mean now |
 | An encryption context that is empty, or has only the object's ARN as `aws:s3:arn` | the same as none |
 | An empty header for the ACL, a grant, the encryption, its key, the storage class, tags or a redirect | the same as none, also for policies |
-| A metadata or tagging directive outside CopyObject, `x-amz-bypass-governance-retention: false`, and query parameters such as `x-id` and MinIO's `withUpdatedAt` | ignored |
+| A metadata or tagging directive outside CopyObject, `x-amz-bypass-governance-retention: false`, and query parameters such as `x-id`, `Version=2006-03-01` and MinIO's `withUpdatedAt` | ignored |
 | Reading an ACL | the account that owns the bucket has full control. Its ID is the account ID |
 | Setting that ACL, `private`, `bucket-owner-full-control` or `bucket-owner-read` | accepted. Any other ACL is rejected |
 | Reading a bucket's acceleration, logging, notifications, replication, payer or website | the answer for a bucket that does not use the feature |
@@ -153,7 +153,8 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | Records of changed objects and of uploads | deleted with their object, upload or bucket. After an overwrite or a lifecycle rule, a daily sweep deletes them, usually within two days |
 | A damaged record of a changed object | `InvalidObjectState`, until it is restored or the object is replaced |
 | Changes of tags and metadata | the first change in a bucket takes a second |
-| Copying an object onto itself | if versioning is not enabled and the object's version ID is `null`, the copy only changes its metadata and keeps its modification time |
+| DeleteObjects | reports each denied object as an error, but fails as a whole if all are denied and the caller may not list the bucket |
+| Copying an object onto itself | moves it to the named key, or else to the bucket's default key. If the key stays the same, versioning is not enabled and the object's version ID is `null`, the copy only changes its metadata and keeps its modification time |
 | Pages of listings | a page that takes more than 10 seconds ends early, with `IsTruncated` |
 | Slow clients | a download may pause for any time. But while 256 uploads and downloads are running, a client below 256 KiB per second may be disconnected to admit a new one |
 | Overwriting or deleting an object while it is read | a download that pauses may fail, unless the bucket keeps the version. No response mixes two objects |

@@ -280,6 +280,7 @@ def test_a_batch_deletion_skips_and_reports_denied_objects(storage, quiet):
     result = s3.delete_objects(Bucket=bucket, Delete={"Objects": objects, "Quiet": quiet})
     assert [(error["Key"], error["Code"]) for error in result["Errors"]] == [("keep", "AccessDenied")]
     assert len(result.get("Deleted", [])) == (0 if quiet else 2)
+    assert s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "keep"}]})["Errors"] == result["Errors"]
     assert [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]] == ["keep"]
 
 
@@ -304,3 +305,6 @@ def test_a_copy_onto_itself_moves_an_object_to_the_new_default_key(storage):
     s3.copy_object(**name, CopySource=name)
     read = s3.get_object(**name)
     assert (read["SSEKMSKeyId"], read["Metadata"], read["Body"].read()) == (key, {"owner": "ada"}, b"content")
+    with pytest.raises(s3.exceptions.ClientError, match="name that key"):
+        s3.copy_object(**name, CopySource=name)
+    s3.copy_object(**name, CopySource=name, ServerSideEncryption="aws:kms", SSEKMSKeyId=key)

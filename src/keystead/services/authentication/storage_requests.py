@@ -249,7 +249,8 @@ class StorageAuthorizer:
     def _require_access(self, verified: _VerifiedRequest) -> tuple[int, ...]:
         """Raise ServiceError AccessDenied unless the policies grant every S3 permission that the request needs.
 
-        DeleteObjects needs them for only one of its objects. The result has the positions of the denied ones.
+        For DeleteObjects, return the positions of the denied objects instead, unless the caller may neither delete
+        any of its objects nor list the bucket.
         """
         accesses = access.list_required_permissions(
             verified.parsed, verified.request.deleted, copies_tags=verified.request.copies_tags
@@ -259,6 +260,8 @@ class StorageAuthorizer:
         decide = self._make_permission_evaluator(verified)
         is_batch = verified.parsed.operation.name == "DeleteObjects"
         can_skip = is_batch and verified.request.body == access.SKIPS_DENIED_OBJECTS
+        listing = access.RequiredS3Permission("s3:ListBucket", verified.parsed.target)
+        may_list = can_skip and isinstance(decide(listing, ())[1], Allow)
         deletable = set(verified.request.deleted)
         for needed in accesses:
             evaluation, decision = decide(
@@ -267,7 +270,7 @@ class StorageAuthorizer:
             )
             if not isinstance(decision, Allow) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
                 deletable.discard((needed.name.key, needed.name.version))
-                if not (can_skip and needed.name.key and deletable):
+                if not (can_skip and needed.name.key and (deletable or may_list)):
                     raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
         return tuple(position for position, name in enumerate(verified.request.deleted) if name not in deletable)
 

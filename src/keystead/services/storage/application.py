@@ -32,7 +32,7 @@ from keystead.services.storage.handlers.bucket_changes import WHOLE_BUCKET_OPERA
 from keystead.services.storage.handlers.buckets import BucketHandler
 from keystead.services.storage.handlers.changes import ObjectMetadataHandler
 from keystead.services.storage.handlers.copies import CopyHandler
-from keystead.services.storage.handlers.deletions import delete_objects, parse_deletions
+from keystead.services.storage.handlers.deletions import delete_objects, split_deletions
 from keystead.services.storage.handlers.listings import ListingHandler
 from keystead.services.storage.handlers.missing_objects import hide_missing_object, report_delete_marker
 from keystead.services.storage.handlers.object_locks import ObjectLockHandler
@@ -233,10 +233,7 @@ class StorageApplication:
 
     async def _delete_objects(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
         """Serve DeleteObjects."""
-        listed, is_quiet = parse_deletions(request.parsed.target.bucket, request.document)
-        denied_positions = set(map(int, request.decision.request.content.split()))
-        denied = [listed[position].name for position in sorted(denied_positions)]
-        deletions = [entry for position, entry in enumerate(listed) if position not in denied_positions]
+        deletions, denied, is_quiet = split_deletions(request)
         headers = select_headers(request.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
         result = await delete_objects(self._store, deletions, headers, is_quiet=is_quiet, denied=denied)
         names = {replace(entry.name, version="") for entry in deletions}

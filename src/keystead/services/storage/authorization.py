@@ -77,7 +77,11 @@ class RequestAuthorizer:
     async def reauthorize(self, request: AuthorizedRequest) -> AuthorizedRequest:
         """Authorize a request again after a wait, during which its bucket may have been deleted or changed owner."""
         inputs = await self._collect_inputs(request.parsed, request.document)
-        return replace(request, decision=await self._key_provider.authorize_request(request, **inputs))
+        decision = await self._key_provider.authorize_request(request, **inputs)
+        # DeleteObjects has locked only the objects that the first decision allowed.
+        if "deleted" in inputs and decision.request.content != request.decision.request.content:
+            raise ServiceError("ServiceUnavailable", "Your permissions changed while the request waited. Try again.")
+        return replace(request, decision=decision)
 
     async def _authenticate(self, received: ReceivedRequest) -> None:
         """Have the signature verified before the body is read; raises ServiceError or PeerUnavailable.

@@ -229,3 +229,17 @@ def test_requests_that_would_delay_other_clients_are_refused(target, headers, pr
         assert problem in response.content
 
     run_guarded(scenario)
+
+
+def test_a_batch_deletion_stops_if_an_object_that_it_has_not_locked_becomes_allowed(monkeypatch):
+    async def scenario(one):
+        user = one.create_user("s3:ListBucket")
+        document = encode_document("Delete", [("Object", {"Key": "old"})])
+        assert (await one.call_as(user, "POST", "/bucket?delete=", body=document)).status == 200
+        denied_positions = iter([(0,), ()])
+        monkeypatch.setattr(one.authentication.authorizer, "_require_access", lambda _: next(denied_positions))
+        monkeypatch.setattr("keystead.services.storage.application.MAX_DECISION_AGE_SECONDS", -1)
+        assert (await one.call_as(user, "POST", "/bucket?delete=", body=document)).status == 503
+        assert one.list_writes() == []
+
+    run_guarded(scenario)

@@ -163,7 +163,8 @@ class CopyHandler(ObjectHandlerBase):
             raise ServiceError(
                 "InvalidRequest",
                 "This copy request is illegal because it is trying to copy an object to itself without changing the "
-                "object's metadata, storage class, website redirect location or encryption attributes.",
+                "object's metadata, storage class, website redirect location or encryption attributes. "
+                "It already has the bucket's default key. To copy it anyway, name that key in the request.",
             )
         return source_key, new_key
 

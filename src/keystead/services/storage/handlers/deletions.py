@@ -18,6 +18,7 @@ from keystead.core.objects.requests import ObjectName
 from keystead.core.protocols.authentication import MAX_OBJECTS_PER_DELETE_REQUEST
 from keystead.errors import ServiceError
 from keystead.services.storage.records.part_records import gather_in_batches
+from keystead.services.storage.requests import AuthorizedRequest
 from keystead.services.storage.responses import convert_etags_for_object_store, extract_object_headers
 from keystead.services.storage.store.object_store import ObjectStore, require_success
 from keystead.services.storage.store.stored_objects import build_object_path, build_query_string_for_object
@@ -84,6 +85,15 @@ def parse_deletions(bucket: str, body: bytes) -> tuple[list[Deletion], bool]:
         encode_object_key(name.key)  # raises for a key that is too long
         deletions.append(Deletion(name, convert_etags_for_object_store("if-match", members.get("ETag", ""))))
     return deletions, root.findtext("{*}Quiet", "").strip().lower() in ("true", "1")
+
+
+def split_deletions(request: AuthorizedRequest) -> tuple[list[Deletion], list[ObjectName], bool]:
+    """Return the allowed and the denied objects of a DeleteObjects request, and whether it is quiet."""
+    listed, is_quiet = parse_deletions(request.parsed.target.bucket, request.document)
+    denied_positions = set(map(int, request.decision.request.content.split()))
+    allowed = [entry for position, entry in enumerate(listed) if position not in denied_positions]
+    denied = [listed[position].name for position in sorted(denied_positions)]
+    return allowed, denied, is_quiet
 
 
 def format_deletions(deletions: Sequence[Deletion], *, is_quiet: bool) -> bytes:
@@ -155,7 +165,7 @@ async def _run_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> A
     Inside the ``with`` block, the caller sends the accepted deletions to the object store. This function then cleans
     up, because some stores delete an object's ``null`` version only partly.
     """
-    plan = await _plan_deletions(store, deletions)
+    plan = await _plan_deletions(store, deletions) if deletions else _DeletionPlan()
     yield plan
     await _clean_up_after_deleting_null_versions(store, plan)
 

@@ -16,7 +16,7 @@ from keystead.identifiers import Region
 from keystead.persistence.locking.locks import LOCK_NUMBER_BITS, LockMode, LockTable
 from keystead.primitives.digest import sha256
 from keystead.services.storage.handlers.bucket_changes import WHOLE_BUCKET_OPERATIONS
-from keystead.services.storage.handlers.deletions import parse_deletions
+from keystead.services.storage.handlers.deletions import split_deletions
 from keystead.services.storage.records.ttl_cache import CACHE_TTL_SECONDS
 from keystead.services.storage.requests import AuthorizedRequest
 from keystead.services.storage.store.writes import CONDITIONAL_WRITE_HEADERS
@@ -48,7 +48,7 @@ class _Claim:
         if is_whole_bucket or operation in _PARALLEL_OPERATIONS:
             keys = []
         elif operation == "DeleteObjects":
-            deletions, _ = parse_deletions(bucket, request.document)
+            deletions, _, _ = split_deletions(request)  # nobody may hold up objects that are denied to them
             keys = [deletion.name.key for deletion in deletions]
             is_conditional = any(deletion.etag for deletion in deletions)
         self.locks = {_compute_lock_number(bucket): LockMode.EXCLUSIVE if is_whole_bucket else LockMode.SHARED}
