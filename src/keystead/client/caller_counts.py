@@ -40,6 +40,7 @@ class CallerCounter:
         self._operations = operations
         self.counts: Counter[tuple[str, bool]] = Counter()
         """By the caller's name, and whether the requests failed."""
+        self.other_operations: Counter[str] = Counter()
         self.unattributed = 0
         """At most this many requests came from callers who are not counted."""
         self.complete_since = 0.0
@@ -49,7 +50,11 @@ class CallerCounter:
         """Count the requests that a query for CountEvents selects; raises ServiceError and OperatorError."""
         response = self._request("Keystead.CountEvents", **query)
         total = sum(period["Succeeded"] + period["Failed"] for period in response["Periods"])
-        unwanted = sum(entry["Count"] for entry in response["Operations"] if not self._is_wanted(entry["Name"]))
+        others = {
+            entry["Name"]: entry["Count"] for entry in response["Operations"] if not self._is_wanted(entry["Name"])
+        }
+        self.other_operations.update(others)
+        unwanted = sum(others.values())
         if unwanted == total:
             return
         callers = Counter({entry["Name"]: entry["Count"] for entry in response["Callers"]})

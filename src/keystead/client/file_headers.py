@@ -20,6 +20,8 @@ from keystead.output.coverage import Coverage, Unread
 from keystead.output.formatting import print_fields
 
 _MAX_NAMED_FILES: Final = 3
+_MESSAGE_STARTS: Final = (b"\x01\x80", b"\x02\x04\x78", b"\x02\x05\x78", b"AYAB", b"AYAD", b"AgR4", b"AgV4")
+"""How messages of the AWS Encryption SDK begin, in binary and in Base64."""
 
 
 class FileSearch:
@@ -33,12 +35,14 @@ class FileSearch:
         self.failures: list[errors.OperatorError] = []
 
     def read(self, paths: Sequence[str]) -> None:
-        """Read all that can be read."""
+        """Read all that can be read; raises NotFoundError if there is nothing to read."""
         for path in paths:
             if path != streams.STANDARD_STREAM_ARGUMENT and os.path.isdir(path):  # noqa: PTH112 - never raises
                 self._read_directory(path)
             else:
                 self._read_file(path, is_named=True)
+        if not (self.headers or self.failures):  # as for a share that is not mounted
+            raise errors.NotFoundError(f"there is no encrypted file in {', '.join(paths)}", "check the path")
 
     def _read_directory(self, top: str) -> None:
         for directory, subdirectories, names in os.walk(top, onerror=self._note_os_error):
@@ -68,9 +72,13 @@ class FileSearch:
         except errors.OperatorError as error:
             self.failures.append(error)
         except errors.FormatError as error:
-            if is_named:
+            if is_named or _begins_like_message(file):
                 problem = f"cannot inspect {streams.describe_source(file)}: {error}"
-                self.failures.append(errors.OperatorError(problem, "name only encrypted files"))
+                self.failures.append(
+                    errors.OperatorError(
+                        problem, "name only encrypted files" if is_named else "restore it, or decode its Base64"
+                    )
+                )
             else:
                 self.skipped.append(file)
 
@@ -83,6 +91,11 @@ class FileSearch:
                     return messages.Header([key_id], [], {}, key_versions={key_id: version})
                 source.rewind()
             return messages.read_header(source)
+
+
+def _begins_like_message(file: str) -> bool:
+    with streams.open_source(file) as source:
+        return source.read(max(map(len, _MESSAGE_STARTS))).startswith(_MESSAGE_STARTS)
 
 
 class OutdatedFiles(msgspec.Struct, frozen=True):
@@ -146,8 +159,6 @@ def inspect_files(connection: ConnectionOptions, paths: Sequence[str], *, as_jso
         print_message(f"{file} is a result of Encrypt, which does not record its context")
     if search.headers:
         _print_headers(connection, search.headers, as_json=as_json)
-    elif not failures:
-        failures.append(errors.NotFoundError(f"there is no encrypted file in {', '.join(paths)}", "check the path"))
     _print_skipped(search.skipped)
     for failure in failures[:-1]:
         print_message(failure.problem, failure.next_step)

@@ -48,6 +48,8 @@ class CallersReport(msgspec.Struct, frozen=True):
     """Empty if the period lasts until now."""
     operations: Sequence[str] = ()
     """Empty for all cryptographic operations."""
+    other_uses: dict[str, int] = {}
+    """The requests with other cryptographic operations, such as ReEncrypt, which also decrypts."""
 
 
 def show_callers(options: ConnectionOptions, query: CallersQuery, *, as_json: bool) -> int:
@@ -69,6 +71,9 @@ def show_callers(options: ConnectionOptions, query: CallersQuery, *, as_json: bo
         print_json(report)
     else:
         _print_callers(key, report)
+    if report.other_uses:
+        counts = ", ".join(f"{count} {name}" for name, count in report.other_uses.items())
+        print_message(f"the key had other uses, which --operation leaves out: {counts}")
     if report.gaps:
         print_message(
             "callers may be missing:",
@@ -135,7 +140,9 @@ def build_report(arn: str, start: float, counter: CallerCounter, last_use: float
     # The key's own record also reveals losses that no module knows of, such as a disk that went back to a snapshot.
     if last_use and last_use >= start and not callers:
         gaps.append(f"the key was used at {format_timestamp(last_use)}, but that event is not available")
-    return CallersReport(arn, format_timestamp(start), callers, gaps)
+    uses = {name for name, operation in OPERATIONS.items() if operation.effect == "use"}
+    other_uses = {name: count for name, count in counter.other_operations.most_common() if name in uses}
+    return CallersReport(arn, format_timestamp(start), callers, gaps, other_uses=other_uses)
 
 
 def _describe_gaps(counter: CallerCounter, start: float) -> Iterator[str]:

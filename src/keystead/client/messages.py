@@ -21,6 +21,7 @@ from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyIn
 
 from keystead.client.kms_client import KmsClient
 from keystead.client.state_advice import suggest_explanation
+from keystead.core.text import to_utf8
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFoundError, ServiceError
 from keystead.host.advice import format_command
@@ -242,7 +243,7 @@ def read_small_ciphertext(source: ByteReader) -> tuple[str, int] | None:
     """Return the key ID and version if a file holds a result of Keystead's Encrypt operation, binary or in Base64."""
     content = source.read(_MAX_SMALL_CIPHERTEXT_BYTES)
     with suppress(ValueError):
-        content = b64decode(b"".join(content.split()), validate=True)
+        content = b64decode(b"".join(to_utf8(content).split()), validate=True)
     try:
         blob = decode_any_blob(content)
     except FormatError:

@@ -205,11 +205,13 @@ async function loadCallers({ keyId, operation }, start, end, signal) {
         until: end && toText(end),
         operations: operation ? [operation] : [],
     };
-    const { callers, gaps } = await fetchReport("callers", query, signal);
+    const { callers, gaps, other_uses: otherUses } = await fetchReport("callers", query, signal);
+    const others = Object.keys(otherUses).join(", ");
     const rows = callers.map(({ name, succeeded, failed }) => [name, formatNumber(succeeded), formatNumber(failed)]);
     return [
         gaps.length > 0 && notice("warning", "Callers may be missing", gaps.join("; ")),
         rows.length ? table("Callers", ["Caller", "Succeeded", "Failed"], rows) : mutedParagraph("None were found."),
+        others && mutedParagraph(`The key was also used with ${others}.`),
     ];
 }
 
