@@ -137,5 +137,10 @@ def verify(
     from keystead.admin.domain.shred_receipts import verify_receipt
 
     data = resolve_data_directory(context, data)
+    if not (needs_installation or data.exists()):
+        raise NotFoundError(
+            f"{receipt} is not a statement, and there is no Keystead installation in {data}",
+            "ask the operators for a statement; a receipt needs --data, or --domain-directory and --domain",
+        )
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
     raise typer.Exit(verify_receipt(source, receipt, statement=statement, notes=note or (), as_json=as_json))

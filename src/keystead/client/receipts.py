@@ -12,6 +12,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.keys import erasure_statement as statements
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ShreddingReceiptBody
+from keystead.core.text import to_utf8
 from keystead.host.advice import format_remote_command
 from keystead.host.terminal import ExitStatus, print_json, print_lines
 from keystead.identifiers import DomainId
@@ -106,19 +107,19 @@ def is_statement_file(path: Path) -> bool:
     if not path.is_file():
         return False
     with path.open("rb") as file:
-        return statements.is_statement(file.read(_MAX_TEXT_BYTES))
+        return statements.is_statement(to_utf8(file.read(_MAX_TEXT_BYTES)))
 
 
 def verify_statement_file(path: Path, domain: str) -> statements.VerifiedStatement:
     """Verify a statement for the domain with this ID; raises OperatorError."""
     domain_id = parse_domain_id(domain)
     try:
-        return statements.verify_statement(read_file(path, statements.MAX_STATEMENT_BYTES), domain_id)
+        return statements.verify_statement(to_utf8(read_file(path, statements.MAX_STATEMENT_BYTES)), domain_id)
     except errors.Refusal as refusal:
-        raise errors.ForbiddenError(
-            f"{path} is not a valid statement: {refusal}",
-            "do not rely on it; check --domain, which differs for each region, and ask for an unchanged copy",
-        ) from None
+        advice = "do not rely on it; ask for the original file, as an attachment"
+        if isinstance(refusal, errors.NotPinned):
+            advice = "do not rely on it; check --domain, which differs for each region"
+        raise errors.ForbiddenError(f"{path} is not a valid statement: {refusal}", advice) from None
 
 
 def print_statement(statement: statements.VerifiedStatement, *, as_json: bool) -> int:

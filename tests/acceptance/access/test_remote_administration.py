@@ -107,6 +107,7 @@ def test_what_one_way_grants_the_other_lists_and_revokes(run, name, kind, first,
     wait_until(lambda: "tenant/*" in run(f"access list {name} {second}", None))
     assert run(f"access list {name} --json") == run(f"access list {name} --iam --json")
     assert name in run(f"access list --key {name} --iam")
+    assert f"{kind}/{name}?" in run(f"access revoke {name.upper()} {second}", ExitStatus.NOT_FOUND)
     assert len(run(f"access revoke {name} {second} --json")["revoked"]) == 2
     wait_until(lambda: run(f"access list {name} {first} --json") == [])
 
@@ -134,7 +135,7 @@ def test_neither_way_falls_back_to_the_other(run, name, host, kms, monkeypatch):
     run(f"{grant} --iam --profile admin-{name}", ExitStatus.REFUSED)
     run(f"{grant} --profile admin-{name}", ExitStatus.USAGE)
     run(f"{grant} --iam --data {host.data}", ExitStatus.USAGE)
-    run(f"{grant} --data missing", ExitStatus.NOT_FOUND)
+    assert "add --iam" in run(f"{grant} --data missing", ExitStatus.NOT_FOUND)
     run(f"access grant arn:aws:iam::111122223333:user/{name} --job view --iam", ExitStatus.REFUSED)
     monkeypatch.setenv("AWS_ENDPOINT_URL_KMS", os.environ["AWS_ENDPOINT_URL_IAM"])
     monkeypatch.setenv("AWS_ENDPOINT_URL_IAM", kms.endpoint)
@@ -210,6 +211,7 @@ def test_the_one_who_decrypted_is_found_among_busier_callers(run, name, iam, kms
     kms.request("Decrypt", CiphertextBlob=blob)
     report = run(f"key who {name} --operation decrypt --since 400d --json")
     assert report["callers"] == [{"name": "root", "succeeded": 1, "failed": 0}]
+    assert report["other_uses"] == {"Encrypt": 2 * encrypters}
     assert "nobody" in run(f"key who {name} --operation Sign")
     assert "nobody" in run(f"key who {name} --since 2020-01-01 --until 1d")
     run(f"key who {name} --operation Decript", ExitStatus.USAGE)
@@ -255,5 +257,9 @@ def test_files_under_an_old_version_are_found_in_directories(run, name, become):
     report = run("inspect files --outdated --json")
     assert (report["outdated"], report["skipped"]) == (["files/deep/old"], ["files/plain"])
     assert "was not followed" in run("inspect files/deep --outdated", ExitStatus.WAITING)
+    Path("empty").mkdir()
+    run("inspect empty --outdated", ExitStatus.NOT_FOUND)
+    Path("files/cut").write_bytes(Path("files/new").read_bytes()[:40])
+    assert "cannot inspect files/cut" in run("inspect files --outdated", ExitStatus.WAITING)
     become("kms:ListKeyRotations")
     assert "could not be read" in run("inspect files --outdated", ExitStatus.WAITING)

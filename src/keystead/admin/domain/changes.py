@@ -5,7 +5,8 @@ Each function raises FormatError for a name or ID that is not in the domain.
 
 import os
 import re
-from collections.abc import Collection, Mapping, Sequence
+import shlex
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +21,7 @@ from keystead.core.key_text import (
     parse_openssh_public_key,
 )
 from keystead.core.text import find_lookalike, to_utf8
-from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, UnsatisfiableRule, UsageError
 from keystead.host.arguments import parse_pairs
 from keystead.host.small_files import read_small_file
 from keystead.identifiers import DomainKeyId
@@ -146,28 +147,50 @@ def build_change_to_edit_rules(
     given_kinds = {entry.kind for entry in given}
     kept = [entry for entry in state.rules.routine if entry.kind not in given_kinds]
     routine = sorted((*kept, *given), key=lambda entry: entry.kind)
-    successors = _find_successors(state, [default, *(entry.rule for entry in routine)], replacements)
+    successors = _find_successors(state, quorum.QuorumRules(default, tuple(routine)), replacements)
     routine = [
         quorum.RuleForRequestKind(entry.kind, quorum.replace_operators(entry.rule, successors)) for entry in routine
     ]
-    return change_request.ReplaceQuorumRules(
-        quorum.QuorumRules(quorum.replace_operators(default, successors), tuple(routine))
-    )
+    default = quorum.replace_operators(default, successors)
+    if options := list(_suggest_wider_rules(state, default, routine)):
+        raise ForbiddenError(
+            "the new constitutional quorum must be able to sign every change, but another rule is stricter",
+            f"add its operators to those rules, for example with: {' '.join(options)}",
+        )
+    return change_request.ReplaceQuorumRules(quorum.QuorumRules(default, tuple(routine)))
+
+
+def _suggest_wider_rules(
+    state: DomainState, default: quorum.Rule, routine: Sequence[quorum.RuleForRequestKind]
+) -> Iterator[str]:
+    """Yield an option for each rule that is stricter than the default one."""
+    everyone = {operator.id for operator in state.operators}
+    quorum.check_rules(quorum.QuorumRules(default), everyone)
+    for entry in routine:
+        try:
+            quorum.check_rules(quorum.QuorumRules(default, (entry,)), everyone)
+        except UnsatisfiableRule:
+            operators = {*quorum.iter_operators(entry.rule), *quorum.iter_operators(default)}
+            count = min(quorum.count_min_signers(entry.rule), quorum.count_min_signers(default))
+            wider = rule_syntax.format_rule(quorum.OperatorThreshold(count, tuple(operators)), state)
+            yield shlex.join(("--rule", f"{change_preview.format_request_kind(entry.kind)}={wider}"))
 
 
 def _find_successors(
-    state: DomainState, rules: Sequence[quorum.Rule], replacements: Mapping[str, str]
+    state: DomainState, rules: quorum.QuorumRules, replacements: Mapping[str, str]
 ) -> dict[bytes, bytes]:
+    by_option = {f"--rule {change_preview.format_request_kind(entry.kind)}": entry.rule for entry in rules.routine}
+    by_option["--constitutional"] = rules.constitutional
     successors: dict[bytes, bytes] = {}
     for old_name, new_name in replacements.items():
         old, new = (rule_syntax.find_operator(name, state.operators).id for name in (old_name, new_name))
-        affected = [rule for rule in rules if old in quorum.iter_operators(rule)]
+        affected = [option for option, rule in by_option.items() if old in quorum.iter_operators(rule)]
         if not affected:
             raise FormatError(f"no quorum rule names {old_name}")
-        if any(new in quorum.iter_operators(rule) for rule in affected):
+        if with_both := [option for option in affected if new in quorum.iter_operators(by_option[option])]:
             raise ForbiddenError(
                 f"a quorum rule names both {old_name} and {new_name}, and nobody can count twice",
-                "choose another successor, or write that rule with --constitutional or --rule",
+                f"choose another successor, or use --keep and write these without {old_name}: {', '.join(with_both)}",
             )
         successors[old] = new
     return successors

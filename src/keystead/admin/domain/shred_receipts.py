@@ -175,7 +175,7 @@ def _explain_statement(path: Path, report: ReceiptReport) -> None:
     verdict = "NOT complete" if report.outstanding else "complete"
     print_message(
         f"wrote {path}: the erasure of {report.key} is {verdict}",
-        f"its reader needs the domain ID, which you must send another way: {report.domain}",
+        f"send it as an attachment, and the domain ID another way: {report.domain}",
         f"its history ends at version {report.newest_version}, so it shows no later restore or change of members",
         "it discloses your operators, hosts, modules and quorum rules, and the sealed domain keys, which a module's or "
         "recovery member's secrets open",

@@ -115,6 +115,7 @@ def _advise_verification(receipt: WrittenReceipt, data: Path) -> None:
     options = ("--domain-directory", directory, "--domain", require_installation(data).domain)
     command = format_remote_command("shred", "verify", receipt.file, *options)
     print_message(f"anyone with a copy of the public documents in {directory} can verify a receipt: {command}")
+    print_message("for one file that a customer can read and verify, add --statement FILE to that command")
 
 
 def _build_options(data: Path, region: str, approval: Approval, *, wait: bool, retired_keys: bool) -> drop.Options:

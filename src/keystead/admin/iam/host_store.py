@@ -13,6 +13,7 @@ from keystead.client.profile_file import Profile
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.identities import principals
 from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
+from keystead.errors import NotFoundError
 from keystead.host.system import HostClock
 from keystead.output.coverage import Unread
 from keystead.primitives.randomness import SystemRandomness
@@ -29,7 +30,10 @@ class HostStore:
 
     def read_identities(self, _name: str | None, *_needed: Part) -> Identities:
         """Return the principals of all accounts."""
-        return read_identity_store(self._data).identities
+        try:
+            return read_identity_store(self._data).identities
+        except NotFoundError as error:
+            raise NotFoundError(error.problem, f"away from the host, add --iam; otherwise {error.next_step}") from None
 
     def list_unread(self, *_parts: Part) -> list[Unread]:
         """Return nothing, because no policy limits the host."""

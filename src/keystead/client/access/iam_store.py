@@ -108,7 +108,8 @@ class IamStore:
         storage = self._profile.find_endpoint("s3")
         if storage and storage != self._front_end:
             services["s3"] = storage
-        certificates = read_certificates(self._ca_bundle)
+        uses_tls = any(url.lower().startswith("https:") for url in (self._front_end, *services.values()))
+        certificates = read_certificates(self._ca_bundle) if uses_tls else b""
         return Profile(name=name, region=region, endpoint=self._front_end, services=services, certificates=certificates)
 
     def is_revoked(self, profile: Profile) -> bool:

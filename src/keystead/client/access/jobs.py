@@ -14,7 +14,12 @@ from keystead import errors
 from keystead.client.access.access_key_usage import warn_of_keys_in_use
 from keystead.client.access.key_facts import fetch_key_facts
 from keystead.client.access.key_lookup import KeyLookup, fetch_alias_arns, fetch_key_names
-from keystead.client.access.principal_names import format_permissions, format_principal, warn_of_similar_names
+from keystead.client.access.principal_names import (
+    find_principal,
+    format_permissions,
+    format_principal,
+    warn_of_similar_names,
+)
 from keystead.client.access.profiles import explain_profile, issue_profile, write_profile
 from keystead.client.access.store import AccessStore, Change, Outcome
 from keystead.core.access.permissions import list_key_access
@@ -165,7 +170,7 @@ def _add_jobs(granted: access_jobs.Access, identity: Identity) -> Identity:
 def list_access(store: AccessStore, name: str | None, options: AccessOptions, *, as_json: bool) -> int:
     """Print the jobs of all principals or of one, for all keys or for some."""
     identities = store.read_identities(name)
-    chosen = identities if name is None else (principals.find_identity(identities, name),)
+    chosen = identities if name is None else (find_principal(identities, name),)
     lookup = store.open_lookup(chosen[0].account)
     wanted = [_resolve_key(key, lookup) for key in options.keys]
     rows = [
@@ -196,7 +201,7 @@ def list_access(store: AccessStore, name: str | None, options: AccessOptions, *,
     print_message(
         "not listed: the root user, and what key policies and grants allow",
         f"for everyone who can use a key, on the host run: {_format_who_command(wanted)}",
-        *(f"{arn} has other policies; see {format_command('principal', 'show')}" for arn in others),
+        *(f"{arn} has other policies; on the host, see {format_command('principal', 'show', arn)}" for arn in others),
     )
     return coverage.report()
 
@@ -246,7 +251,7 @@ def revoke_access(
 ) -> int:
     """Take some jobs away from a principal. If nothing selects some, take all, and a user's credentials."""
     identities = store.read_identities(name)
-    identity = principals.find_identity(identities, _expand_principal(identities, name))
+    identity = find_principal(identities, _expand_principal(identities, name))
     lookup = store.open_lookup(identity.account)
     wanted = [_resolve_key(key, lookup) for key in options.keys]
     for key in set(filterfalse(is_prefix, wanted)) - {scope.resource for scope in access_jobs.read_access(identity)}:

@@ -5,7 +5,9 @@ from typing import Final
 
 from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
 from keystead.core.access.permissions import PrincipalAccess
-from keystead.core.identities.principals import Identities, Identity
+from keystead.core.identities.principals import Identities, Identity, find_identity
+from keystead.errors import NotFoundError
+from keystead.host.advice import format_command
 from keystead.host.terminal import print_message
 
 _MAX_EXCEPTIONS: Final = 8
@@ -17,6 +19,17 @@ def format_principal(arn: str, own_account: str) -> str:
     account, name = arn.split(":", 5)[4:]
     name = name.removeprefix("assumed-role/")
     return name if account == own_account else f"{name} of account {account}"
+
+
+def find_principal(identities: Identities, name: str) -> Identity:
+    """Return a principal; raises NotFoundError, which names those that differ only in their path or case."""
+    try:
+        return find_identity(identities, name)
+    except NotFoundError as error:
+        wanted = name.rpartition("/")[2].lower()
+        similar = " or ".join(identity.arn for identity in identities if identity.name[2].lower() == wanted)
+        advice = f"did you mean {similar}?" if similar else f"see {format_command('access', 'list')}"
+        raise NotFoundError(error.problem, advice) from None
 
 
 def warn_of_similar_names(identities: Identities, identity: Identity) -> None:

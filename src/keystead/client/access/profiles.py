@@ -5,11 +5,13 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
+from warnings import catch_warnings
 
 from msgspec.structs import replace
 
 from keystead import errors
 from keystead.client.access.key_lookup import KeyLookup
+from keystead.client.access.principal_names import find_principal
 from keystead.client.access.store import AccessStore, Change
 from keystead.client.output_file import create_output_file
 from keystead.client.profile_file import Profile, format_profile_file, parse_profile_file
@@ -110,7 +112,7 @@ def _order_access_keys(user: Identity, name: str) -> tuple[LongTermKey, LongTerm
 
 
 def _find_user(identities: Identities, name: str) -> Identity:
-    identity = principals.find_identity(identities, name)
+    identity = find_principal(identities, name)
     if identity.kind != "user":
         command = format_command("principal", "key" if identity.kind == "root" else "session", name)
         raise errors.UsageError(f"{name} is not a user", f"it gets credentials from {command}")
@@ -149,7 +151,8 @@ def read_certificates(ca_bundle: str) -> bytes:
     """Return only the certificates of a PEM file, so that a private key in it never reaches a profile."""
     if not ca_bundle:
         return b""
-    certificates = merge_certificates(normalize_key(read_file(Path(ca_bundle)), "CERTIFICATE"))
+    with catch_warnings(action="ignore"):  # a system's bundle has old authorities with the serial number 0
+        certificates = merge_certificates(normalize_key(read_file(Path(ca_bundle)), "CERTIFICATE"))
     if not certificates:
         raise errors.ForbiddenError(f"{ca_bundle} has no certificate", "name a PEM file with --ca-bundle")
     return certificates

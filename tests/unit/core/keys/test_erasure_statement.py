@@ -115,8 +115,14 @@ def test_mistakes_on_the_command_line_are_named(directory, monkeypatch):
     assert run_cli([*verify, str(directory / "missing")]) == ExitStatus.NOT_FOUND
 
 
+def test_a_customer_with_a_bare_receipt_is_told_to_ask_for_a_statement(directory, tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("KEYSTEAD_DATA", str(tmp_path / "missing"))
+    assert run_cli(["shred", "verify", str(directory / "receipt"), "--domain", DOMAIN.hex()]) == ExitStatus.NOT_FOUND
+    assert "ask the operators for a statement" in capsys.readouterr().err
+
+
 def test_the_command_needs_the_right_domain_id_and_never_reveals_it(content, tmp_path, capsys):
-    (tmp_path / "file").write_bytes(content)
+    (tmp_path / "file").write_text(content.decode(), "utf-16")  # as PowerShell saves it
     verify = ["shred", "verify", str(tmp_path / "file")]
     assert run_cli(verify) == ExitStatus.USAGE
     assert run_cli([*verify, "--domain", "ab" * 32]) == ExitStatus.REFUSED
