@@ -14,6 +14,7 @@ from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages
 from keystead.errors import (
     DeviceUnavailable,
+    ForbiddenError,
     FormatError,
     NoDomain,
     NotAMember,
@@ -40,6 +41,7 @@ T = TypeVar("T", bound=messages.Response)
 _READINESS_POLL_SECONDS: Final = 0.25
 _MAX_READINESS_POLLS: Final = 40
 """A module that has just started must wait for a coordinator to send it the format level."""
+_DOMAIN_MARK_BYTES: Final = 4
 _SELECT_KEY_OWNER: Final = "SELECT region, account FROM keys WHERE key_id = ?"
 _OFFLINE_MODULE_ADDRESS_PREFIX: Final = "file:"
 """An offline module's address is this prefix followed by the path of a file that contains its response."""
@@ -48,8 +50,9 @@ _OFFLINE_MODULE_ADDRESS_PREFIX: Final = "file:"
 class LocalServicesClient:
     """Client for the modules and the coordinator of a data directory. It connects only when needed."""
 
-    def __init__(self, data: Path) -> None:
-        """Create a client that resolves relative socket addresses against ``data``."""
+    def __init__(self, data: Path, domain: bytes | None = None) -> None:
+        """Resolve relative socket addresses against ``data``, and refuse files that name another ``domain``."""
+        self._domain = domain
         self._data = data.resolve()
 
     def fetch_module_public_keys(self, address: str, name: str) -> state.Member:
@@ -159,9 +162,11 @@ class LocalServicesClient:
 
     def _call(self, address: str, request: messages.Request, kind: type[T]) -> T:
         if address.startswith(_OFFLINE_MODULE_ADDRESS_PREFIX):
-            response = messages.decode_reply(
-                read_document(Path(address.removeprefix(_OFFLINE_MODULE_ADDRESS_PREFIX)))
-            ).response
+            file = Path(address.removeprefix(_OFFLINE_MODULE_ADDRESS_PREFIX))
+            reply = messages.decode_reply(read_document(file))
+            if self._domain is not None:
+                _require_mark_of_domain(file, reply.number, self._domain)
+            response = reply.response
         else:
             response = asyncio.run(call_module(self._resolve_address(address), request))
         return messages.expect_response(kind, response)
@@ -170,6 +175,19 @@ class LocalServicesClient:
         """Resolve a relative socket path against the data directory."""
         kind, _, path = address.partition(":")
         return f"{kind}:{self._data / path}" if kind == "unix" and not Path(path).is_absolute() else address
+
+
+def derive_domain_mark(domain: bytes) -> int:
+    """Return the call number by which a recovery member's identity file names its domain."""
+    return int.from_bytes(domain[:_DOMAIN_MARK_BYTES])
+
+
+def _require_mark_of_domain(file: Path, mark: int, domain: bytes) -> None:
+    if mark not in {messages.UNSOLICITED_CALL_NUMBER, derive_domain_mark(domain)}:  # version 0.9 wrote no mark
+        raise ForbiddenError(
+            f"the recovery member in {file} was made for the domain {mark:08x}, and cannot recover {domain.hex()[:8]}",
+            f"each installation and each region needs its own: {format_command('recovery', 'make', 'DIRECTORY')}",
+        )
 
 
 async def _read_key_record(repository: str, key_id: KeyId, advice: str) -> tuple[str, KeyRecord]:

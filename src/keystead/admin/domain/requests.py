@@ -90,7 +90,7 @@ def request_change(
     """Write a change request to a file or, with ``--sign-with``, sign and install it immediately."""
     domain = documents.read_domain(source)
     try:
-        change = build_change(domain.state, peers.LocalServicesClient(source.data))
+        change = build_change(domain.state, peers.LocalServicesClient(source.data, domain.state.domain))
     except FormatError as error:
         raise NotFoundError(str(error), f"run {format_command('domain', 'show')} to list names and ids") from None
     except Refusal as refusal:
@@ -146,10 +146,9 @@ def create_request_to_add_module(
 ) -> int:
     """Request the addition of the module at an address, as ``request_change`` does."""
     domain = documents.read_domain(source)
+    client = peers.LocalServicesClient(source.data, domain.state.domain)
     try:
-        member = msgspec.structs.replace(
-            peers.LocalServicesClient(source.data).fetch_module_public_keys(address, name), role=role
-        )
+        member = msgspec.structs.replace(client.fetch_module_public_keys(address, name), role=role)
     except (PeerUnavailable, Refusal) as error:
         raise choose_error_type(error)(
             f"no security module responds at {address}: {error}", "check the address, and that the module is running"

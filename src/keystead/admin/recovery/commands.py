@@ -15,6 +15,7 @@ from keystead.admin.backup.restore.start_advice import format_start_command
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.other_regions import warn_of_other_regions
+from keystead.admin.domain.peers import derive_domain_mark
 from keystead.admin.domain.requests import RequestOptions, write_request
 from keystead.admin.recovery import following
 from keystead.admin.recovery.member import (
@@ -231,7 +232,8 @@ def create_offline_recovery_member(
         f"move {medium.directory} and its passphrase off the hosts that run Keystead, and store them apart",
         "once the member is added, backups leave the root secrets out by default, and open no key without it",
     )
-    _write_response(output, identity, ("add-module", "recovery", f"file:{output}", "--offline"), as_json=as_json)
+    request = ("add-module", "recovery", f"file:{output}", "--offline")
+    _write_response(output, identity, request, derive_domain_mark(domain.state.domain), as_json=as_json)
     if not as_json:
         print_lines(identity.fingerprint)
     if source.directory is None:
@@ -424,9 +426,11 @@ def _lock_data_directory(data: Path) -> IO[bytes]:
     return os.fdopen(data_directory.DataDirectory(directory).lock(), "rb")
 
 
-def _write_response(output: Path, response: Response, request: Sequence[str], *, as_json: bool) -> None:
+def _write_response(
+    output: Path, response: Response, request: Sequence[str], number: int = UNSOLICITED_CALL_NUMBER, *, as_json: bool
+) -> None:
     """Write the recovery member's response to a file, in the wire format that security modules use."""
-    files.write_output(output, encode_reply(UNSOLICITED_CALL_NUMBER, response))
+    files.write_output(output, encode_reply(number, response))
     if as_json:
         fingerprint = {"fingerprint": response.fingerprint} if isinstance(response, ModulePublicKeysResponse) else {}
         print_json({"written": str(output), **fingerprint})

@@ -3,6 +3,8 @@
 import os
 import shutil
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -338,3 +340,38 @@ def test_a_recovery_warns_if_root_secrets_move_into_files(
     members = tuple(msgspec.structs.replace(member, slot=RootSlotKind.PKCS11) for member in state.members)
     commands._warn_about_weaker_root_slots(msgspec.structs.replace(state, members=members))  # noqa: SLF001
     assert "keep their root secrets in files" in capsys.readouterr().err
+
+
+def test_another_domain_refuses_the_identity_of_a_recovery_member(recovery_setup, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(commands, "read_domain", lambda _: recovery_setup.view)
+    monkeypatch.setattr(commands, "_harden_process", lambda: None)
+    monkeypatch.setattr(commands, "unlock_medium", lambda _: make_passphrase())
+    file = tmp_path / "identity"
+    medium = RecoveryMemberFiles(recovery_setup.medium, None)
+    commands.create_offline_recovery_member(medium, DomainDocumentLocation(data=tmp_path), file, as_json=True)
+    LocalServicesClient(tmp_path, recovery_setup.view.state.domain).fetch_module_public_keys(f"file:{file}", "recovery")
+    with pytest.raises(ForbiddenError, match="was made for the domain"):
+        LocalServicesClient(tmp_path, b"another domain").fetch_module_public_keys(f"file:{file}", "recovery")
+
+
+@pytest.mark.parametrize("step", ["propose_sealing_key", "confirm_sealing_keys_are_destroyed"])
+def test_ctrl_c_at_any_write_of_a_renewal_leaves_a_working_medium(recovery_setup, tmp_path, monkeypatch, step) -> None:
+    def run_step(medium, name):
+        with load_current_member(medium, recovery_setup.view, make_passphrase()) as member:
+            return getattr(member, name)()
+
+    def sync_or_interrupt(_descriptor):
+        if next(remaining_writes) == 0:
+            raise KeyboardInterrupt
+
+    if step != "propose_sealing_key":
+        recovery_setup.change(RenewSealingKey(run_step(recovery_setup.medium, "propose_sealing_key").offer))
+    for writes in count():
+        medium = shutil.copytree(recovery_setup.medium, tmp_path / f"interrupted-{writes}")
+        remaining_writes = count(writes, -1)
+        with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+            patch.setattr(os, "fsync", sync_or_interrupt)
+            run_step(medium, step)
+            break
+        assert run_step(medium, step)
+    assert writes
