@@ -315,7 +315,9 @@ _BACKUP_MISTAKES = {
         "bootstrap/backup_proof.py", "        confine_process()\n", "", _BACKUP_PROOF_TESTS
     ),
     "a backup's segments expire before it": Mistake(_FULL_STORE, "number < min(needed)", "True", _FULL_BACKUP_TESTS),
-    "a backup is not read back": make_disabled_condition(_FULL_STORE, "not self.is_intact(entry)", _FULL_BACKUP_TESTS),
+    "a backup is not read back": make_disabled_condition(
+        _FULL_STORE, "not self.exists(entry) or not self.is_intact(entry)", _FULL_BACKUP_TESTS
+    ),
     "a backup that failed counts": make_disabled_condition(
         _FULL_BACKUPS, "entry.proof is Proof.FAILED", _FULL_BACKUP_TESTS
     ),

@@ -245,6 +245,15 @@ groups:
           next_step: Follow "keystead status", or read the log of the backup job (docs/how-to/back-up-and-restore.md).
           runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
+      - alert: KeysteadBackupDrillDue
+        expr: time() - keystead_backup_drill_timestamp_seconds > 180 * 86400
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: No drill of the last 180 days has opened the backups with {{ $labels.way }}.
+          next_step: Run the drill that "keystead status" prints, with the secrets from your safe (docs/how-to/back-up-and-restore.md).
+          runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
+
       - alert: KeysteadWorkFailing
         expr: keystead_work_failing_seconds > 600
         labels: {severity: warning}
@@ -258,7 +267,7 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: The last full backup of {{ $labels.instance }} was not stored, failed its test, or is damaged.
+          summary: The last full backup of {{ $labels.instance }} was not stored, failed its test, is damaged, or competes with another history.
           next_step: Follow "keystead status" on that host (docs/how-to/back-up-and-restore.md).
           runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 

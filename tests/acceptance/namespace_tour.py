@@ -128,6 +128,7 @@ CHART = (
     Step("backup recipient remove nobody", *_NO_BACKUP_CONTAINER),
     Step("backup recipient replace --recovery-key recovery.key", *_NO_BACKUP_CONTAINER),
     Step("backup drill --recovery-key recovery.key"),
+    Step("backup drill --interval-days 0", "the recovery key"),
     Step(
         "restore --from target --recovery-key recovery.key --database postgresql://keystead@localhost/keystead",
         "still has the volume",

@@ -28,6 +28,8 @@ JUST_NOW = f"1+{INTERVAL_SECONDS}x{STEPS}"
         ({TAKEN: AT_START, CHECKED: AT_START}, ["KeysteadBackupNotProved"]),
         ({TAKEN: JUST_NOW}, ["KeysteadBackupNeverProved"]),
         ({TAKEN: f"0+0x{STEPS}", "keystead_backup_restorable": f"0+0x{STEPS}"}, ["KeysteadNoBackup"]),
+        ({"keystead_backup_drill_timestamp_seconds": AT_START}, []),
+        ({"keystead_backup_drill_timestamp_seconds": f"{-179 * 86400}+0x{STEPS}"}, ["KeysteadBackupDrillDue"]),
         ({"keystead_full_backup_failing": AT_START}, ["KeysteadFullBackupFailing"]),
     ],
 )

@@ -137,7 +137,7 @@ def test_a_medium_recovers_the_original_after_a_rehearsal_beside_it(cluster: Clu
     make_recovery_member(cluster)
     back_up, drill = read_commands("Test the recovery member")
     assert "proved: all keys" in cluster.type(back_up, drill)
-    assert "no drill on this host" not in cluster.type(f"{KEYSTEAD} status")
+    assert "no drill has opened" not in cluster.type(f"{KEYSTEAD} status")
     earlier_files = list_backup_files(cluster)
 
     cluster.database.query("CREATE DATABASE rehearsal")

@@ -24,6 +24,8 @@ _COMMAND_PATTERN = re.compile(
 )
 _QUESTION_PATTERN = re.compile("accept-loss|confirm-clock|take-over")
 _FULL_BACKUP_PATTERN = re.compile("keystead backup (setup|now|--to)")
+_OPTIONAL_PATTERN = re.compile("keystead backup (drill|list)")
+"""The promises must also hold for an operator who ignores these notes."""
 _MAX_ADVISED_COMMANDS = 12
 _SHIPPING_SECONDS = 6.0
 """After this long without an upload, ``status`` may have advice about the reason."""
@@ -35,7 +37,8 @@ def find_commands(text: str) -> list[str]:
 
 def _list_advice(status: dict) -> list[str]:
     problems = [f"{problem['what']}; {problem['next_step']}" for problem in status["problems"]]
-    return [*problems, *status["warnings"], *status["failed_checks"]]
+    warnings = [line for line in status["warnings"] if not _OPTIONAL_PATTERN.search(line)]
+    return [*problems, *warnings, *status["failed_checks"]]
 
 
 def _is_restore_promised(status: dict) -> bool:

@@ -16,7 +16,7 @@ import msgspec
 
 from keystead.backup.shipping.shipper import run_in_thread
 from keystead.backup.state import copy_mark
-from keystead.bootstrap.runtime.continuous_backup import build_continuous_backup
+from keystead.bootstrap.runtime.continuous_backup import build_continuous_backup, read_drill_metrics
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.service_config import load_operator_identity, watch_module_addresses
@@ -213,7 +213,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     group = configuration.group_may_connect
     try:
         async with serve_monitoring(
-            partial(_build_monitoring_report, monitored, database, measured_database),
+            partial(_build_monitoring_report, configuration, monitored, database, measured_database),
             HostClock(),
             configuration.monitoring,
             configuration.metrics_port,
@@ -245,17 +245,22 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
 
 
 async def _build_monitoring_report(
-    monitored: MonitoredComponents, lease: LeaseGuardedDatabase, database: MeasuredDatabase
+    configuration: CoordinatorConfiguration,
+    monitored: MonitoredComponents,
+    lease: LeaseGuardedDatabase,
+    database: MeasuredDatabase,
 ) -> MonitoringReport:
     """Collect health and metrics. Only the leader reports on keys and backups."""
     coordinator = monitored.coordinator
     samples = [sample for read_samples in monitored.sample_sources for sample in read_samples()]
     problem = ""
     if coordinator is not None:
-        problem, backup_samples = await asyncio.gather(
-            describe_unreadable_keys(lease, coordinator.ledger), read_backup_metrics(lease, coordinator.ledger)
+        problem, backup_samples, drill_samples = await asyncio.gather(
+            describe_unreadable_keys(lease, coordinator.ledger),
+            read_backup_metrics(lease, coordinator.ledger),
+            read_drill_metrics(configuration, lease, coordinator.ledger.installed[0]),
         )
-        samples += backup_samples
+        samples += backup_samples + drill_samples
     return MonitoringReport(
         problem,
         (metrics.COORDINATOR_IS_LEADER_METRIC.sample(coordinator is not None), *database.collect_samples(), *samples),

@@ -176,7 +176,7 @@ def list_retained(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOpt
 @app.command()
 def drill(  # noqa: PLR0913, options of a command
     *,
-    recovery_key: RecoveryKeyOption,
+    recovery_key: Annotated[Path | None, typer.Option(metavar="FILE", help="The file with the recovery key.")] = None,
     source: FromOption = None,
     s3_settings: S3SettingsOption = None,
     backup_path: BackupChoiceOption = None,
@@ -187,6 +187,20 @@ def drill(  # noqa: PLR0913, options of a command
     device: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Open the keys with the HSM that this file describes.")
     ] = None,
+    record: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME",
+            help="Record that a drill on another machine has just passed with this recovery key's fingerprint, "
+            "or with this member. Releases no backup. Can be repeated.",
+        ),
+    ] = None,
+    interval_days: Annotated[
+        int | None,
+        typer.Option(
+            min=0, max=36_500, help="Fail this region's check after this many days without a drill; 0 for never."
+        ),
+    ] = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
@@ -195,6 +209,12 @@ def drill(  # noqa: PLR0913, options of a command
     from keystead.admin.backup.settings.continuous import parse_optional_target
     from keystead.admin.recovery.drill import load_key_opener
 
+    if record or interval_days is not None:
+        if any((recovery_key, source, s3_settings, backup_path, medium, passphrase_file, device)):
+            raise UsageError("--record and --interval-days run no drill", "omit them, or the options of the drill")
+        raise typer.Exit(_change_drill_log(data, record or [], interval_days, as_json=as_json))
+    if recovery_key is None:
+        raise UsageError("a drill needs a recovery key", "name its file with --recovery-key")
     replay = parse_optional_target(source, s3_settings)
     open_keys = load_key_opener(medium, passphrase_file, device)
     if cluster := _get_cluster():
@@ -202,6 +222,19 @@ def drill(  # noqa: PLR0913, options of a command
 
         raise typer.Exit(drill_cluster(cluster, replay, recovery_key, backup_path or (), open_keys, as_json=as_json))
     raise typer.Exit(run_drill(data, replay, recovery_key, backup_path or (), open_keys, as_json=as_json))
+
+
+def _change_drill_log(data: Path, declared: list[str], interval_days: int | None, *, as_json: bool) -> int:
+    from keystead.admin.backup.status.drill_log import change_drill_log
+    from keystead.admin.cluster.remote_command import run_in_pod
+    from keystead.host.service_names import COORDINATOR_SERVICE
+
+    if cluster := _get_cluster():
+        words = ["backup", "drill", *(f"--record={name}" for name in declared), *["--json"] * as_json]
+        if interval_days is not None:
+            words.append(f"--interval-days={interval_days}")
+        return run_in_pod(cluster, COORDINATOR_SERVICE, words, (), "")
+    return change_drill_log(data, declared, interval_days, as_json=as_json)
 
 
 @app.command()

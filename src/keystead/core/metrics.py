@@ -163,6 +163,12 @@ BACKUP_TEST_TIME_METRIC: Final = _define_coordinator_metric(
     "Time of the last encrypted backup that passed its test, as Unix time, by result: proved or checked",
     "result",
 )
+BACKUP_DRILL_TIME_METRIC: Final = _define_coordinator_metric(
+    "gauge",
+    "keystead_backup_drill_timestamp_seconds",
+    "Time of the last drill, as Unix time, by recovery key, recovery member or modules with an HSM; 0 if there is none",
+    "way",
+)
 LOST_DATABASE_WRITES_METRIC: Final = define_metric(
     "coordinator",
     "gauge",
@@ -208,7 +214,8 @@ FULL_BACKUP_NEEDED_METRIC: Final = _define_backup_metric(
     "1 while this host's last full backup plus the backup target cannot restore the current state",
 )
 FULL_BACKUP_FAILING_METRIC: Final = _define_backup_metric(
-    "keystead_full_backup_failing", "1 if the last automatic full backup was not stored, failed its test, or is damaged"
+    "keystead_full_backup_failing",
+    "1 if the last automatic full backup was not stored, failed its test, is damaged, or competes with another history",
 )
 HOST_ROLLBACK_DETECTED_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_host_rolled_back",

@@ -64,7 +64,7 @@ def test_a_drill_opens_every_key_with_either_hsm(tmp_path: Path, *, domain_keys:
         kms.create_key(**{"Origin": "AWS_CLOUDHSM", "CustomKeyStoreId": "hsm"} if domain_keys else {})
         setup = ("backup", "setup", "--to", "target", "--recovery-key", "recovery.key", "--data", "data")
         run_keystead_command(*setup, cwd=tmp_path).check_returncode()
-        assert "note: no drill on this host" in check_status(site)
+        assert "note: no drill has opened" in check_status(site)
         assert "with the backup and the member module-1 (keys: 2)" in site.drill("first", "--data", "data").stdout
         status = check_status(site)
         assert "its PIN; last tried" in status

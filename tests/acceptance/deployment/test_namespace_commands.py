@@ -80,6 +80,21 @@ def test_every_command_works(tmp_path: Path) -> None:
         namespace_tour.run_steps(namespace_tour.STEPS, run, shredded.stdout.split()[0].rpartition("/")[2])
 
 
+def test_the_drill_of_a_jobs_file_is_recorded_in_the_cluster(tmp_path: Path) -> None:
+    with running_namespace(tmp_path) as namespace:
+        for pod in namespace.pods.values():
+            del pod["status"]["containerStatuses"][1]  # without a bucket, there are no backup containers
+        for line in (
+            "keystead backup keygen --recovery-key recovery.key --output keys",
+            "mkdir files && keystead backup --data data --to files --encrypt-with keys",
+            "keystead --namespace kms backup drill --from files/*.age --recovery-key recovery.key",
+            "keystead --namespace kms backup drill --interval-days 90 --json",
+        ):
+            result = namespace.run_in_shell(line, cwd=tmp_path)
+            assert result.returncode == 0, result.stderr
+        assert json.loads(result.stdout)["secrets"][0]["tried"]
+
+
 def test_no_audit_command_succeeds_without_the_records_of_a_pod(namespace: Namespace, tmp_path: Path) -> None:
     with patch.dict(namespace.pods):
         del namespace.pods["keystead-module-2"]

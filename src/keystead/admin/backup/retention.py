@@ -14,12 +14,16 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin.backup.status.drill_status import explain_release
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import archive, create
 from keystead.backup.full.encrypted_file import DOMAIN_PREFIX_CHARACTERS
 from keystead.backup.full.scratch import create_temporary_directory
 from keystead.backup.state.continuous_files import read_journal_checkpoint
 from keystead.backup.state.copy_mark import describe_copy
+from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.origin import identify_origin
+from keystead.core.backup.last_backups import BackupSecrets, KeptBackup, select_last_backups
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
 from keystead.errors import OperatorError, RepositoryError
 from keystead.host import service_names
@@ -30,6 +34,7 @@ from keystead.host.terminal import print_message
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.history import journal, lost_changes, rolled_back_keys
 from keystead.persistence.history.journal_pending import has_journal
+from keystead.persistence.stores.drill_log import read_drill_log, read_job_backups, write_job_backups
 from keystead.primitives.digest import sha256
 
 BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
@@ -39,6 +44,7 @@ _BACKUP_NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z"
 _HOST_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.AUTHENTICATION_SERVICE)}.pub"
 """Tells hosts apart that have no machine ID, as in containers."""
 _PLACE_CHARACTERS: Final = 8
+_MAX_RECENT_RECORDS: Final = 100
 
 
 class BackupFiles:
@@ -46,6 +52,7 @@ class BackupFiles:
 
     def __init__(self, data: Path, directory: Path, suffix: str, keep: int | None) -> None:
         """``keep`` is None to delete nothing. Raises OperatorError."""
+        self._data = data
         self._directory = directory
         self._suffix = suffix
         if keep and asyncio.run(_has_known_losses(locate_repository(data))):
@@ -81,23 +88,26 @@ class BackupFiles:
         """Apply ``keep`` ahead of the next backup if that may not fit, so that a lower value frees a full directory."""
         files = self._list_own()
         if files and shutil.disk_usage(self._directory).free < 2 * files[-1].stat().st_size:
-            self._delete_old(self._find_last_with_root_secrets())
+            self._delete_old(self._select_kept(None, ()))
 
     def can_replace_earlier(self, ways_back: Sequence[WayBack]) -> bool:
         """Whether an encrypted backup is as good as earlier ones. Those of the chart's job never have root secrets."""
         return has_dependable_way(ways_back) or (bool(ways_back) and not self._has_modules)
 
-    def apply_retention(self, ways_back: Sequence[WayBack]) -> None:
-        """Delete all but the ``keep`` newest backups, and say which others stay. ``ways_back`` are the newest one's."""
-        if has_dependable_way(ways_back):
-            self._delete_old(None)
-        elif self._keep and self._suffix != UNENCRYPTED_SUFFIX and not self.can_replace_earlier(ways_back):
+    def apply_retention(self, ways_back: Sequence[WayBack], secrets: BackupSecrets | None = None) -> None:
+        """Delete all but the ``keep`` newest backups, and say which others stay.
+
+        The arguments describe the newest one, which has ``secrets`` if it is encrypted.
+        """
+        kept = self._select_kept(secrets, ways_back)
+        if self._keep and secrets is not None and not self.can_replace_earlier(ways_back):
             print_message("--keep deletes nothing, because the earlier backups may be the last that can be restored")
-        else:
-            spared = self._find_last_with_root_secrets()
-            self._delete_old(spared)
-            if self._keep and spared in self._list_own()[: -self._keep]:
-                print_message(f"kept: {spared}, because the later backups lack its root secrets")
+        elif self._keep:
+            self._delete_old(kept)
+            beyond_limit = {file.name for file in self._list_own()[: -self._keep]}
+            for backup in kept:
+                if backup.file in beyond_limit:
+                    print_message(f"kept: {self._directory / backup.file}, {self._explain(backup, secrets)}")
         others = set(self._list_all()) - set(self._list_own())
         if self._keep and others:
             print_message(
@@ -106,18 +116,48 @@ class BackupFiles:
                 "--keep never deletes them. Delete them when they are obsolete, and give a test copy another directory",
             )
 
-    def _find_last_with_root_secrets(self) -> Path | None:
-        for file in reversed(self._list_own()):
-            manifest = archive.read_manifest(file)
-            if manifest is not None and manifest.has_root_secrets:
-                return file
-        return None
+    def _explain(self, kept: KeptBackup, newest: BackupSecrets | None) -> str:
+        if newest is None:
+            return "because the later backups lack its root secrets"
+        state = read_domain(DomainDocumentLocation(data=self._data)).state
+        condition, step = explain_release(kept, DrillFacts(recipients=newest.recipients), state, self._data)
+        return f"until {condition}: {step}"
 
-    def _delete_old(self, spared: Path | None) -> None:
+    def _select_kept(self, new: BackupSecrets | None, newest_ways: Sequence[WayBack]) -> list[KeptBackup]:
+        if self._suffix != UNENCRYPTED_SUFFIX:
+            try:
+                return asyncio.run(self._update_records(new))
+            except RepositoryError as error:
+                problem = f"no backup is deleted, because the database cannot be used: {error}"
+                raise OperatorError(problem, "check that it is reachable, and try again") from None
+        if not self._keep or has_dependable_way(newest_ways):
+            return []
+        backups = []
+        for file in self._list_own():
+            manifest = archive.read_manifest(file)
+            backups.append(BackupSecrets(file.name, 0, manifest is not None and manifest.has_root_secrets))
+        return select_last_backups(backups, ())
+
+    async def _update_records(self, new: BackupSecrets | None) -> list[KeptBackup]:
+        """Record what opens a new encrypted file, which no job can read from it, and return the files that stay."""
+        job = sha256(self._own_ending.encode(), bytes(self._directory.resolve())).hex()
+        present = {file.name for file in self._list_own()}
+        async with open_database_context(locate_repository(self._data)) as database:
+            log, _ = await read_drill_log(database)
+            recorded = [*await read_job_backups(database, job), *filter(None, [new])]
+            kept = select_last_backups([backup for backup in recorded if backup.file in present], log.drills)
+            # Files that are absent now may only be on a disk that is not mounted.
+            needed = {backup.file for backup in (*kept, *select_last_backups(recorded, log.drills))}
+            needed.update(backup.file for backup in recorded[-_MAX_RECENT_RECORDS:])
+            if new is not None:
+                await write_job_backups(database, job, [backup for backup in recorded if backup.file in needed])
+        return kept
+
+    def _delete_old(self, kept: Sequence[KeptBackup]) -> None:
         if self._keep is None:
             return
         for old in self._list_own()[: -self._keep]:
-            if old != spared:
+            if all(old.name != backup.file for backup in kept):
                 old.unlink()
                 print_message(f"deleted: {old}")
 

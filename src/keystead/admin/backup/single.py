@@ -81,5 +81,6 @@ def take_encrypted_backup(
         print_lines(f"backup of {format_time(taken)}: encrypted, {entry.proof} and stored as {target}")
     advice.print_further_needs(ways_back)
     coverage.print_limits_of_file(data, target)
-    files.apply_retention(ways_back)
+    secrets = ways.add_ways_to_entry(entry, ways_back, state).secrets
+    files.apply_retention(ways_back, msgspec.structs.replace(secrets, file=target.name))
     return ExitStatus.DONE

@@ -1,16 +1,24 @@
 """Collects what decides about the ways back of a backup, and puts them into words."""
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from msgspec.structs import replace
+
 from keystead.backup.full.archive import Manifest
-from keystead.backup.state.continuous_files import read_drills
-from keystead.core.backup.catalog import BackupEntry, Drill, Proof
-from keystead.core.backup.ways_back import Backup, WayBack, WayKind, find_ways_back, has_way
+from keystead.core.backup.catalog import BackupEntry, Proof
+from keystead.core.backup.drills import Drill
+from keystead.core.backup.ways_back import (
+    Backup,
+    WayBack,
+    WayKind,
+    find_ways_back,
+    has_dependable_way,
+    has_way,
+    list_member_ids,
+)
 from keystead.core.domain.state import DomainState
-from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.output.formatting import format_elapsed, format_time
 
@@ -30,19 +38,24 @@ def find_ways_of_manifest(
 
 
 def read_ways_of_entry(
-    data: Path, state: DomainState, entry: BackupEntry, dates: Mapping[int, int] | None = None
+    data: Path,
+    state: DomainState,
+    entry: BackupEntry,
+    dates: Mapping[int, int] | None = None,
+    drills: Sequence[Drill] = (),
 ) -> list[WayBack]:
     """Return the ways back of an encrypted backup of this host; raises OperatorError, OSError."""
     slots = [service_names.detect_root_slot(data / name) for name in service_names.read_module_list(data)]
     backup = Backup(entry.domain_version, entry.has_root_secrets, entry.proof, entry.taken, "pkcs11" in slots)
-    return find_ways_back(state, backup, dates, read_known_drills(data))
+    return find_ways_back(state, replace(backup, recipients=entry.recipients), dates, drills)
 
 
-def read_known_drills(data: Path) -> list[Drill]:
-    """Return the drills that a host has recorded; none if this user cannot read them."""
-    with suppress(OSError, OperatorError):
-        return read_drills(data)
-    return []
+def add_ways_to_entry(entry: BackupEntry, ways: Sequence[WayBack], state: DomainState) -> BackupEntry:
+    """Return the entry of a new backup with what its retention must know of its ways back."""
+    member_ids = tuple(list_member_ids(way, state) for way in ways if way.members and has_dependable_way([way]))
+    # The ways do not show the root secrets of pods, which prove their own parts.
+    has_way_back = entry.proof is Proof.PROVED or has_dependable_way(ways)
+    return replace(entry, has_way_back=has_way_back, member_ids=member_ids)
 
 
 def describe_needed_secrets(ways: Sequence[WayBack]) -> str | None:

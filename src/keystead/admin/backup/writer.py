@@ -16,7 +16,7 @@ import msgspec
 
 from keystead.admin.backup.proof import ProofResult, fail_if_incomplete, prove_backup
 from keystead.admin.backup.settings.predecessors import read_predecessors
-from keystead.admin.backup.ways import find_ways_of_manifest
+from keystead.admin.backup.ways import add_ways_to_entry, find_ways_of_manifest
 from keystead.backup.full import archive, create, encrypted_file, recovery_keys
 from keystead.backup.full.parts import PART_FILE
 from keystead.backup.full.recovery_keys import WriterKeys
@@ -24,9 +24,8 @@ from keystead.backup.full.scratch import Scratch, create_scratch
 from keystead.backup.state import continuous_files, full_files, state_files
 from keystead.backup.state.full_files import WriterReport, WriterRequest
 from keystead.backup.state.host_files import hash_domain_files
-from keystead.core.backup.catalog import BackupEntry, Proof
+from keystead.core.backup.catalog import BackupEntry
 from keystead.core.backup.segments import derive_stream_id
-from keystead.core.backup.ways_back import has_dependable_way
 from keystead.core.domain.backup_secrets import has_recovery_member
 from keystead.core.domain.state import DomainState
 from keystead.errors import KeysteadError, NotFoundError, OperatorError
@@ -216,6 +215,5 @@ def write_backup(
         closed = msgspec.json.encode(written.result.closed)
         open_directories.write_owner_only_file(directory_fd, backup_id + full_files.CLOSED_KEYS_SUFFIX, closed)
     print_message(f"written: {request.name}, {written.entry.proof}")
-    proof = written.entry.proof  # the manifest does not show the root secrets of pods, which prove their own parts
-    has_way_back = proof is Proof.PROVED or has_dependable_way(find_ways_of_manifest(state, manifest, proof))
-    return WriterReport(msgspec.structs.replace(written.entry, has_way_back=has_way_back), record)
+    ways_back = find_ways_of_manifest(state, manifest, written.entry.proof)
+    return WriterReport(add_ways_to_entry(written.entry, ways_back, state), record)

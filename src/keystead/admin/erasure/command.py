@@ -17,6 +17,7 @@ from keystead.admin.erasure.receipt_stores import ReceiptBatch, ReceiptDirectory
 from keystead.admin.erasure.steps import find_spared_keys
 from keystead.admin.erasure.survey import Erasure, describe_held_keys, describe_returned_keys, find_erasures
 from keystead.backup.full.create import require_installation
+from keystead.backup.state.continuous_files import read_other_backups
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_module_name, format_short_id
 from keystead.core.domain.state import DomainState
@@ -48,6 +49,8 @@ class FinishReport(msgspec.Struct):
     receipts: list[WrittenReceipt] = []
     backups: list[copies.RetainedBackup] = []
     waiting_for: list[str] = []
+    other_backups: list[str] = []
+    """The domain's files in the backup target that do not expire with this host's backups."""
 
 
 class RemoteCall(msgspec.Struct, kw_only=True):
@@ -106,6 +109,7 @@ def finish_erasures(
             _advise_verification(report.receipts[0], directory)
         total.receipts += report.receipts
         total.backups += report.backups
+        total.other_backups += report.other_backups
         total.waiting_for += [label + step for step in report.waiting_for]
     return print_outcome(total, ", ".join(regions.values()), output, as_json=as_json)
 
@@ -196,8 +200,9 @@ def _finish_region(options: drop.Options, store: ReceiptStore, *, as_json: bool)
         print_receipts(report)
     if report.receipts:
         last_drop = max(receipt.dropped_in_version for receipt in report.receipts)
-        report.backups = copies.read_retained_backups(options.data, last_drop)
-        print_message(*copies.describe_backups(report.backups))
+        with _enter_region(options):
+            report.backups = drop.print_remaining_copies(options.data, last_drop)
+        report.other_backups = list(read_other_backups(options.data))
     return report
 
 

@@ -6,7 +6,10 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin.backup.status.drill_status import find_kept_backups
+from keystead.admin.backup.status.target_status import describe_other_backups
 from keystead.backup.state import continuous_files
+from keystead.backup.state.drill_facts import DrillFacts
 from keystead.core.backup.catalog import DAY_MS
 from keystead.core.backup.ways_back import Backup, WayKind, find_ways_back
 from keystead.core.domain.state import DomainState
@@ -32,10 +35,10 @@ class RetainedBackup(msgspec.Struct, frozen=True):
     newer_backups_needed: int
     """It is kept beyond ``until`` while these are missing."""
     needs_drill: bool
-    """Whether it is for a removed recovery key, whose last backup is kept until a drill succeeds."""
+    """Whether it is the last backup of a removed way back, which is kept until a drill succeeds."""
 
 
-def read_retained_backups(data: Path, drop_version: int) -> list[RetainedBackup]:
+def read_retained_backups(data: Path, drop_version: int, drills: DrillFacts) -> list[RetainedBackup]:
     """Return this host's automatic backups from before a domain version."""
     catalog, policy = continuous_files.read_catalog(data), continuous_files.read_policy(data)
     if catalog is None or policy is None:
@@ -46,25 +49,28 @@ def read_retained_backups(data: Path, drop_version: int) -> list[RetainedBackup]
         if entry.domain_version < drop_version:
             newer = sum(later.is_usable for later in catalog.entries[number:])
             backup = RetainedBackup(
-                file=f"{entry.stream_id}/{entry.name}",
+                file=entry.path,
                 until=format_time(retention.predict_expiry(entry.taken, policy.keep_days * DAY_MS)),
                 newer_backups_needed=max(0, policy.keep - newer),
-                needs_drill=not set(entry.recipients) <= set(policy.recipients),
+                needs_drill=any(kept.awaited for kept in drills.kept if kept.file == entry.path),
             )
             retained.append(backup)
     return retained
 
 
-def describe_backups(backups: Sequence[RetainedBackup]) -> list[str]:
+def describe_backups(
+    backups: Sequence[RetainedBackup], data: Path, state: DomainState, drills: DrillFacts
+) -> list[str]:
     """Return the lines of a message about the copies that outlast the drop."""
     lines = ["with the root secrets of their time, these copies still hold the keys:"]
     for backup in backups:
         line = f"{backup.file}, until {backup.until}"
         if backup.newer_backups_needed:
             line += f", and until {backup.newer_backups_needed} more backups are taken"
-        if backup.needs_drill:
-            line += ", and until the new recovery key has passed a drill"
         lines.append(line)
+    lines += [finding.format_line() for finding in find_kept_backups(drills, state, data)]
+    for other in describe_other_backups(continuous_files.read_other_backups(data)):
+        lines.append(f"{other}, if from before the drop, until deleted")
     return [
         *lines,
         "any backup files, disk snapshots, and backups of other hosts or targets from before the drop, until deleted",

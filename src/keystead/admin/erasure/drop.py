@@ -5,6 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import chdir
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -22,6 +23,7 @@ from keystead.admin.erasure.survey import Erasure, find_erasures
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.backup.state import copy_mark
 from keystead.backup.state.continuous_files import read_policy
+from keystead.backup.state.drill_facts import read_drill_facts
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_duration
 from keystead.core.domain.state import DomainState
@@ -235,7 +237,7 @@ def _print_consequences(
     )
     print_message("this also applies to older copies of expired or deleted key material, and of suspended keys")
     print_message(*copies.describe_replaced_secrets(state))
-    print_message(*copies.describe_backups(copies.read_retained_backups(options.data, state.version + 1)))
+    print_remaining_copies(options.data, state.version + 1)
     if refusals := sum(count.refusals for count in status.counts if count.domain_key in old):
         print_message(f"warning: {refusals} requests have needed the old domain key since its retirement")
 
@@ -280,3 +282,11 @@ def approve_on_host(
     except SignaturesMissingError as missing:
         missing.print_next_steps()
         return None
+
+
+def print_remaining_copies(data: Path, drop_version: int) -> list[copies.RetainedBackup]:
+    """Name the backups that outlast a drop, and return those that this host has recorded."""
+    drills = query_database(partial(read_drill_facts, data))
+    backups = copies.read_retained_backups(data, drop_version, drills)
+    print_message(*copies.describe_backups(backups, data, read_state(), drills))
+    return backups

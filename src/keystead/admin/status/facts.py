@@ -14,7 +14,6 @@ from keystead.admin.backup.advice import format_backup_command, suggest_proved_b
 from keystead.admin.backup.restore.start_advice import has_waiting_restore
 from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport
-from keystead.admin.backup.ways import read_known_drills
 from keystead.admin.common.differing_hosts import compare_with_hosts
 from keystead.admin.common.finding import Finding
 from keystead.admin.common.monitoring import find_monitoring_address, query_first_process
@@ -31,6 +30,7 @@ from keystead.admin.status.erasures import ErasuresReport, check_erasures
 from keystead.admin.status.report import HostReport
 from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, list_volumes
 from keystead.backup.state import copy_mark
+from keystead.backup.state.drill_facts import DrillFacts, read_drill_facts
 from keystead.bootstrap.supervisor.children import MAX_STARTUP_BACKOFF_SECONDS
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
@@ -148,6 +148,7 @@ class DatabaseFacts(msgspec.Struct, frozen=True, kw_only=True):
     last_backup: BackupReport | None = None
     backup_warnings: list[Finding] = []
     version_dates: Mapping[int, int] = {}
+    drills: DrillFacts | None = None
     stream_reports: list[StreamReport] | None = None
     kmip_deletions: list[PendingObject] = []
     replication_findings: list[Finding] = []
@@ -230,7 +231,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
                 clock = await read_clock_report(repository, endpoint.region)
         except RepositoryError as error:
             database = DatabaseFacts(error=error)
-        backups = await _read_backups(directory, endpoint, services, backup_command, database.version_dates)
+        backups = await _read_backups(directory, endpoint, services, backup_command, database)
         lacks_own_backups = is_left_out_of_backups(
             services, database, backups, has_units=service_checks.is_systemd_host()
         )
@@ -471,9 +472,11 @@ async def _read_database(repository: str, data: Path, backup_command: str) -> Da
         used = await list_domain_keys_used_by_metadata(database)
         state, _ = _read_domain_state()  # after the keys, so that it has a domain key that was just added
         dates = {version: date for version, date in await database.fetch(SELECT_VERSION_DATES)}  # noqa: C416 - rows are not typed as pairs
+        drills = None
+        with suppress(RepositoryError):  # an older schema lacks the table
+            drills = await read_drill_facts(Path.cwd(), database)
         if state is not None:
             key_problems += next_steps.find_unreadable_keys(used, state)
-            drills = read_known_drills(Path())
             last_backup, backup_warnings = await full_status.check_last_backup(
                 database, state, backup_command, dates, drills
             )
@@ -488,6 +491,7 @@ async def _read_database(repository: str, data: Path, backup_command: str) -> Da
             last_backup=last_backup,
             backup_warnings=backup_warnings,
             version_dates=dates,
+            drills=drills,
             stream_reports=await read_stream_reports(database),
             kmip_deletions=kmip_deletions,
             replication_findings=await _check_replication(repository, database),
@@ -518,10 +522,12 @@ def _read_emergency_mode_expiry(repository: str) -> str:
 
 
 async def _read_backups(
-    directory: Path, endpoint: Endpoint, services: ServiceFacts, command: str, dates: Mapping[int, int]
+    directory: Path, endpoint: Endpoint, services: ServiceFacts, command: str, database: DatabaseFacts
 ) -> BackupFacts:
     continuous = continuous_status.summarize_continuous_backup(services.get_report(service_names.COORDINATOR_SERVICE))
-    automatic, problems, warnings = automatic_status.check_automatic_backups(directory, continuous, dates)
+    automatic, problems, warnings = automatic_status.check_automatic_backups(
+        directory, continuous, database.version_dates, database.drills
+    )
     regions = await _read_backups_of_further_regions()
     if endpoint.storage:
         warnings += stored_objects.find_outdated_copies(directory, HostClock().now())

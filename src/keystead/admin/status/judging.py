@@ -6,7 +6,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.admin.backup.status import automatic_status, other_hosts
+from keystead.admin.backup.status import automatic_status, drill_status, other_hosts
+from keystead.admin.backup.status.target_status import RIVAL_WARNING_CODES
 from keystead.admin.common import differing_hosts
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.kmip import status as kmip_status
@@ -87,6 +88,7 @@ def list_findings(facts: HostFacts) -> list[Finding]:
     """Return each finding once, although several processes may report it, with the most urgent first."""
     found = [*_find_problems(facts), *_find_faults(facts), *facts.missing, *_find_recommendations(facts)]
     found += facts.database.replication_findings
+    found += _find_drill_findings(facts)
     if facts.domain_state and facts.history_size:
         levels = facts.services.format_levels
         found += domain_history.find_risks(facts.domain_state, facts.history_size, levels, facts.data)
@@ -130,9 +132,18 @@ def _find_hosts_without_backups(facts: HostFacts) -> Iterator[Finding]:
         )
 
 
+def _find_drill_findings(facts: HostFacts) -> Iterator[Finding]:
+    drills = facts.database.drills
+    last = facts.backups.automatic or facts.database.last_backup
+    # The backups of the host that this one was restored from are not its own.
+    if drills and last and facts.domain_state and not facts.backups.restore_warnings:
+        yield from drill_status.find_due_drills(drills, last.ways_back, facts.data, facts.now)
+        yield from drill_status.find_kept_backups(drills, facts.domain_state, facts.data)
+
+
 def _describe_backup_gap(facts: HostFacts) -> str | None:
     """Return why the backups do not protect the present keys, unless the problems already say so."""
-    if facts.backups.problems:
+    if facts.backups.problems or any(found.code in RIVAL_WARNING_CODES for found in facts.backups.warnings):
         return None
     if facts.backups.automatic is not None:
         state = automatic_status.describe_restorability(facts.backups.automatic, facts.backups.continuous)

@@ -11,29 +11,33 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from keystead.backup.shipping import target_check
 from keystead.backup.shipping.gaps import PASS_INTERVAL_SECONDS
 from keystead.backup.shipping.shipper import (
     JournalShipper,
     JournalShipperDependencies,
-    describe_failure,
     run_in_thread,
 )
 from keystead.backup.shipping.writer_client import WriterClient
 from keystead.backup.state import full_files, state_files
+from keystead.backup.state.drill_facts import select_own_drills
 from keystead.backup.state.full_files import Catalog
 from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.full_store import VERSIONING_REASON, FullBackupStore
-from keystead.backup.target.targets import is_lack_of_space
+from keystead.backup.target.targets import describe_failure, is_lack_of_space
 from keystead.core import metrics
 from keystead.core.backoff import Backoff
 from keystead.core.backup import catalog as backup_catalog
 from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof
+from keystead.core.backup.comparison import Verdict
+from keystead.core.backup.drills import Drill
 from keystead.core.backup.segments import SegmentChain, derive_stream_id
 from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.common_metrics import Sample
 from keystead.errors import ChangesStopped, FormatError, KeysteadError, PeerUnavailable
 from keystead.persistence.domain import backups
 from keystead.persistence.history.lost_changes import summarize_losses
+from keystead.persistence.stores.drill_log import read_drill_log
 
 T = TypeVar("T")
 
@@ -61,6 +65,8 @@ class FullBackups:
         self._catalog: Catalog | None = None
         self._checked_chain: SegmentChain | None = None
         self._is_newest_present = False
+        self._reverted_at = 0
+        self._has_diverged = False
         self._tried_ids: set[str] = set()
         """The backups that had expired at the last attempt to delete any. The hourly check tries them again."""
         self._reset_schedule()
@@ -73,7 +79,9 @@ class FullBackups:
         """Yield the metrics; there are none while automatic backups are off."""
         if self._catalog is not None:
             is_unusable = any(not entry.is_usable for entry in self._catalog.entries[-1:])
-            yield metrics.FULL_BACKUP_FAILING_METRIC.sample(is_unusable or bool(self._catalog.failure))
+            yield metrics.FULL_BACKUP_FAILING_METRIC.sample(
+                is_unusable or self._has_diverged or bool(self._catalog.failure)
+            )
 
     def list_working_recipients(self, shipper: JournalShipper) -> tuple[str, ...]:
         """Return the recovery keys that open the last backup; none if that is unusable, or the next one has failed."""
@@ -115,7 +123,7 @@ class FullBackups:
         is_check_due = chain != self._checked_chain or self._context.clock.monotonic() >= self._next_check
         is_check_due |= self._is_expiry_due(shipper, policy)
         if (await self._has_newest_backup_come_or_gone(shipper) or is_check_due) and not shipper.was_rolled_back:
-            await self._read_back(shipper)
+            await self._compare_with_target(shipper)
             self._checked_chain = chain
             await self._delete_expired(shipper, policy)
             self._next_check = self._context.clock.monotonic() + PASS_INTERVAL_SECONDS
@@ -128,11 +136,13 @@ class FullBackups:
         try:
             is_taken = await self._take_backup(shipper, policy)
         finally:
-            self._writer.remove_leftovers([entry.id for entry in self._get_catalog(shipper).entries])
+            self._remove_leftovers(shipper)
         if not is_taken:
             return
-        if any(entry.is_damaged for entry in self._get_catalog(shipper).entries):
-            await self._read_back(shipper)  # they may have come back with the target, and must not expire as lost
+        catalog = self._get_catalog(shipper)
+        # Missing backups may have come back with the target, and must not expire as lost.
+        if catalog.uploads or shipper.was_rolled_back or any(entry.is_damaged for entry in catalog.entries):
+            await self._compare_with_target(shipper)
         await self._delete_expired(shipper, policy)
         await shipper.check_if_full_backup_is_needed()
         is_resolved = await self._explain_why_due(shipper, policy) != reason
@@ -177,12 +187,14 @@ class FullBackups:
         if await summarize_losses(self._context.database) is not None:
             raise ChangesStopped("committed changes are missing from the database: run keystead repository losses")
         catalog = self._get_catalog(shipper)
-        self._writer.remove_leftovers([entry.id for entry in catalog.entries])
+        self._remove_leftovers(shipper)
         store = self._open_store(shipper.settings)
         # Read this first, so that the copy contains everything that was shipped before this point.
         start = shipper.starting_point
         stream_id = derive_stream_id(start.stream_key)
-        name = await run_in_thread(store.choose_name, stream_id, start.segment.number, catalog.entries)
+        name = await run_in_thread(
+            store.choose_name, stream_id, start.segment.number, catalog.entries + catalog.uploads
+        )
         backup_id = self._context.randomness.generate_bytes(_BACKUP_ID_BYTES).hex()
         request = full_files.WriterRequest(name, self._context.clock.now(), shipper.files.hash_domain_files(), start)
         report = await self._writer.write_backup(backup_id, request)
@@ -192,6 +204,7 @@ class FullBackups:
             return False
         is_on_host = await run_in_thread(shipper.files.is_lost_with_host, shipper.settings.target)
         entry = replace(report.entry, order=policy.order, is_on_host=is_on_host)
+        await self._save(replace(catalog, uploads=(*catalog.uploads, entry)))
         await shipper.run_upload(store.upload, entry, self._writer.locate_ciphertext(backup_id))
         last = next(reversed(catalog.entries), None)
         is_ordered = policy.order != ("" if last is None else last.order)
@@ -209,24 +222,28 @@ class FullBackups:
         content = msgspec.json.encode(record)
         await asyncio.to_thread(self._context.disk.write, state_files.LAST_FULL_BACKUP_FILE, content)
 
-    async def _read_back(self, shipper: JournalShipper) -> None:
-        """Compare the newest usable backup with its digest, and check that the others still exist."""
+    async def _compare_with_target(self, shipper: JournalShipper) -> None:
         catalog = self._get_catalog(shipper)
+        earlier = self._read(full_files.TARGET_REPORT_FILE, full_files.TargetReport)
         store = self._open_store(shipper.settings)
-        entries: list[BackupEntry] = []
-        for entry in reversed(catalog.entries):
-            # A backup that was missing can come back, as when its file system is mounted again.
-            needs_digest = entry.is_damaged or not entries
-            needs_digest |= entry.is_usable and not any(later.is_usable for later in entries)
-            is_found = await run_in_thread(store.is_intact if needs_digest else store.exists, entry)
-            if not is_found and not entry.is_damaged:
-                self._context.report("full_backup_lost", file=f"{entry.stream_id}/{entry.name}")
-            entries.insert(0, replace(entry, is_damaged=not is_found))
-        # If the target was unmounted meanwhile, the backups read before that must not let the others expire as lost.
-        found = [entry for entry in entries if not entry.is_damaged]
-        if 0 < len(found) < len(entries) and not await run_in_thread(store.exists, found[-1]):
-            entries = [replace(entry, is_damaged=True) for entry in entries]
-        await self._save(replace(catalog, entries=tuple(entries)))
+        report = await target_check.examine_target(catalog, earlier, store, shipper, self._context)
+        for entry in catalog.entries:
+            if not entry.is_damaged and report.comparison.files[entry.path] is not Verdict.AS_RECORDED:
+                self._context.report("full_backup_lost", file=entry.path)
+        self._has_diverged = report.comparison.has_diverged
+        if self._has_diverged:
+            self._context.report("full_backup_failed", reason="the target has a competing history: see keystead status")
+        _, self._reverted_at = await read_drill_log(self._context.database)
+        await self._save(target_check.apply_verdicts(catalog, report.comparison.files, report.time))
+        try:
+            await asyncio.to_thread(self._writer.disk.write, full_files.TARGET_REPORT_FILE, msgspec.json.encode(report))
+        except OSError as error:
+            if not is_lack_of_space(error):  # if the target is on the same disk, only expiry makes room
+                raise
+
+    def _remove_leftovers(self, shipper: JournalShipper) -> None:
+        catalog = self._get_catalog(shipper)
+        self._writer.remove_leftovers([entry.id for entry in (*catalog.entries, *catalog.uploads)])
 
     def _is_expiry_due(self, shipper: JournalShipper, policy: BackupPolicy) -> bool:
         return any(entry.id not in self._tried_ids for entry in self._select_expired(shipper, policy))
@@ -237,10 +254,14 @@ class FullBackups:
         if all(entry.is_damaged for entry in entries):
             return []
         now = self._context.clock.now()
-        expired = backup_catalog.select_expired(entries, policy, now, self._measure_age)
+        drills: list[Drill] = []
+        with suppress(OSError):  # without them, more backups stay
+            drills = shipper.read_state_file(state_files.DRILLS_FILE, list[Drill]) or []
+        kept = backup_catalog.select_kept(entries, select_own_drills(drills, policy, self._reverted_at))
+        expired = backup_catalog.select_expired(entries, policy, now, kept, self._measure_age)
         if shipper.needs_space and not expired:
             # Backups must go on even before the clock is confirmed. It may be wrong, so give up one at a time.
-            return backup_catalog.select_expired(entries, policy, now)[:1]
+            return backup_catalog.select_expired(entries, policy, now, kept)[:1]
         return expired
 
     async def _delete_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> None:

@@ -31,7 +31,7 @@ class GapFinder:
         for _ in range(MAX_SEGMENTS_PER_STEP):
             if self._next_segment.number <= after:
                 break
-            stored = self._store.read(self._next_segment.number)
+            stored = self._store.read_or_give_up(self._next_segment.number)
             if stored is None or stored.link != self._next_segment:
                 return self._next_segment.number
             self._next_segment = stored.segment.previous

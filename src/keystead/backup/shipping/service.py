@@ -8,9 +8,10 @@ from typing import Final
 import msgspec
 
 from keystead.backup.shipping.full_backups import FullBackups
-from keystead.backup.shipping.shipper import JournalShipper, describe_failure, read_upload_requests
+from keystead.backup.shipping.shipper import JournalShipper, read_upload_requests
 from keystead.backup.state import state_files
 from keystead.backup.state.state_files import BackupFailure, BackupProgress, BackupSettings
+from keystead.backup.target.targets import describe_failure
 from keystead.core import metrics
 from keystead.core.common_metrics import Sample
 from keystead.core.ports import Clock, Disk

@@ -41,6 +41,7 @@ from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FI
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal, contains_checkpoint
 from keystead.persistence.keys import held_keys
+from keystead.persistence.stores.drill_log import update_drill_log
 from keystead.persistence.stores.sealed_file import parse_header
 from keystead.persistence.stores.stream_reports import write_stream_report
 from keystead.primitives.sealing import NONCE_BYTES
@@ -48,7 +49,6 @@ from keystead.services.coordinator.installation.coordinator import EventLogger
 
 T = TypeVar("T")
 
-_MAX_REASON_CHARACTERS: Final = 500
 _MAX_FILE_READINGS: Final = 4
 _MAX_SEQUENCING_ATTEMPTS: Final = 8
 """A slow host can lose every race with the other coordinators, and must still ship the entries that they append."""
@@ -103,7 +103,7 @@ class JournalShipper:
         self._notices = NoticeKeeper(settings.place, partial(context.open_stream, settings), context.disk)
         stream_id = derive_stream_id(settings.stream_key)
         self._progress = BackupProgress(stream_id, NULL_SEGMENT_REFERENCE, settings.written, settings.written)
-        stored = self._read_state_file(state_files.PROGRESS_FILE, BackupProgress)
+        stored = self.read_state_file(state_files.PROGRESS_FILE, BackupProgress)
         if stored is not None and stored.stream_id == stream_id:
             self._progress = replace(stored, settings_written=settings.written)
         self._copied_from = state_files.find_foreign_origin(settings, self._progress, context.origin)
@@ -243,7 +243,7 @@ class JournalShipper:
         )
 
     def _read_full_backup_record(self) -> FullBackupRecord | None:
-        record = self._read_state_file(state_files.LAST_FULL_BACKUP_FILE, FullBackupRecord)
+        record = self.read_state_file(state_files.LAST_FULL_BACKUP_FILE, FullBackupRecord)
         return record if record is not None and record.stream_id == self._progress.stream_id else None
 
     async def _is_chain_intact(self) -> bool:
@@ -295,7 +295,7 @@ class JournalShipper:
             await self._require_no_lost_changes()
         own = self._progress.segment
         numbers = await run_in_thread(self._store.list_numbers, max(own.number - 1, 0))
-        newest = await run_in_thread(self._store.read_newest, numbers)
+        newest = await self._read_newest_segment(numbers)
         try:
             is_continued = newest is not None and await self._can_resume_after_segment(newest)
         finally:  # lost keys and lost users are reported independently
@@ -303,6 +303,7 @@ class JournalShipper:
                 if await self._is_segment_ahead_of_local_state(newest.segment):
                     self._rollback_found = True
                     self._report("host_rolled_back", backup_time=newest.segment.time)
+                await self._void_drills_if_domain_reverted(newest)
                 await self._hold_keys_if_reverted(newest)
         has_gap = newest is None or newest.segment.chain == self._broken_chain
         if has_gap and self._has_older_files:
@@ -310,7 +311,7 @@ class JournalShipper:
         is_continued = is_continued and not has_gap and not self._rollback_found
         if newest is not None and is_continued:
             # Otherwise, two uploads in a row whose responses were lost would look like a revert to a snapshot.
-            self._progress = replace(self._progress, segment=newest.link, generations=newest.segment.generations)
+            self._advance_progress(newest)
         elif own != NULL_SEGMENT_REFERENCE:
             self._gap_finder = GapFinder(self._store, self._context.clock)
             reason = "the target has lost segments" if has_gap else "this host does not continue the target"
@@ -320,6 +321,21 @@ class JournalShipper:
         taken = set(numbers)
         while self._next_number in taken:  # skip forged or damaged files, which are never overwritten
             self._next_number += 1
+
+    async def _read_newest_segment(self, numbers: list[int]) -> StoredSegment | None:
+        own = self._progress
+        # An unreadable segment may be the evidence of a rollback, unless the host knows that it has all of its content.
+        is_own = numbers == [own.segment.number]
+        if is_own and own.checkpoint is not None and await contains_checkpoint(self._context.database, own.checkpoint):
+            return await run_in_thread(self._store.read_or_give_up, own.segment.number)
+        return await run_in_thread(self._store.read_newest, numbers)
+
+    async def _void_drills_if_domain_reverted(self, newest: StoredSegment) -> None:
+        """The lost versions may have changed the secret on a medium or in an HSM, which has not gone back."""
+        is_reverted = newest.segment.domain_version > self.files.read_domain_state().version
+        if is_reverted and newest.link != self._recorded_revert:
+            now = self._context.clock.now()
+            await update_drill_log(self._context.database, partial(replace, domain_reverted_at=now))
 
     async def _hold_keys_if_reverted(self, newest: StoredSegment) -> None:
         """Record a loss if the keys went back with the host, because the target lacks their very last changes."""
@@ -514,14 +530,18 @@ class JournalShipper:
         if segment.is_complete and PENDING_DOMAIN_TOKEN_FILE in segment.documents:
             self._shipped_files[PENDING_DOMAIN_TOKEN_FILE] = segment.documents[PENDING_DOMAIN_TOKEN_FILE]
         complete_at = segment.time if segment.is_complete else self.complete_at
-        self._progress = replace(
-            self._progress, segment=self._last.link, complete_at=complete_at, generations=segment.generations
-        )
+        self._advance_progress(self._last)
+        self._progress = replace(self._progress, complete_at=complete_at)
         await asyncio.to_thread(
             self._context.disk.write, state_files.PROGRESS_FILE, msgspec.json.encode(self._progress)
         )
 
-    def _read_state_file(self, name: str, kind: type[T]) -> T | None:
+    def _advance_progress(self, stored: StoredSegment) -> None:
+        link, segment = stored
+        checkpoint = None if segment.chain.follows_rollback else segment.checkpoint
+        self._progress = replace(self._progress, segment=link, generations=segment.generations, checkpoint=checkpoint)
+
+    def read_state_file(self, name: str, kind: type[T]) -> T | None:
         """Return a state file's content; None if it is missing or damaged, since uploads work without it."""
         with suppress(FormatError):
             return state_files.decode_state_file(name, self._context.disk.read(name) or b"", kind)
@@ -559,12 +579,6 @@ def read_upload_requests(disk: Disk) -> dict[str, bytes | None]:
 
 def _read_versions_of_encrypted_files(stores: Mapping[str, bytes]) -> dict[str, int]:
     return {name: parse_header(sealed).generation for name, sealed in stores.items()}
-
-
-def describe_failure(error: Exception) -> str:
-    """Return the message of an expected error, and otherwise only its type, since the message might quote a secret."""
-    message = str(error) if isinstance(error, KeysteadError | OSError) else ""
-    return message[:_MAX_REASON_CHARACTERS] or type(error).__name__
 
 
 async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:

@@ -15,6 +15,7 @@ from keystead.errors import PeerUnavailable
 
 START_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
+_STATE_FILES: Final = (full_files.POLICY_FILE, full_files.CATALOG_FILE, full_files.TARGET_REPORT_FILE)
 
 
 class WriterClient:
@@ -54,7 +55,7 @@ class WriterClient:
         """Delete the files of finished and interrupted attempts, except for what describes retained backups."""
         kept = {f"{backup_id}{full_files.CLOSED_KEYS_SUFFIX}" for backup_id in retained_ids}
         for path in self._directory.iterdir():
-            is_state = full_files.POLICY_FILE in path.name or full_files.CATALOG_FILE in path.name
+            is_state = any(name in path.name for name in _STATE_FILES)
             if not is_state and path.name not in kept:
                 path.unlink(missing_ok=True)
 

@@ -17,7 +17,9 @@ from keystead.backup.state.state_files import (
     FullBackupRecord,
     RestoreStartingPoint,
 )
-from keystead.core.backup.catalog import BackupPolicy, Drill
+from keystead.core.backup.catalog import BackupPolicy
+from keystead.core.backup.comparison import Verdict
+from keystead.core.backup.drills import Drill
 from keystead.core.backup.notices import Notice, OwnNotices
 from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT, NULL_SEGMENT_REFERENCE, derive_stream_id
 from keystead.core.domain.state import DomainState
@@ -197,6 +199,28 @@ def read_catalog(data: Path) -> full_files.Catalog | None:
     ):
         return None
     return catalog
+
+
+def read_target_report(data: Path) -> full_files.TargetReport | None:
+    """Return the coordinator's last comparison with its current target, if there is one; raises OSError."""
+    report = read_state_file(data, f"{full_files.DIRECTORY}/{full_files.TARGET_REPORT_FILE}", full_files.TargetReport)
+    settings = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
+    return report if report is not None and settings is not None and report.target == settings.target else None
+
+
+def read_other_backups(data: Path) -> dict[str, Verdict]:
+    """Return the domain's backups that are or may be in the target, but not in the catalog, by path; raises OSError."""
+    report, catalog = read_target_report(data), read_catalog(data)
+    others = {}
+    if report is not None:
+        paths = report.comparison.list_files(Verdict.UNRECORDED, Verdict.OTHER_HISTORY, Verdict.UNKNOWN)
+        others = {path: report.comparison.files[path] for path in paths}
+    if catalog is not None:
+        for upload in catalog.uploads:
+            others.setdefault(upload.path, Verdict.UNKNOWN)
+        for entry in catalog.entries:
+            others.pop(entry.path, None)
+    return others
 
 
 def read_encrypted_store_files(data: Path) -> Iterator[tuple[str, bytes]]:

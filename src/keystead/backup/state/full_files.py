@@ -4,6 +4,7 @@ They are in a subdirectory of the coordinator's directory (``spec/encrypted-back
 """
 
 import re
+from collections.abc import Iterable
 from typing import Annotated, Final
 
 import msgspec
@@ -11,10 +12,12 @@ import msgspec
 from keystead.backup.state.origin import Origin
 from keystead.backup.state.state_files import FullBackupRecord, RestoreStartingPoint
 from keystead.core.backup.catalog import BackupEntry
+from keystead.core.backup.comparison import Comparison, Directory
 
 DIRECTORY: Final = "full-backups"
 POLICY_FILE: Final = "policy"
 CATALOG_FILE: Final = "catalog"
+TARGET_REPORT_FILE: Final = "comparison"
 REQUEST_SUFFIX: Final = ".request"
 """This and the following suffixes are appended to the ID of a backup."""
 DATABASE_SUFFIX: Final = ".sqlite"
@@ -24,6 +27,7 @@ CLOSED_KEYS_SUFFIX: Final = ".closed"
 
 NAME_PREFIX: Final = "full-"
 NAME_PATTERN: Final = re.compile(r"full-[0-9]{16}-[0-9]{6}\.age")
+STREAM_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")
 
 
 class WriterRequest(msgspec.Struct, frozen=True):
@@ -57,10 +61,28 @@ class Catalog(msgspec.Struct, frozen=True):
     """The order that was in force during that attempt."""
     retention_failure: str = ""
     """Why expired files could not be deleted, as in an append-only target."""
+    uploads: tuple[BackupEntry, ...] = ()
+    """The backups that were sent without a known result."""
 
     def belongs_to(self, origin: Origin, target: str) -> bool:
         """Whether the catalog is for this data directory and target. A copy must not delete the original's files."""
         return self.origin.is_same_place(origin) and self.target == target
+
+
+class TargetReport(msgspec.Struct, frozen=True):
+    """The coordinator's last comparison of its records with the target."""
+
+    target: str
+    stream_id: str
+    time: int
+    directories: dict[str, Directory]
+    listing_error: str
+    comparison: Comparison
+
+
+def select_backup_names(names: Iterable[str]) -> tuple[str, ...]:
+    """Return those names in a stream's directory that are of full backups, oldest first."""
+    return tuple(sorted(filter(NAME_PATTERN.fullmatch, names)))
 
 
 def format_backup_name(segment_number: int, counter: int) -> str:

@@ -30,6 +30,7 @@ REPLAY_START_POSITION_FILE: Final = "continuous-backup.start"
 OWN_NOTICES_FILE: Final = "continuous-backup.notices"
 NEWER_NOTICE_FILE: Final = "continuous-backup.newer"
 CA_BUNDLE_FILE: Final = "continuous-backup.ca-bundle"
+PREDECESSORS_FILE: Final = "continuous-backup.predecessors"
 DRILLS_FILE: Final = "drills"
 NOTICE_FILES: Final = frozenset({OWN_NOTICES_FILE, NEWER_NOTICE_FILE})
 HOST_ONLY_FILES: Final = NOTICE_FILES | {
@@ -97,6 +98,8 @@ class BackupProgress(msgspec.Struct, frozen=True):
     """The version counter of the identity store and of the key store registry, as of that segment."""
     origin: Origin | None = None
     """The data directory that uploaded that segment."""
+    checkpoint: Checkpoint | None = None
+    """Where that segment's journal ends; None if that is not known, or if its chain follows a rollback."""
 
 
 class NewerNotice(msgspec.Struct, frozen=True):

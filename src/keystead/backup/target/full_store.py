@@ -8,7 +8,8 @@ from typing import Final
 
 from keystead.backup.state import full_files
 from keystead.backup.target.targets import BackupTarget, parse_segment_number
-from keystead.core.backup.catalog import BackupEntry
+from keystead.core.backup.catalog import BackupEntry, Proof
+from keystead.core.backup.comparison import Reading
 from keystead.errors import PeerUnavailable
 
 VERSIONING_REASON: Final = "the bucket has versioning, so it needs a lifecycle rule that expires noncurrent versions"
@@ -31,10 +32,37 @@ class FullBackupStore:
 
     def upload(self, entry: BackupEntry, ciphertext: Path) -> None:
         """Store a backup, and read it back."""
-        with ciphertext.open("rb") as file:
-            self._open_stream(entry.stream_id).upload(entry.name, file)
-        if not self.is_intact(entry):
+        try:
+            with ciphertext.open("rb") as file:
+                self._open_stream(entry.stream_id).upload(entry.name, file)
+        except (OSError, PeerUnavailable):
+            if self.examine(entry) is Reading.FOUND:  # only the answer was lost
+                return
+            raise
+        if not self.exists(entry) or not self.is_intact(entry):
             raise PeerUnavailable(f"the target accepted {entry.name}, but does not return the same bytes")
+
+    def read_back(self, entries: Sequence[BackupEntry]) -> dict[str, Reading]:
+        """Compare the last usable backup for each set of secrets with its digest, and look for the others."""
+        readings = {}
+        covered = set()
+        for entry in reversed(entries):
+            secrets = (entry.recipients, entry.secrets.openers)
+            # A backup that was missing can come back, as when its file system is mounted again.
+            needs_digest = entry.is_damaged or entry is entries[-1] or (entry.is_usable and secrets not in covered)
+            readings[entry.path] = self.examine(entry, needs_digest=needs_digest)
+            if readings[entry.path] is Reading.FOUND and entry.proof is not Proof.FAILED:
+                covered.add(secrets)
+        return readings
+
+    def examine(self, entry: BackupEntry, *, needs_digest: bool = True) -> Reading:
+        """Return what the target has under the name of a backup. This raises no error of the target."""
+        try:
+            if not self.exists(entry):
+                return Reading.ABSENT
+            return Reading.CHANGED if needs_digest and not self.is_intact(entry) else Reading.FOUND
+        except (OSError, PeerUnavailable):
+            return Reading.ERROR
 
     def exists(self, entry: BackupEntry) -> bool:
         """Whether the target has a file with the name of this backup."""
@@ -45,8 +73,6 @@ class FullBackupStore:
 
     def is_intact(self, entry: BackupEntry) -> bool:
         """Whether the target returns exactly the bytes that were tested."""
-        if not self.exists(entry):
-            return False
         digest = hashlib.sha256()
         size = 0
         for piece in self._open_stream(entry.stream_id).download(entry.name):
@@ -68,8 +94,11 @@ class FullBackupStore:
             target.remove(name)
 
     def has_leftovers(self, expired: BackupEntry, retained: Sequence[BackupEntry]) -> bool:
-        """Whether a failed deletion has left the backup, or segments that no retained backup needs."""
-        return self.exists(expired) or any(self._list_unneeded_segments(expired.stream_id, retained))
+        """Whether a failed deletion may have left the backup, or segments that no retained backup needs."""
+        try:
+            return self.exists(expired) or any(self._list_unneeded_segments(expired.stream_id, retained))
+        except (OSError, PeerUnavailable):
+            return True
 
     def _list_unneeded_segments(self, stream_id: str, retained: Sequence[BackupEntry]) -> Iterator[str]:
         needed = [entry.segment_number for entry in retained if entry.stream_id == stream_id]

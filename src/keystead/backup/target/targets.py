@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO, Final, NamedTuple, Protocol
 
 from keystead.core.backup.segments import MAX_SEGMENT_BYTES, Segment, SegmentReference, open_segment, seal_segment
-from keystead.errors import FormatError, PeerUnavailable, SealError
+from keystead.errors import FormatError, KeysteadError, PeerUnavailable, SealError
 from keystead.primitives.digest import sha256
 
 DOWNLOAD_PIECE_BYTES: Final = 1024 * 1024
@@ -24,6 +24,7 @@ _MAX_PARALLEL_READS: Final = 10
 _MAX_READ_AHEAD_SEGMENTS: Final = 2 * _MAX_PARALLEL_READS
 _MAX_READ_AHEAD_BYTES: Final = 1024 * 1024
 """For each segment. Larger ones, as after an outage, are read one at a time to save memory."""
+_MAX_REASON_CHARACTERS: Final = 500
 _READABLE_MODE: Final = 0o644
 _UPLOAD_FILE: Final = "upload.new"
 _UNSUPPORTED_ERRORS: Final = frozenset(
@@ -191,6 +192,7 @@ class SegmentStore:
     def __init__(self, target: BackupTarget, stream_key: bytes) -> None:
         self._target = target
         self._stream_key = stream_key
+        self._unreadable_numbers: set[int] = set()
 
     def list_numbers(self, after: int) -> list[int]:
         """Return the segment numbers in use above ``after``, in ascending order. The files are not verified."""
@@ -204,6 +206,18 @@ class SegmentStore:
     def read(self, number: int) -> StoredSegment | None:
         """Return a segment; None if it is missing, damaged or forged."""
         return self._open(number, self._target.read(format_segment_name(number), MAX_SEGMENT_BYTES))
+
+    def read_or_give_up(self, number: int) -> StoredSegment | None:
+        """Like ``read``, but the second error in a row for one segment counts as damage, as from a bad sector."""
+        try:
+            stored = self.read(number)
+        except (OSError, PeerUnavailable):
+            if number not in self._unreadable_numbers:
+                self._unreadable_numbers.add(number)
+                raise
+            return None
+        self._unreadable_numbers.discard(number)
+        return stored
 
     def read_each(self, numbers: Iterable[int]) -> Iterator[StoredSegment | None]:
         """Yield what ``read`` returns for each number. This reads ahead, to hide the latency of a bucket."""
@@ -250,6 +264,12 @@ class SegmentStore:
         if self._target.read(name, len(stored) + 1) != stored:
             raise PeerUnavailable(f"the target accepted {name}, but does not return the same bytes")
         return StoredSegment(SegmentReference(number, sha256(stored)), segment)
+
+
+def describe_failure(error: Exception) -> str:
+    """Return the message of an expected error, and otherwise only its type, since the message might quote a secret."""
+    message = str(error) if isinstance(error, KeysteadError | OSError) else ""
+    return message[:_MAX_REASON_CHARACTERS] or type(error).__name__
 
 
 def is_lack_of_space(error: Exception) -> bool:

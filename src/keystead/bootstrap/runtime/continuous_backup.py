@@ -1,6 +1,7 @@
 """Builds a coordinator's continuous backup."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -13,13 +14,18 @@ from keystead.backup.shipping.shipper import (
 )
 from keystead.backup.shipping.writer_client import WriterClient
 from keystead.backup.state import full_files
+from keystead.backup.state.drill_facts import read_trials
 from keystead.backup.state.host_files import HostFiles
 from keystead.backup.state.origin import identify_origin
 from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.full_store import FullBackupStore
 from keystead.backup.target.locations import open_segment_store, open_stream
 from keystead.bootstrap.runtime.process import ServiceLog
+from keystead.core import metrics
 from keystead.core.clock_gaps import AgeMeter
+from keystead.core.common_metrics import Sample
+from keystead.core.domain.state import DomainState
+from keystead.errors import RepositoryError
 from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
@@ -38,7 +44,7 @@ def build_continuous_backup(
     measure_age: AgeMeter,
 ) -> ContinuousBackup:
     """Return the coordinator's continuous backup task, which is idle until an operator configures a target."""
-    directory = Path(configuration.operator_key).absolute().parent
+    directory = _locate_directory(configuration)
     context = JournalShipperDependencies(
         database=database,
         disk=HostDisk(directory),
@@ -77,3 +83,20 @@ def build_continuous_backup(
         full_backups,
         is_database_shared=context.is_database_shared,
     )
+
+
+async def read_drill_metrics(
+    configuration: CoordinatorConfiguration, database: Database, state: DomainState
+) -> list[Sample]:
+    """Return the time of each secret's last drill; nothing if the database does not respond."""
+    data = _locate_directory(configuration).parent
+    samples = []
+    with suppress(RepositoryError):
+        for trial in await read_trials(data, database, state):
+            name = " ".join(trial.names) or "recovery key"
+            samples.append(metrics.BACKUP_DRILL_TIME_METRIC.sample((trial.tried or 0) / 1000, name))
+    return samples
+
+
+def _locate_directory(configuration: CoordinatorConfiguration) -> Path:
+    return Path(configuration.operator_key).absolute().parent

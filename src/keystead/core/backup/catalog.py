@@ -6,6 +6,8 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.backup.drills import Drill
+from keystead.core.backup.last_backups import ROOT_SECRETS, BackupSecrets, KeptBackup, select_last_backups
 from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 
 MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS: Final = 5
@@ -36,15 +38,10 @@ class BackupPolicy(msgspec.Struct, frozen=True):
     keep_days: int = DEFAULT_KEPT_DAYS
     order: str = ""
     """A random value that ``keystead backup now`` changes."""
-
-
-class Drill(msgspec.Struct, frozen=True):
-    """A drill that has opened every key of a region."""
-
-    member: str
-    """The hexadecimal ID of the recovery member or HSM module that opened them; empty for the backup's root secrets."""
-    domain_version: int
-    time: int
+    harmless_streams: dict[str, int] = {}
+    """Other directories beside which a drill has restored this host, each with the last segment that it compared."""
+    drill_failed_at: int = 0
+    """Like every change of the policy, a new value makes the coordinator compare its records with the target."""
 
 
 class BackupEntry(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,6 +70,26 @@ class BackupEntry(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the target has failed to return the same bytes."""
     has_way_back: bool = True
     """False if nothing is known to open its keys: no root secret in it, no recovery member, and no HSM of this host."""
+    is_unreadable: bool = False
+    """Whether it counts as damaged only because of an error, so that it may still be intact."""
+    member_ids: tuple[tuple[str, ...], ...] = ()
+    """For each way back through a recovery member or an HSM, the members of which any one opens it."""
+
+    @property
+    def path(self) -> str:
+        """Its place in the target."""
+        return f"{self.stream_id}/{self.name}"
+
+    @property
+    def secrets(self) -> BackupSecrets:
+        """What opens it."""
+        own = [(ROOT_SECRETS,)] if self.proof is Proof.PROVED else []
+        return BackupSecrets(self.path, self.taken, self.has_way_back, self.recipients, (*own, *self.member_ids))
+
+    @property
+    def may_be_usable(self) -> bool:
+        """Whether the backup has passed its test, and is not known to be lost."""
+        return self.proof is not Proof.FAILED and (self.is_unreadable or not self.is_damaged)
 
     @property
     def is_usable(self) -> bool:
@@ -95,25 +112,34 @@ def explain_why_due(last: BackupEntry | None, policy: BackupPolicy, domain_versi
     return next((reason for reason, applies in reasons.items() if applies), "")
 
 
+def select_kept(entries: Sequence[BackupEntry], drills: Sequence[Drill]) -> list[KeptBackup]:
+    """Return the backups that outlast the retention, whether or not the unreadable ones are intact."""
+    kept = select_last_backups([entry.secrets for entry in entries if entry.is_usable], drills)
+    kept += select_last_backups([entry.secrets for entry in entries if entry.may_be_usable], drills)
+    return list(dict.fromkeys(kept))
+
+
 def select_expired(
-    entries: Sequence[BackupEntry], policy: BackupPolicy, now: int, measure_age: AgeMeter = measure_clock_age
+    entries: Sequence[BackupEntry],
+    policy: BackupPolicy,
+    now: int,
+    last_backups: Sequence[KeptBackup],
+    measure_age: AgeMeter = measure_clock_age,
 ) -> list[BackupEntry]:
-    """Return the backups to delete. ``entries`` are in the order in which they were taken."""
+    """Return the backups to delete. ``entries`` are oldest first, and ``last_backups`` is from ``select_kept``."""
     usable = [entry for entry in entries if entry.is_usable]
-    kept = [*usable[-policy.keep :], *entries[-1:]]
-    kept += [entry for entry in usable if entry.has_way_back][-1:]
-    last_by_recipient = {recipient: entry for entry in usable for recipient in entry.recipients}
-    for recipient, entry in last_by_recipient.items():
-        successors = set(policy.recipients) - set(entry.recipients)
-        is_replacement_tested = bool(policy.drilled) and successors <= set(policy.drilled)
-        if recipient not in policy.recipients and not is_replacement_tested:
-            kept.append(entry)
+    possible = [entry for entry in entries if entry.may_be_usable]
+    not_superseded = possible[possible.index(usable[-1]) :] if usable else possible
+    newest = [*usable[-policy.keep :], *possible[-policy.keep :], *not_superseded, *entries[-1:]]
+    kept = {entry.path for entry in newest} | {backup.file for backup in last_backups}
     max_age_ms = policy.keep_days * DAY_MS
-    return [entry for entry in entries if entry not in kept and measure_age(entry.taken, now) >= max_age_ms]
+    return [entry for entry in entries if entry.path not in kept and measure_age(entry.taken, now) >= max_age_ms]
 
 
-def count_overdue(entries: Sequence[BackupEntry], policy: BackupPolicy, now: int) -> int:
+def count_overdue(
+    entries: Sequence[BackupEntry], policy: BackupPolicy, now: int, last_backups: Sequence[KeptBackup]
+) -> int:
     """Return how many backups expired so long ago that an append-only target's own rules should have deleted them."""
     keep = policy.keep + _EXPIRY_GRACE_DAYS  # each day adds a backup
     extended = msgspec.structs.replace(policy, keep=keep, keep_days=policy.keep_days + _EXPIRY_GRACE_DAYS)
-    return len(select_expired(entries, extended, now))
+    return len(select_expired(entries, extended, now, last_backups))

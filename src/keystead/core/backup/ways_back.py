@@ -7,7 +7,8 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.backup.catalog import Drill, Proof
+from keystead.core.backup.catalog import Proof
+from keystead.core.backup.drills import Drill
 from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind
 
 
@@ -33,6 +34,8 @@ class Backup(msgspec.Struct, frozen=True):
     """False if it is known to lack the files of modules with an HSM, as when only other hosts have such modules."""
     domain_keys: AbstractSet[bytes] = frozenset()
     """The domain keys that its records need, as far as they are known."""
+    recipients: Sequence[str] = ()
+    """The fingerprints of its recovery keys; empty if they are not known."""
 
 
 class WayBack(msgspec.Struct, frozen=True):
@@ -49,7 +52,17 @@ class WayBack(msgspec.Struct, frozen=True):
     """When ``since_version`` was installed; None if that is not known."""
     needs_recovery_key: bool = False
     tried: int | None = None
-    """When this way last opened every key; None if no test or drill is known."""
+    """When drills had last tried all secrets of this way; None if one of them was never tried."""
+
+
+class Trial(msgspec.Struct, frozen=True):
+    """A secret that the operators keep, and when a drill last tried it."""
+
+    kind: WayKind
+    """``BACKUP`` stands for a recovery key."""
+    names: Sequence[str]
+    """The key's fingerprint if it is known, or the members of the way."""
+    tried: int | None = None
 
 
 def find_ways_back(
@@ -60,13 +73,29 @@ def find_ways_back(
         return []  # a drop has ended this backup on purpose
     ways = []
     for way in _list_ways(state, backup):
-        times = [drill.time for drill in drills if _is_drill_of(way, drill, state)]
-        if way.kind is WayKind.BACKUP and backup.proof is Proof.PROVED and backup.taken is not None:
-            times.append(backup.taken)
+        tried = _find_last_key_drill(backup.recipients, drills) if backup.proof is not None else None
+        if tried is not None and way.kind is not WayKind.BACKUP:
+            times = [drill.time for drill in drills if _is_drill_of(way, drill, state)]
+            tried = min(tried, max(times)) if times else None
         since = (dates or {}).get(way.since_version)
         is_encrypted = backup.proof is not None
-        ways.append(replace(way, since=since, needs_recovery_key=is_encrypted, tried=max(times, default=None)))
+        ways.append(replace(way, since=since, needs_recovery_key=is_encrypted, tried=tried))
     return ways
+
+
+def list_trials(ways: Sequence[WayBack], recipients: Sequence[str], drills: Sequence[Drill]) -> list[Trial]:
+    """Return the secrets of these ways that a drill can try. An unencrypted backup has none."""
+    drillable = [way for way in ways if way.needs_recovery_key and has_dependable_way([way])]
+    if not drillable:
+        return []
+    keys = [[recipient] for recipient in recipients] or [[]]
+    trials = [Trial(WayKind.BACKUP, key, _find_last_key_drill(key, drills)) for key in keys]
+    return trials + [Trial(way.kind, way.members, way.tried) for way in drillable if way.members]
+
+
+def list_member_ids(way: WayBack, state: DomainState) -> tuple[str, ...]:
+    """Return the hexadecimal IDs of a way's members. Unlike names, they are never used again."""
+    return tuple(member.id.hex() for member in state.members if member.name in way.members)
 
 
 def has_way(ways: Iterable[WayBack], kind: WayKind) -> bool:
@@ -132,7 +161,8 @@ def _list_secret_versions(state: DomainState, member: Member) -> list[int]:
 
 def _is_drill_of(way: WayBack, drill: Drill, state: DomainState) -> bool:
     """Whether a drill has used a way's present secret. One from before a renewal says nothing about it."""
-    if way.kind is WayKind.BACKUP:
-        return not drill.member
-    member_ids = {member.id.hex() for member in state.members if member.name in way.members}
-    return drill.member in member_ids and drill.domain_version >= way.since_version
+    return drill.member in list_member_ids(way, state) and drill.domain_version >= way.since_version
+
+
+def _find_last_key_drill(recipients: Sequence[str], drills: Sequence[Drill]) -> int | None:
+    return max((drill.time for drill in drills if not recipients or drill.recipient in recipients), default=None)

@@ -66,10 +66,12 @@ async def has_content_columns(database: Queries) -> bool:
     return await _read_revision(database) >= _FIRST_REVISION_WITH_ROOT_SECRETS
 
 
-async def read_last_backup_content(database: Queries) -> Backup | None:
+async def read_last_backup_content(database: Queries, *, only_encrypted: bool = False) -> Backup | None:
     """Return what the last backup contains; None if there is no backup. Raises RepositoryUnavailable."""
     columns = "has_root_secrets, proof" if await has_content_columns(database) else "NULL, NULL"
-    rows = await database.fetch(f"SELECT version, taken, {columns} FROM backups ORDER BY taken DESC LIMIT 1")  # noqa: S608
+    condition = "WHERE proof IS NOT NULL" if only_encrypted else ""
+    query = f"SELECT version, taken, {columns} FROM backups {condition} ORDER BY taken DESC LIMIT 1"  # noqa: S608
+    rows = await database.fetch(query)
     if not rows:
         return None
     version, taken, has_root_secrets, proof = rows[0]

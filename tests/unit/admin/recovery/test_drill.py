@@ -7,6 +7,7 @@ import pytest
 from keystead.admin.recovery import commands
 from keystead.admin.recovery.member import create_recovery_member
 from keystead.backup.state.continuous_files import read_drills
+from keystead.core.backup.drills import NO_MEMBER
 from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember, RenewSealingKey
 from keystead.core.domain.state import Member, MemberRole
 from keystead.host.system import HostDisk
@@ -75,13 +76,14 @@ def test_a_drill_follows_a_renewal_in_memory_and_neither_changes_nor_signs_anyth
     assert read_files(medium) == before
 
 
-def test_only_a_drill_that_opens_every_key_on_the_host_is_recorded(site, host):
+def test_only_a_drill_that_opens_every_key_on_the_host_counts_for_the_member(site, host):
     site.drill(*WITH_MEDIUM)
     site.drill("--data", host.data)
-    assert read_drills(host.data) == []
+    (of_key,) = read_drills(host.data)
+    assert of_key.member == NO_MEMBER
     site.drill(*WITH_MEDIUM, "--data", host.data)
     site.drill(*WITH_MEDIUM, "--data", host.data)
-    (drill,) = read_drills(host.data)
+    _, drill = read_drills(host.data)
     assert (drill.member, drill.domain_version) == (host.member.id.hex(), host.domain.state.version)
 
     host.execute("UPDATE key_tokens SET token = substr(token, 1, length(token) - 1) || x'00ff'")
@@ -89,7 +91,7 @@ def test_only_a_drill_that_opens_every_key_on_the_host_is_recorded(site, host):
     host.back_up()
     report = site.drill(*WITH_MEDIUM, "--data", host.data, status=ExitStatus.FAILED)
     assert f"key {host.first_key} does not open" in report["gaps"]
-    assert read_drills(host.data) == [drill]
+    assert read_drills(host.data) == [of_key, drill]
 
 
 def test_the_drill_of_a_jobs_backups_is_recorded(site, host):

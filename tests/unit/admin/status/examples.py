@@ -10,6 +10,7 @@ import inspect
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, chdir
 from functools import cache
+from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
@@ -18,7 +19,15 @@ from unittest.mock import AsyncMock, Mock, patch
 from msgspec.structs import replace
 
 from keystead.admin.backup import advice, stored_objects
-from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
+from keystead.admin.backup.settings import unfinished_change
+from keystead.admin.backup.status import (
+    automatic_status,
+    continuous_status,
+    coverage,
+    drill_status,
+    full_status,
+    target_status,
+)
 from keystead.admin.cluster.kubectl import Cluster, Pod
 from keystead.admin.cluster.pod_facts import PodFacts
 from keystead.admin.common.finding import Finding
@@ -31,11 +40,17 @@ from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, S
 from keystead.admin.status.report import HostReport
 from keystead.admin.status.volumes import VolumeReport
 from keystead.backup.state import state_files
+from keystead.backup.state.drill_facts import DrillFacts
+from keystead.backup.state.full_files import TargetReport
 from keystead.backup.state.origin import identify_origin
 from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
+from keystead.core.backup.comparison import Comparison, Directory, Relation, Verdict
+from keystead.core.backup.drills import DrillLog
+from keystead.core.backup.last_backups import KeptBackup
+from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.stream_reports import StreamReport
-from keystead.core.backup.ways_back import Backup, find_ways_back
+from keystead.core.backup.ways_back import Backup, WayBack, WayKind, find_ways_back
 from keystead.core.clock_gaps import Gap
 from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_WORK_METRIC, Sample
 from keystead.core.domain.history_size import HistorySize
@@ -296,9 +311,26 @@ def break_automatic_backups() -> Iterator[Finding]:
         yield from automatic_status._find_problems(replace(report, **changes), DATA)
     yield automatic_status.ON_HOST_WARNING
     yield automatic_status.IN_MEMORY_WARNING
-    yield automatic_status.NO_DRILL_NOTE
+    for relation, segment in product((Relation.SUCCESSOR, Relation.UNRELATED, Relation.UNKNOWN), (None, 1)):
+        comparison = Comparison({"FILE": Verdict.UNRECORDED}, {"STREAM": relation})
+        found = TargetReport("TARGET", "OWN", NOW, {"STREAM": Directory(last_segment=1)}, "REASON", comparison)
+        policy = SimpleNamespace(harmless_streams={"STREAM": segment} if segment else {})
+        with supply(target_status, read_target_report=found, read_policy=policy):
+            yield from target_status.find_target_findings(DATA)
+    record = unfinished_change._Record(BackupChoices("", ("KEY",)), ("backup", "recipient", "remove", "KEY"))
+    with supply(unfinished_change, _read_record=record):
+        yield unfinished_change.find_unfinished_change(DATA)
     yield automatic_status._report_kept_backups("REASON")
     yield advice.report_unopenable_backup(find_ways_back(make_domain_state(), Backup(make_domain_state().version)))
+
+
+@occurs_in(UP, SYSTEMD, COMPOSE, KUBERNETES)
+def neglect_drills() -> Iterator[Finding]:
+    for tried, interval_days in ((None, 0), (NOW - 200 * DAY_MS, 0), (None, 30)):
+        drills = DrillFacts(DrillLog(interval_days=interval_days), ["KEY"], [KeptBackup("FILE", ("KEY",))])
+        way = WayBack(WayKind.RECOVERY_MEMBER, ["NAME"], needs_recovery_key=True, tried=tried)
+        yield from drill_status.find_due_drills(drills, [way], DATA, NOW)
+    yield from drill_status.find_kept_backups(drills, make_domain_state(), DATA)
 
 
 @occurs_in(UP, SYSTEMD, KUBERNETES)

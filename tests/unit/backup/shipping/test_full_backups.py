@@ -134,7 +134,6 @@ def test_backups_count_again_when_their_file_system_is_mounted_again(site, host)
 
 
 def test_backups_that_have_come_back_do_not_expire_as_lost(site, host):
-    """The target returns between two looks for the newest file, so a new backup is the first sign of it."""
     older = host.back_up()
     host.run_round(keep=2, keep_days=0)
     unmounted = site.target.rename(site.folder / "unmounted")
@@ -159,7 +158,8 @@ def test_no_backup_is_forgotten_if_the_target_goes_while_it_is_read(site, host, 
     host.clock.offset += 2 * 3_600_000
     with monkeypatch.context() as patch:
         patch.setattr(host.store, "is_intact", read_and_unmount)
-        host.run(host.backups.run_round(host.shipper, host.policy, is_up_to_date=False))
+        with pytest.raises(FileNotFoundError):
+            host.run(host.backups.run_round(host.shipper, host.policy, is_up_to_date=False))
     (site.folder / "unmounted").rename(site.target)
     host.clock.offset += 2 * 3_600_000
     assert host.run_round() == before

@@ -4,7 +4,7 @@ import pytest
 
 from keystead.backup.state.continuous_files import read_drills, write_state_file
 from keystead.backup.state.state_files import DRILLS_FILE
-from keystead.core.backup.catalog import Drill
+from keystead.core.backup.drills import Drill
 from keystead.errors import ForbiddenError
 from keystead.host.config import pods, production
 

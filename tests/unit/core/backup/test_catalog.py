@@ -3,7 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.backup.catalog import DAY_MS, BackupEntry, BackupPolicy, Proof, explain_why_due, select_expired
+from keystead.core.backup.catalog import (
+    DAY_MS,
+    BackupEntry,
+    BackupPolicy,
+    Proof,
+    explain_why_due,
+    select_expired,
+    select_kept,
+)
+from keystead.core.backup.drills import Drill
 
 NOW = 100 * DAY_MS
 POLICY = BackupPolicy("keys", ("a",), keep=2, keep_days=14)
@@ -13,7 +22,7 @@ def make_entry(days_old: float, **fields: object) -> BackupEntry:
     entry = BackupEntry(
         id=str(days_old),
         stream_id="stream",
-        name="name",
+        name=str(days_old),
         segment_number=1,
         taken=int(NOW - days_old * DAY_MS),
         size=1,
@@ -50,12 +59,12 @@ def test_an_insufficient_backup_makes_another_due(last: BackupEntry | None) -> N
 
 def test_only_old_backups_expire() -> None:
     entries = [make_entry(days) for days in (15, 13, 3, 2, 1)]
-    assert select_expired(entries, POLICY, NOW) == entries[:1]
+    assert select_expired(entries, POLICY, NOW, ()) == entries[:1]
 
 
 def test_unusable_backups_do_not_count_towards_the_minimum() -> None:
     entries = [*map(make_entry, (50, 49, 48)), make_entry(47, is_damaged=True), make_entry(46, proof=Proof.FAILED)]
-    assert select_expired(entries, POLICY, NOW) == [entries[0], entries[3]]
+    assert select_expired(entries, POLICY, NOW, ()) == [entries[0], entries[3]]
 
 
 @pytest.mark.parametrize(("drilled", "is_kept"), [((), True), (("b",), True), (("a",), False)])
@@ -64,5 +73,17 @@ def test_the_last_backup_of_a_replaced_key_stays_until_a_drill_with_its_successo
 ) -> None:
     earlier = [make_entry(days, recipients=("old", "b")) for days in (50, 49)]
     entries = [*earlier, *(make_entry(days, recipients=("a", "b")) for days in (2, 1))]
-    policy = replace(POLICY, recipients=("a", "b"), drilled=drilled)
-    assert select_expired(entries, policy, NOW) == (earlier[:1] if is_kept else earlier)
+    kept = select_kept(entries, [Drill("", 3, NOW, recipient) for recipient in drilled])
+    assert select_expired(entries, POLICY, NOW, kept) == (earlier[:1] if is_kept else earlier)
+
+
+def test_a_read_error_releases_no_backup_of_a_replaced_key() -> None:
+    earlier = [make_entry(days, recipients=("old",)) for days in (51, 50)]
+    unreadable = make_entry(49, recipients=("old",), is_damaged=True, is_unreadable=True)
+    entries = [*earlier, unreadable, make_entry(2), make_entry(1)]
+    assert select_expired(entries, POLICY, NOW, select_kept(entries, ())) == earlier[:1]
+
+
+def test_unreadable_backups_stay_until_a_newer_one_is_intact() -> None:
+    entries = [make_entry(50), *(make_entry(days, is_damaged=True, is_unreadable=True) for days in (49, 48, 47))]
+    assert select_expired(entries, POLICY, NOW, ()) == []

@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.backup.catalog import Drill, Proof
+from keystead.core.backup.catalog import Proof
+from keystead.core.backup.drills import Drill
 from keystead.core.backup.ways_back import Backup, WayBack, WayKind, find_ways_back, has_dependable_way
 from keystead.core.domain.state import Holder, MemberRole, RootSlotKind
 from tests.simulators.modules import ModuleDomain
@@ -23,11 +24,9 @@ def build_state(member, *versions, removed=0):
     return replace(STATE, version=9, members=(IN_MEMORY,) if removed else (member, IN_MEMORY), holders=tuple(holders))
 
 
-def test_a_proved_backup_needs_only_the_recovery_key_and_was_tried_when_it_was_taken():
+def test_a_proved_backup_needs_only_the_recovery_key_which_its_proof_has_not_tried():
     backup = Backup(9, has_root_secrets=True, proof=Proof.PROVED, taken=100)
-    assert find_ways_back(build_state(FIRST, 1), backup) == [
-        WayBack(WayKind.BACKUP, needs_recovery_key=True, tried=100)
-    ]
+    assert find_ways_back(build_state(FIRST, 1), backup) == [WayBack(WayKind.BACKUP, needs_recovery_key=True)]
 
 
 @pytest.mark.parametrize("proof", [None, Proof.CHECKED, Proof.FAILED])
@@ -79,8 +78,11 @@ def test_a_drop_ends_every_way_of_a_backup_that_needs_its_domain_key():
 def test_only_a_drill_with_the_present_secret_of_the_same_member_has_tried_a_way():
     state = build_state(MEDIUM, 1, 6)
     others = [Drill("", 9, 900), Drill(SECOND.id.hex(), 9, 900), Drill(MEDIUM.id.hex(), 5, 900)]
-    assert find_ways_back(state, Backup(9), drills=others)[0].tried is None
-    assert find_ways_back(state, Backup(9), drills=[*others, Drill(MEDIUM.id.hex(), 6, 700)])[0].tried == 700
+    assert find_ways_back(state, Backup(9, proof=Proof.CHECKED), drills=others)[0].tried is None
+    assert (
+        find_ways_back(state, Backup(9, proof=Proof.CHECKED), drills=[*others, Drill(MEDIUM.id.hex(), 6, 700)])[0].tried
+        == 700
+    )
 
 
 def test_a_backup_from_before_a_recovery_needs_a_medium_from_before_it():

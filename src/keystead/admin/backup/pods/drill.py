@@ -16,9 +16,10 @@ from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message, Pipe
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.create import require_installation
+from keystead.backup.state.continuous_files import read_policy
 from keystead.backup.state.plan import read_bucket_certificates
 from keystead.backup.state.state_files import S3Settings
-from keystead.core.backup.catalog import Drill
+from keystead.core.backup.drills import Drill
 from keystead.host import service_names
 from keystead.host.config import pods
 from keystead.host.terminal import ExitStatus
@@ -56,14 +57,16 @@ def run_drill(
 ) -> int:
     """Restore into a scratch directory and use the keys; raises OperatorError if anything is missing or damaged."""
     identity = recovery_keys.read_recovery_key(recovery_key)
-    pod = cluster.find_pod(service_names.COORDINATOR_SERVICE).name
-    with cluster.connect(pod, pods.BACKUP_SERVICE) as pipe:
+    coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
+    pod = coordinator.name
+    has_writer = pods.BACKUP_SERVICE in coordinator.containers
+    with cluster.connect(pod, pods.BACKUP_SERVICE if has_writer else service_names.COORDINATOR_SERVICE) as pipe:
         expected = pipe.call(DrillRequest("" if source is None else source.target), _Expectation)
     with open_target_of_pod(expected.target, expected.s3, expected.certificates) as own:
         options = RestoreOptions(source=source or own, recovery_key=recovery_key, backups=backups, open_keys=open_keys)
         known = {expected.domain: expected.knowledge}
         drilled = drill.drill_target(options, identity, known, expected.domain, as_json=as_json)
-    if drilled and expected.knowledge.uploaded:
+    if drilled and (expected.knowledge.uploaded or not expected.target):
         record = DrillRecord(recovery_keys.compute_fingerprint(identity.recipient), drilled[expected.domain])
         with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
             pipe.call(record, bool)
@@ -80,10 +83,14 @@ def open_target_of_pod(target: str, s3: S3Settings | None, certificates: str | N
 
 def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str) -> None:
     """Answer a ``DrillRequest`` in the writer's container. Only ``command_data`` has the coordinator's sockets."""
+    domain = require_installation(data).domain
+    if target and read_policy(data) is None:  # the chart's job takes the backups
+        # This is the coordinator's container, which has no room to copy the database for a comparison.
+        pipe.send(_Expectation(domain, HostKnowledge(is_expected=False), "", None, None))
+        return
     own = drill.require_own_target(data)
     is_own = target.rstrip("/") in {"", own.target.rstrip("/")}
     knowledge = drill.read_host(data, own if is_own else ReplayOptions(target, None), is_expected=is_own)
     drill.request_upload(data)
     drill.wait_for_upload(command_data, time.monotonic())
-    domain = require_installation(data).domain
     pipe.send(_Expectation(domain, knowledge, own.target, own.s3, read_bucket_certificates(own.s3)))

@@ -46,6 +46,8 @@ class WriterSecret:
     predecessors: dict[str, int] = field(default_factory=dict)
     """The streams of the installation from which this one was restored."""
     former_streams: tuple[str, ...] = ()
+    is_changing: bool = False
+    """Whether a command has begun to pin other keys."""
 
     @property
     def public_keys(self) -> WriterKeys:

@@ -1,5 +1,6 @@
 """``keystead --namespace NAME backup setup`` and ``recipient``. Recovery keys stay on the operator's computer."""
 
+import dataclasses
 import os
 import time
 from collections.abc import Mapping, Sequence
@@ -109,12 +110,21 @@ def _use_keys(
     if not chosen.recipients:
         raise UsageError("backups need at least one recovery key", "name its file with --recovery-key")
     coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
-    secret = former.replace_keys(chosen)
+    secret = dataclasses.replace(former.replace_keys(chosen), is_changing=False)
     # New pins with the old Secret would stop the backups.
     cluster.apply([objects.build_writer_secret(secret)], "--dry-run=server")
-    for name in names:
-        _exchange_pin(cluster, name, secret.build_pin(pods.parse_pod_name(name)))
-    cluster.apply([objects.build_writer_secret(secret)])
+    if former.keys.recipients and former.keys != chosen:
+        cluster.apply([objects.build_writer_secret(dataclasses.replace(former, is_changing=True))])
+    try:
+        for name in names:
+            _exchange_pin(cluster, name, secret.build_pin(pods.parse_pod_name(name)))
+        cluster.apply([objects.build_writer_secret(secret)])
+    except BaseException:
+        print_message(
+            f"some volumes may have pinned {', '.join(chosen.fingerprints)} already, which makes full backups fail",
+            "keep all recovery keys, and repeat this command",
+        )
+        raise
     for fingerprint in set(former.keys.fingerprints) - set(chosen.fingerprints):
         print_message(f"{fingerprint} is no longer a recipient, but still opens the backups that were made for it")
     digest = secret.public_keys.digest

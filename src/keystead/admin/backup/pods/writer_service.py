@@ -3,7 +3,6 @@
 import asyncio
 import dataclasses
 import time
-from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
 
@@ -18,7 +17,7 @@ from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.backup.full import create, parts, recovery_keys
 from keystead.backup.full.scratch import Scratch
 from keystead.backup.shipping.shipper import run_in_thread
-from keystead.backup.state import continuous_files, full_files, state_files
+from keystead.backup.state import continuous_files, state_files
 from keystead.backup.state.full_files import WriterReport, WriterRequest
 from keystead.backup.state.origin import identify_origin
 from keystead.backup.state.state_files import BackupSettings
@@ -39,6 +38,7 @@ from keystead.transport.unix import UnixNetwork
 _SECRET_FILE: Final = Path("etc/keystead-backup-writer", keys.SECRET_FILE)
 _BUCKET_FILE: Final = Path("etc/keystead-bucket/s3.toml")
 _CONTENTS_FILE: Final = "full-backups.contents"
+_UNFINISHED_CHANGE: Final = "a change of the recovery keys is unfinished: keep all of them, and repeat that command"
 _POLL_INTERVAL_SECONDS: Final = 1.0
 _RETRY_INTERVAL_SECONDS: Final = 10.0
 
@@ -78,7 +78,7 @@ class WriterService:
             except (KeysteadError, OSError) as error:
                 self._report(str(error))
             else:
-                self._report(self._describe_lacking_parts())
+                self._report(_UNFINISHED_CHANGE if secret.is_changing else self._describe_lacking_parts())
                 return True
         return False
 
@@ -195,23 +195,7 @@ class WriterService:
         contents = self._read_last_contents() | {backup_id: assembly.contents}
         continuous_files.write_state_file(data, _CONTENTS_FILE, contents)
         self._has_pod_returned = False
-        with suppress(KeysteadError, OSError):  # the coordinator reports a target that forbids deleting
-            self._delete_forgotten_backups(settings)
         return replace(report, entry=replace(report.entry, keys_digest=secret.public_keys.digest))
-
-    def _delete_forgotten_backups(self, settings: BackupSettings) -> None:
-        """Delete the backups whose catalog was lost with a volume, once retention has deleted their segments."""
-        catalog = continuous_files.read_catalog(self._data)
-        stream_id = settings.place.stream_id
-        known = [] if catalog is None else [entry for entry in catalog.entries if entry.stream_id == stream_id]
-        if sum(entry.is_usable for entry in known) < self._values.keep:
-            return
-        first_segment = min(_list_segments(settings, stream_id), default=0)
-        limit = min(known[0].name, full_files.format_backup_name(first_segment, 0))
-        stream = open_stream(settings, stream_id)
-        for name in filter(full_files.NAME_PATTERN.fullmatch, stream.list_names("")):
-            if name < limit:
-                stream.remove(name)
 
 
 def _list_segments(settings: BackupSettings, stream_id: str) -> list[int]:

@@ -2,8 +2,8 @@
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import chdir, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import chdir, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,21 +18,26 @@ from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.report import RestoreReport, print_report
 from keystead.admin.backup.settings.regions import find_separate_targets
 from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
+from keystead.admin.backup.status.drill_status import DRILL_OPTIONS
+from keystead.admin.backup.status.target_status import find_rivals, select_harmless_streams
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state import continuous_files, state_files
-from keystead.core.backup.catalog import Drill, Proof
+from keystead.core.backup.catalog import Proof
+from keystead.core.backup.drills import NO_MEMBER, Drill, add_drills
 from keystead.core.backup.histories import HostSettings
-from keystead.core.backup.ways_back import WayKind
 from keystead.core.domain.state import DomainState
-from keystead.errors import OperatorError, UsageError
+from keystead.errors import OperatorError, RepositoryError, UsageError
+from keystead.host.advice import format_remote_command
+from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_message
 from keystead.output.formatting import format_command
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores.drill_log import update_drill_log
 from keystead.primitives import age
 
 UPLOAD_TIMEOUT_SECONDS: Final = 60.0
-_OPTIONS_BY_WAY: Final = {WayKind.RECOVERY_MEMBER: "--medium DIRECTORY", WayKind.HSM: "--device FILE"}
 _POLL_INTERVAL_SECONDS: Final = 0.2
 _READ_DELAY_SECONDS: Final = 0.5
 _COPY_DELAY_SECONDS: Final = 3.0
@@ -72,12 +77,33 @@ def run_drill(
         source=source, recovery_key=recovery_key, backups=backups, elsewhere=elsewhere, open_keys=open_keys
     )
     preferred = next(iter(directories), None) if is_own_target else None
-    for domain, drill in drill_target(options, identity, known, preferred, as_json=as_json).items():
-        if known[domain].uploaded:
+    with _compare_after_failure(shipping):
+        drills = drill_target(options, identity, known, preferred, as_json=as_json)
+    for domain, drill in drills.items():
+        is_of_job = "/" not in drill.backup or _read_settings(directories[domain]) is None
+        if known[domain].uploaded or is_of_job:
             record_drill(directories[domain], recovery_keys.compute_fingerprint(identity.recipient), drill)
-        elif _read_settings(directories[domain]) is None:  # a job takes the backups
-            record_drill(directories[domain], "", drill)
+    _warn_of_rivals(shipping)
     return ExitStatus.DONE
+
+
+def _warn_of_rivals(shipping: Sequence[Path]) -> None:
+    for directory in shipping:
+        for finding in find_rivals(directory):
+            print_message(f"warning: the drill may have opened another host's backup, because {finding.format_line()}")
+
+
+@contextmanager
+def _compare_after_failure(directories: Sequence[Path]) -> Iterator[None]:
+    """Have the coordinators look at the target if the drill fails, so that the check does not pass for another hour."""
+    try:
+        yield
+    except OperatorError:
+        for data in directories:
+            with suppress(OSError):  # the drill's own error says more
+                if policy := continuous_files.read_policy(data):
+                    continuous_files.write_policy(data, replace(policy, drill_failed_at=HostClock().now()))
+        raise
 
 
 def drill_target(
@@ -87,8 +113,8 @@ def drill_target(
     preferred: str | None,
     *,
     as_json: bool,
-) -> dict[str, Drill | None]:
-    """Print the result of a drill, and return how it opened each known domain, if it did; raises OperatorError."""
+) -> dict[str, Drill]:
+    """Print the result of a drill, and return how it opened each known domain; raises OperatorError."""
     with restore_regions(options, identity, create_scratch, known, preferred) as (report, results):
         print_report(report, as_json=as_json)
     regions = [report, *report.regions]
@@ -103,25 +129,41 @@ def drill_target(
             "the drill failed, because this medium or HSM has the secret of no member in these backups",
             f"use one of this installation; {format_command('domain', 'show')} lists its members",
         )
+    if not known:
+        _suggest_recording(regions, recovery_keys.compute_fingerprint(identity.recipient))
     closed = [region for region in regions if region.proof is not Proof.PROVED]
     if known and report.domain not in known:
         print_message("the drill found no gap in the other installation, but says nothing about this host")
     elif closed:
         where = f" in {', '.join(region.region for region in closed)}" if report.regions else ""
         kinds = {way.kind for region in closed for way in region.ways_back}
-        choices = " or ".join(option for kind, option in _OPTIONS_BY_WAY.items() if kind in kinds)
+        choices = " or ".join(" ".join(option) for kind, option in DRILL_OPTIONS.items() if kind in kinds)
         print_message(f"the drill found no gap, but opened no key{where}")
         if choices:
             print_message(f"to open them, repeat it with {choices}")
     else:
         print_message(f"the drill succeeded{', apart from what is left out' * bool(report.left_out)}")
     states = {result.summary.manifest.domain: result.summary.state for result in results.values()}
-    return {region.domain: _build_drill(region, states[region.domain]) for region in regions if region.domain in known}
+    return {
+        region.domain: _build_drill(region, states[region.domain], options)
+        for region in regions
+        if region.domain in known
+    }
 
 
-def _build_drill(report: RestoreReport, state: DomainState) -> Drill | None:
+def _suggest_recording(regions: Sequence[RestoreReport], fingerprint: str) -> None:
+    for region in regions:
+        member = ("--record", region.opened_with) if region.opened_with else ()
+        command = format_remote_command("backup", "drill", "--record", fingerprint, *member)
+        print_message(f"to record this drill, run on a host of {region.region}: {command}")
+
+
+def _build_drill(report: RestoreReport, state: DomainState, options: RestoreOptions) -> Drill:
     member_id = next((member.id.hex() for member in state.members if member.name == report.opened_with), "")
-    return Drill(member_id, state.version, HostClock().now()) if report.proof is Proof.PROVED else None
+    if report.proof is not Proof.PROVED:
+        member_id = NO_MEMBER
+    is_chosen = report.backup.startswith(tuple(options.backups))
+    return Drill(member_id, state.version, HostClock().now(), backup=report.backup, is_chosen=is_chosen)
 
 
 def require_own_target(data: Path) -> ReplayOptions:
@@ -178,12 +220,21 @@ def wait_for_upload(data: Path, since: float) -> None:
 
 def record_drill(data: Path, fingerprint: str, drill: Drill | None) -> None:
     """Record that a recipient's key has restored the backups, and what has opened their keys; raises OSError."""
-    policy = continuous_files.read_policy(data)
-    if policy is not None and fingerprint in set(policy.recipients) - set(policy.drilled):
-        continuous_files.write_policy(data, replace(policy, drilled=(*policy.drilled, fingerprint)))
-    if drill is not None:
-        try:
-            others = [other for other in continuous_files.read_drills(data) if other.member != drill.member]
-            continuous_files.write_state_file(data, state_files.DRILLS_FILE, [*others, drill])
-        except OSError as error:  # a drill also works on a full or read-only disk
-            print_message(f"warning: status will not show this drill, because it cannot be recorded: {error}")
+    drill = replace(drill or Drill(NO_MEMBER, 0, 0), time=HostClock().now(), recipient=fingerprint)
+    if policy := continuous_files.read_policy(data):
+        drilled = tuple(key for key in policy.recipients if key in {*policy.drilled, fingerprint})
+        harmless = select_harmless_streams(continuous_files.read_target_report(data), drill)
+        updated = replace(policy, drilled=drilled, harmless_streams=policy.harmless_streams | harmless)
+        if updated != policy:
+            continuous_files.write_policy(data, updated)
+    try:
+        drills = add_drills(continuous_files.read_drills(data), [drill])
+        continuous_files.write_state_file(data, state_files.DRILLS_FILE, drills)
+        asyncio.run(_share_drill(data, drill))
+    except (OSError, OperatorError, RepositoryError) as error:  # a drill also works on a full or read-only disk
+        print_message(f"warning: status may not show this drill, because it cannot be recorded: {error}")
+
+
+async def _share_drill(data: Path, drill: Drill) -> None:
+    async with open_database_context(locate_repository(data)) as database:
+        await update_drill_log(database, lambda log: replace(log, drills=add_drills(log.drills, [drill])))

@@ -207,4 +207,4 @@ def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: P
 
 def _suggest_unlocking(data: Path) -> str:
     recover = format_command("recovery", "begin", data=data)
-    return f"with a recovery member: {recover}; otherwise see docs/how-to/back-up-and-restore.md"
+    return f"with a recovery member: {recover}; otherwise see docs/how-to/restore.md#if-a-root-secret-is-missing"

@@ -193,7 +193,14 @@ class RegionRestore:
             left_out=[*left_out, *self._describe_ignored_directories(result, list(closed), included)],
             damaged=self._list_newer_damage(result),
             lost_revocations=revocations,
+            passing_backup=self._find_passing_backup(result),
         )
+
+    def _find_passing_backup(self, result: Candidate) -> str | None:
+        if self._prove(result).proof is not Proof.FAILED:
+            return None
+        earlier = self._unpacker.find_passing_backup(result.stream, result.backup)
+        return None if earlier is None else earlier.path
 
     def _compare(self, result: Candidate, keys: RestoredKeys, host: HostKnowledge) -> _Comparison:
         """Return the names of all that the result lacks."""

@@ -41,6 +41,8 @@ class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
     lost_revocations: list[str] = []
     """The users, access keys and operators among these omissions that have access again."""
     ways_back: Sequence[WayBack] = ()
+    passing_backup: str | None = None
+    """If the result has failed its test: the newest earlier backup that passes it."""
     regions: list["RestoreReport"] = []
     """The host's additional regions. The four lists above include their entries."""
 
@@ -66,6 +68,11 @@ def print_report(report: RestoreReport, *, as_json: bool) -> None:
         print_message(f"unusable: {damage}")
     for gap in report.gaps:
         print_message(f"gap: {gap}")
+    for region in [report, *report.regions]:
+        if region.passing_backup is not None:
+            print_message(
+                f"{region.backup} fails its test, but an earlier one passes: --backup {region.passing_backup}"
+            )
     warn_of_lost_revocations(report.lost_revocations)
 
 

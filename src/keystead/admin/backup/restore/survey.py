@@ -1,6 +1,5 @@
 """Lists the backups in a target, and sorts them into those that a recovery key opens and the others."""
 
-import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -19,7 +18,6 @@ from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError
 from keystead.primitives import age
 
-_STREAM_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")
 _AFTER_ALL_NAMES: Final = "~"
 
 
@@ -179,7 +177,7 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
 def survey_surroundings(source: ReplayOptions, identity: age.Identity) -> list[Stream]:
     """Return the streams of the target that a single file is in, if there is one."""
     parent = Path(source.target).resolve().parent
-    target = parent.parent if _STREAM_ID_PATTERN.fullmatch(parent.name) else parent
+    target = parent.parent if full_files.STREAM_ID_PATTERN.fullmatch(parent.name) else parent
     with suppress(OSError):  # the operator has asked only for the file
         return survey_target(ReplayOptions(str(target)), identity).streams
     return []
@@ -205,7 +203,7 @@ def _list_directories(source: ReplayOptions, survey: Survey) -> Iterator[tuple[s
     children = sorted(target.list_children())
     root = DirectorySnapshot(target, [name for name in children if name.endswith(full_files.CIPHERTEXT_SUFFIX)])
     yield "", root
-    for child in filter(_STREAM_ID_PATTERN.fullmatch, children):
+    for child in filter(full_files.STREAM_ID_PATTERN.fullmatch, children):
         directory = open_target(source.target, source.s3, child, MAX_S3_ATTEMPTS)
         try:
             snapshot = DirectorySnapshot(directory, list(directory.list_names("")))

@@ -1,13 +1,14 @@
 """Unpacks the backups of a stream into scratch directories, and takes the inventory of its files."""
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
 from keystead.admin.backup import commands
 from keystead.admin.backup.commands import BackupSummary
 from keystead.admin.backup.progress import show_progress
+from keystead.admin.backup.proof import prove_backup
 from keystead.admin.backup.restore import contents
 from keystead.admin.backup.restore.replay import ReplayOptions, convert_target_errors
 from keystead.admin.backup.restore.survey import FoundBackup, Stream, build_target_error
@@ -15,6 +16,7 @@ from keystead.backup.full import encrypted_file
 from keystead.backup.full.parts import open_parts
 from keystead.backup.full.scratch import Scratch
 from keystead.backup.target.targets import SegmentStore, format_segment_name
+from keystead.core.backup.catalog import Proof
 from keystead.core.backup.histories import UNREAD_SETTINGS, HostSettings
 from keystead.core.backup.inventory import Inventory, Lineage, has_successor, summarize_entries
 from keystead.core.journal import Checkpoint, JournalEntry
@@ -86,6 +88,16 @@ class Unpacker:
                 is_as_far = found.inventories[0].checkpoint == first.inventories[0].checkpoint
                 return found if is_as_far and found.stop_reason is None and stream.last_segment else first
         return first
+
+    def find_passing_backup(self, stream: Stream, failed: FoundBackup) -> FoundBackup | None:
+        """Return the newest backup before a failed one that passes the test, with the stream's later changes."""
+        for backup in stream.backups[stream.backups.index(failed) + 1 :]:
+            with suppress(OperatorError), self._create_scratch() as scratch:
+                if self._restore_backup(stream, backup, scratch) is None:
+                    continue
+                if prove_backup(scratch.directory, backup.description.domain).proof is not Proof.FAILED:
+                    return backup
+        return None
 
     def _restore_backup(self, stream: Stream, backup: FoundBackup, scratch: Scratch) -> Candidate | None:
         print_message(f"decrypting {backup.path}, taken {format_time(backup.description.taken)}")

@@ -13,7 +13,7 @@ from keystead.admin.backup import stored_objects
 from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.bucket_advice import probe_bucket
 from keystead.admin.backup.restore.replay import ReplayOptions
-from keystead.admin.backup.settings import continuous_units, notices, predecessors, regions
+from keystead.admin.backup.settings import continuous_units, notices, predecessors, regions, unfinished_change
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import copy_mark, state_files
@@ -134,9 +134,15 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
         return start_shipping(region, notices.build_choices(target, keys, read_policy(region)), s3)
 
     following = list(filter(read_policy, regions.choose_regions_for_target(data, target)))
-    switch = switch_region(data)
-    _print_backup_destination(switch.setup, as_json=as_json)
-    further = regions.apply_to_regions(following, switch_region)
+    command = ["backup", "continuous", "--to", target if "://" in target else str(Path(target).absolute())]
+    if s3_settings is not None:
+        command += ["--s3-settings", str(s3_settings.absolute())]
+    automatic = list(filter(read_policy, [data, *following]))
+    with unfinished_change.track_change(automatic, command):
+        switch = switch_region(data)
+        _print_backup_destination(switch.setup, as_json=as_json)
+        further = regions.apply_to_regions(following, switch_region)
+        unfinished_change.finish_change(automatic, None)
     if not switch.is_shipping:
         return report_idle_coordinator(data)
     for name, other in further.items():

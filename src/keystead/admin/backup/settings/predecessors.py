@@ -7,7 +7,6 @@ ended when the copy was made. Any later segment there shows that the original we
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
 from keystead.backup.state import full_files, state_files
 from keystead.backup.state.continuous_files import (
@@ -22,12 +21,10 @@ from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.terminal import confirm, print_message
 
-PREDECESSORS_FILE: Final = "continuous-backup.predecessors"
-
 
 def read_predecessors(data: Path) -> dict[str, int]:
     """Return the number of the last known segment of each stream that this host descends from; raises OSError."""
-    return read_state_file(data, PREDECESSORS_FILE, dict[str, int]) or {}
+    return read_state_file(data, state_files.PREDECESSORS_FILE, dict[str, int]) or {}
 
 
 def record_predecessors(data: Path, last_numbers: Mapping[str, int]) -> None:
@@ -35,7 +32,7 @@ def record_predecessors(data: Path, last_numbers: Mapping[str, int]) -> None:
     known = read_predecessors(data)
     later = {stream_id: number for stream_id, number in last_numbers.items() if number > known.get(stream_id, -1)}
     if later:
-        write_state_file(data, PREDECESSORS_FILE, known | later)
+        write_state_file(data, state_files.PREDECESSORS_FILE, known | later)
 
 
 def record_original(data: Path) -> None:

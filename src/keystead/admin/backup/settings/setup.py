@@ -22,19 +22,29 @@ from keystead.admin.backup.settings import (
     recovery_key_guard,
     regions,
     reverted_setup,
+    unfinished_change,
 )
-from keystead.admin.backup.status import automatic_status
+from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.admin.backup.writer import includes_root_secrets
 from keystead.backup.full import create
 from keystead.backup.full import recovery_keys as keys_file
 from keystead.backup.full.recovery_keys import WriterKeys
-from keystead.backup.state import continuous_files, state_files
+from keystead.backup.state import continuous_files, full_files, state_files
 from keystead.backup.state.known_keys import add_key_file
 from keystead.backup.state.state_files import BackupSettings
+from keystead.backup.target.locations import open_stream
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupEntry, BackupPolicy, Proof
 from keystead.core.backup.ways_back import Backup, WayKind, find_ways_back, has_way
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError, UnreachableError, UsageError
+from keystead.errors import (
+    ForbiddenError,
+    NotFoundError,
+    OperatorError,
+    PeerUnavailable,
+    RepositoryError,
+    UnreachableError,
+    UsageError,
+)
 from keystead.host import service_names
 from keystead.host.data_directory import (
     OBJECT_STORE_DIRECTORY,
@@ -66,6 +76,23 @@ class SetupOptions(msgspec.Struct, frozen=True, kw_only=True):
     keep: int | None = None
     keep_days: int | None = None
 
+    def list_words(self) -> list[str]:
+        """Return the command that repeats this setup, from any directory."""
+        values = {
+            "--to": self.target if "://" in self.target else Path(self.target).absolute(),
+            "--s3-settings": self.s3_settings and self.s3_settings.absolute(),
+            "--recovery-key": self.recovery_key and self.recovery_key.absolute(),
+            "--keep": self.keep,
+            "--keep-days": self.keep_days,
+        }
+        words = ["backup", "setup"]
+        for option, value in values.items():
+            if value is not None:
+                words += [option, str(value)]
+        if self.root_secrets is not None:
+            words.append("--with-root-slots" if self.root_secrets else "--without-root-slots")
+        return [*words, "--new-recovery-key"] if self.is_new_key_wanted else words
+
 
 class _GivenKey(NamedTuple):
     """A recovery key, which is read only once because its file may be a pipe."""
@@ -90,7 +117,8 @@ def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
     for region in [data, *further]:
         _apply_retention_to_failing_target(region, options)
     action = partial(_set_up_region, options=options, target=target, key=key, has_units=has_units)
-    status = _back_up_regions(data, further, action, key, as_json=as_json)
+    with unfinished_change.track_change([data, *further], options.list_words()):
+        status = _change_regions([data, *further], action, key, as_json=as_json)
     if status == ExitStatus.DONE:
         if (data / OBJECT_STORE_DIRECTORY).is_dir():
             print_message("backups do not contain stored objects; see docs/how-to/store-objects.md")
@@ -169,7 +197,9 @@ def _set_up_region(
         store_keys(data, keys)
         continuous_files.write_policy(data, _update_policy(policy, keys))
     choices = notices.build_choices(options.target, keys, policy)
-    if not continuous.start_shipping(data, choices, target.s3, replaces_key=has_ended).is_shipping:
+    is_removal_unfinished = newer is None and not set(policy.recipients) <= set(keys.fingerprints)
+    replaces_key = has_ended or is_removal_unfinished
+    if not continuous.start_shipping(data, choices, target.s3, replaces_key=replaces_key).is_shipping:
         return None
     if has_units:
         continuous_units.enable_backup_writer()
@@ -177,6 +207,17 @@ def _set_up_region(
     if newer is not None:
         reverted_setup.describe_differences(data, newer.choices, choices)
     return order_backup(data, _update_policy(policy, keys))
+
+
+def _change_regions(
+    directories: list[Path], action: Callable[[Path], BackupEntry | None], key: _GivenKey | None, *, as_json: bool
+) -> int:
+    """Like ``_back_up_regions``, for a change that ``unfinished_change`` tracks."""
+    status = _back_up_regions(directories[0], directories[1:], action, key, as_json=as_json)
+    if status == ExitStatus.DONE:
+        fingerprint = None if key is None else keys_file.compute_fingerprint(key.identity.recipient)
+        unfinished_change.finish_change(directories, fingerprint)
+    return status
 
 
 def _back_up_regions(
@@ -253,12 +294,16 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
     _require_working_backups(data)
     further = regions.list_regions_with_backups(data)
     known = set().union(*map(_list_recipients, [data, *further]))
+    known.update(unfinished_change.list_former_recipients(data))
     for fingerprint in set(removed or ()) - known:
         raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(sorted(known))}")
-    key = None if new_key is None else _load_key(data, new_key, _require_settings(data).target)
-    chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
-    is_removing = any(_list_recipients(region) - set(keys.fingerprints) for region, keys in chosen.items())
-    status = _back_up_regions(data, further, lambda region: _use_keys(region, chosen[region]), key, as_json=as_json)
+    for region in [data, *further]:
+        _require_reachable_target(region)
+    with unfinished_change.track_change([data, *further], _list_recipient_words(new_key, removed)):
+        key = None if new_key is None else _load_key(data, new_key, _require_settings(data).target)
+        chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
+        status = _change_regions(list(chosen), lambda region: _use_keys(region, chosen[region]), key, as_json=as_json)
+    is_removing = bool(known.difference(*(keys.fingerprints for keys in chosen.values())))
     if is_removing and status == ExitStatus.DONE:
         drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
         print_message(
@@ -266,6 +311,25 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
             f"its last backup is kept until a drill succeeds; next: {drill}",
         )
     return status
+
+
+def _list_recipient_words(new_key: Path | None, removed: list[str] | None) -> list[str]:
+    if new_key is None:
+        return ["backup", "recipient", "remove", *(removed or ())]
+    action = "add" if removed == [] else "replace"
+    return ["backup", "recipient", action, *(removed or ()), "--recovery-key", str(new_key.absolute())]
+
+
+def _require_reachable_target(data: Path) -> None:
+    settings = _require_settings(data)
+    try:
+        notices.call_in_time(open_stream(settings, settings.place.stream_id).list_names, full_files.NAME_PREFIX)
+    except (OSError, PeerUnavailable) as error:
+        kind = NotFoundError if isinstance(error, FileNotFoundError) else UnreachableError
+        raise kind(
+            f"the recovery keys are unchanged, because {settings.target} cannot be read: {error}",
+            f"mount the target or follow {format_command('status', data=data)}, and repeat this command",
+        ) from None
 
 
 def _list_recipients(data: Path) -> set[str]:
@@ -291,12 +355,18 @@ def _use_keys(data: Path, keys: WriterKeys) -> BackupEntry | None:
     policy = _require_working_backups(data)
     settings = _require_settings(data)
     is_removing = bool(_list_recipients(data) - set(keys.fingerprints))
+    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
     store_keys(data, keys)
     choices = notices.build_choices(settings.target, keys, policy)
     if is_removing:
         # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
-        if not continuous.start_shipping(data, choices, settings.s3, replaces_key=True).is_shipping:
-            return None
+        try:
+            if not continuous.start_shipping(data, choices, settings.s3, replaces_key=True).is_shipping:
+                return None
+        except BaseException:
+            if _require_settings(data).stream_key == settings.stream_key:
+                store_keys(data, former)
+            raise
         policy = replace(policy, drilled=())
     else:
         notices.record_choices(data, settings, settings, choices)
@@ -438,6 +508,8 @@ def _print_result(data: Path, entry: BackupEntry, *, as_json: bool) -> StoredBac
     if not as_json:
         print_lines(f"backup of {format_time(entry.taken)}: encrypted, {entry.proof} and stored as {location}")
     advice.print_further_needs(ways.read_ways_of_entry(data, state, entry))
+    for finding in target_status.find_rivals(data):
+        print_message(f"warning: {finding.format_line()}")
     if entry.is_on_host:
         print_message(automatic_status.describe_target_on_host(_require_settings(data).target, data).format_line())
     return automatic_status.summarize_entry(entry, location)

@@ -7,11 +7,14 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup import advice, bucket_advice, stored_objects, ways
+from keystead.admin.backup.settings.unfinished_change import find_unfinished_change
+from keystead.admin.backup.status import target_status
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
+from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.target.full_store import VERSIONING_REASON
 from keystead.core.backup.catalog import DAY_MS, BackupEntry, Proof, count_overdue
 from keystead.core.backup.segments import derive_stream_id
@@ -37,12 +40,6 @@ IN_MEMORY_WARNING: Final = Finding(
     "the backup target is in memory, so a restart of this host erases all backups",
     ON_HOST_WARNING.next_step,
 )
-NO_DRILL_NOTE: Final = Finding(
-    "no-drill",
-    Severity.NOTE,
-    "no drill on this host has opened the keys of the backups",
-    "run one with the recovery member or an HSM, see docs/how-to/back-up-and-restore.md",
-)
 
 
 class RecipientReport(msgspec.Struct, frozen=True):
@@ -51,7 +48,7 @@ class RecipientReport(msgspec.Struct, frozen=True):
     fingerprint: str
     added: int
     drilled: bool
-    """Whether a drill on this host has succeeded with it."""
+    """Whether a drill that still counts has succeeded with it."""
 
 
 class AutomaticBackupReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,40 +87,58 @@ class StoredBackupReport(msgspec.Struct, frozen=True):
     """In a list: the shredded and suspended keys that it brings back; None if that is not known."""
     further_region: str | None = None
     """The additional region that the backup is of; None for the region of the data directory."""
+    is_unreadable: bool = False
+    """Whether it counts as damaged because the target answers with an error."""
 
 
 def summarize_entry(entry: BackupEntry, file: str) -> StoredBackupReport:
     """Return the public part of a catalog entry."""
     return StoredBackupReport(
-        file, entry.taken, entry.size, entry.proof, entry.is_damaged, entry.has_root_secrets, entry.recipients
+        file,
+        entry.taken,
+        entry.size,
+        entry.proof,
+        entry.is_damaged,
+        entry.has_root_secrets,
+        entry.recipients,
+        is_unreadable=entry.is_unreadable,
     )
 
 
 def check_automatic_backups(
-    data: Path, continuous: ContinuousBackupReport | None, dates: Mapping[int, int] | None = None
+    data: Path,
+    continuous: ContinuousBackupReport | None,
+    dates: Mapping[int, int] | None = None,
+    drills: DrillFacts | None = None,
 ) -> tuple[AutomaticBackupReport | None, list[Finding], list[Finding]]:
     """Return the report, problems and warnings. The report is None if backups are off, or cannot be read."""
     try:
-        report, warnings = _build_report(data, continuous, dates)
+        report, findings = _build_report(data, continuous, dates, drills or DrillFacts())
+        if report is not None:
+            findings += filter(None, [find_unfinished_change(data)])
+            findings += target_status.find_target_findings(data)
+            findings += _find_problems(report, data)
     except (OSError, OperatorError) as error:
         # Under systemd, a monitoring user may not read these files, and relies on what the database knows.
         is_denied = isinstance(error, PermissionError)
         what = f"this host's automatic backups were not checked: {error}"
         step = "run this command as the owner of the data, or repair that file"
         return None, [], [Finding("backups-not-checked", Severity.NOTE if is_denied else Severity.WARNING, what, step)]
-    return report, [] if report is None else list(_find_problems(report, data)), warnings
+    problems = [finding for finding in findings if finding.severity is Severity.PROBLEM]
+    return report, problems, [finding for finding in findings if finding not in problems]
 
 
 def _build_report(
-    data: Path, continuous: ContinuousBackupReport | None, dates: Mapping[int, int] | None
+    data: Path, continuous: ContinuousBackupReport | None, dates: Mapping[int, int] | None, drills: DrillFacts
 ) -> tuple[AutomaticBackupReport | None, list[Finding]]:
     policy = continuous_files.read_policy(data)
     settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
     if policy is None or settings is None:
         return None, []
     keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    drilled = {drill.recipient for drill in drills.log.drills}
     recipients = [
-        RecipientReport(recipient.fingerprint, recipient.added, recipient.fingerprint in policy.drilled)
+        RecipientReport(recipient.fingerprint, recipient.added, recipient.fingerprint in drilled)
         for recipient in keys.recipients
     ]
     catalog = continuous_files.read_catalog(data)
@@ -138,10 +153,13 @@ def _build_report(
     current = (derive_stream_id(settings.stream_key), keys.digest)
     is_current = has_sealing_keys and (last.stream_id, last.keys_digest) == current
     is_continued = continuous is not None and not continuous.failing and not continuous.needs_full_backup
-    ways_back = ways.read_ways_of_entry(data, state, last, dates)
+    ways_back = ways.read_ways_of_entry(data, state, last, dates, drills.log.drills)
     can_be_opened = has_dependable_way(ways_back)
     is_readable = not stored_objects.is_own_storage(data, settings.s3)
     damage = "the last full backup is missing or damaged in the target" if last.is_damaged else None
+    if last.is_unreadable:
+        damage = "the last full backup cannot be read from the target"
+    is_undisputed = not any(target_status.find_rivals(data))
     is_deletion_refused = catalog.retention_failure not in {"", VERSIONING_REASON}
     report = msgspec.structs.replace(
         report,
@@ -150,19 +168,17 @@ def _build_report(
         proved_at=next(
             (entry.taken for entry in catalog.entries[::-1] if entry.is_usable and entry.proof is Proof.PROVED), None
         ),
-        restorable=last.is_usable and is_current and is_continued and can_be_opened and is_readable,
+        restorable=last.is_usable and is_current and is_continued and can_be_opened and is_readable and is_undisputed,
         passed_test=can_be_opened and is_readable and any(entry.is_usable for entry in catalog.entries),
         also_needs=ways.describe_needed_secrets(ways_back),
         ways_back=ways_back if last.is_usable and is_readable else (),
         is_on_host=last.is_on_host,
         failure=report.failure or damage or last.problem or None,
-        overdue=count_overdue(catalog.entries, policy, HostClock().now()) if is_deletion_refused else 0,
+        overdue=count_overdue(catalog.entries, policy, HostClock().now(), drills.kept) if is_deletion_refused else 0,
     )
     warnings = [describe_target_on_host(settings.target, data)] if last.is_on_host else []
     if not can_be_opened:
         warnings.append(advice.report_unopenable_backup(ways_back))
-    elif last.is_usable and not any(way.tried for way in ways_back):
-        warnings.append(NO_DRILL_NOTE)
     if catalog.retention_failure:
         warnings.append(_report_kept_backups(catalog.retention_failure))
     return report, warnings

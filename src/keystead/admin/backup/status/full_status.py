@@ -6,7 +6,8 @@ import msgspec
 
 from keystead.admin.backup import advice, ways
 from keystead.admin.common.finding import Finding, Severity
-from keystead.core.backup.catalog import Drill, Proof
+from keystead.backup.state.drill_facts import DrillFacts
+from keystead.core.backup.catalog import Proof
 from keystead.core.backup.ways_back import WayBack, find_ways_back, has_dependable_way
 from keystead.core.domain.state import DomainState
 from keystead.host.advice import get_layout
@@ -39,7 +40,7 @@ async def check_last_backup(
     state: DomainState,
     backup_command: str,
     dates: Mapping[int, int] | None = None,
-    drills: Sequence[Drill] = (),
+    drills: DrillFacts | None = None,
 ) -> tuple[BackupReport | None, list[Finding]]:
     """Return the last backup, if there is one, and the warnings about it. Raises RepositoryError."""
     last = await read_last_backup(database)
@@ -48,7 +49,9 @@ async def check_last_backup(
         return None, []
     taken, domain_keys = last
     restorable = None if domain_keys is None else domain_keys <= {entry.id for entry in state.domain_keys}
-    ways_back = find_ways_back(state, content, dates, drills)
+    drills = drills or DrillFacts()
+    content = msgspec.structs.replace(content, recipients=drills.recipients)
+    ways_back = find_ways_back(state, content, dates, drills.log.drills)
     needs = ways.describe_needed_secrets(ways_back)
     report = BackupReport(
         taken=taken,

@@ -3,18 +3,22 @@
 import os
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
 from keystead.admin.backup.bucket_advice import describe_retention_failure
 from keystead.admin.backup.settings.regions import list_regions_with_backups
 from keystead.admin.backup.settings.setup import require_policy, warn_about_regions_without_backups
-from keystead.admin.backup.status import automatic_status
+from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.backup.state import continuous_files, full_files
+from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
 from keystead.services.security_module.backup_proof import ClosedKeys
+
+_MAX_COMPARISON_AGE_MS: Final = 2 * 3_600_000
 
 
 def list_backups(data: Path, *, as_json: bool) -> int:
@@ -24,11 +28,8 @@ def list_backups(data: Path, *, as_json: bool) -> int:
     for region in list_regions_with_backups(data):
         reports += [replace(report, further_region=region.name) for report in _read_reports(region)]
     warn_about_regions_without_backups(data)
-    print_message(
-        "backups of other hosts, including any that this one replaced, are not listed",
-        "neither are this host's own backups that were missing when they expired, even if their files have come back",
-        "this host never deletes them, and they can bring back keys that were shredded later",
-    )
+    for region in [data, *list_regions_with_backups(data)]:
+        _warn_of_other_backups(region)
     if as_json:
         print_json(reports)
         return ExitStatus.DONE
@@ -38,10 +39,7 @@ def list_backups(data: Path, *, as_json: bool) -> int:
     for report in reports:
         _print_backup(report)
     if any(report.recoverable_keys is not None for report in reports):
-        print_message(
-            "each of them also brings back keys that were shredded or suspended after the newest one",
-            f"to list those too, first run {format_command('backup', 'now', data=data)}",
-        )
+        print_message("each of them also brings back keys that were shredded or suspended after the newest one")
     return ExitStatus.DONE
 
 
@@ -51,7 +49,7 @@ def _read_reports(data: Path) -> list[StoredBackupReport]:
     names = [f"{full_files.DIRECTORY}/{entry.id}{full_files.CLOSED_KEYS_SUFFIX}" for entry in entries]
     closed = [continuous_files.read_state_file(data, name, ClosedKeys) for name in names]
     reports = [
-        replace(automatic_status.summarize_entry(entry, f"{entry.stream_id}/{entry.name}"), recoverable_keys=keys)
+        replace(automatic_status.summarize_entry(entry, entry.path), recoverable_keys=keys)
         for entry, keys in zip(entries, find_recoverable_keys(closed), strict=True)
     ]
     if catalog is not None:
@@ -61,12 +59,24 @@ def _read_reports(data: Path) -> list[StoredBackupReport]:
     return reports
 
 
+def _warn_of_other_backups(data: Path) -> None:
+    if others := target_status.describe_other_backups(continuous_files.read_other_backups(data)):
+        print_message("these backups do not expire with this host's, and can bring back shredded keys too:", *others)
+    report = continuous_files.read_target_report(data)
+    is_old = report is None or abs(HostClock().now() - report.time) > _MAX_COMPARISON_AGE_MS
+    if report is None or is_old or continuous_files.read_failure_reason(data):
+        status = format_command("status", data=data)
+        print_message(f"warning: the coordinator has not compared this list with the target lately; see {status}")
+    elif doubts := target_status.list_doubts(report):
+        print_message(f"warning: {report.target} may have further backups:", *doubts)
+
+
 def _warn_of_unconfirmed_files(data: Path, target: str, files: Sequence[str]) -> None:
     """The catalog keeps its results while the coordinator is stopped, or cannot reach the target."""
     advice = f"{format_command('status', data=data)} says whether the backups work"
     if "://" in target:
-        print_message(f"the list is from this host's records, and {target} was not read; {advice}")
-    elif missing := [f"not found: {Path(target, file)}" for file in files if not os.path.lexists(Path(target, file))]:
+        return
+    if missing := [f"not found: {Path(target, file)}" for file in files if not os.path.lexists(Path(target, file))]:
         print_message("warning: these backups are listed, but may be lost", *missing, f"mount the target; {advice}")
 
 
@@ -93,6 +103,8 @@ def find_recoverable_keys(backups: Sequence[ClosedKeys | None]) -> list[list[str
 
 def _print_backup(report: StoredBackupReport) -> None:
     state = "missing or damaged" if report.is_damaged else report.proof
+    if report.is_unreadable:
+        state = "unreadable"
     region = "" if report.further_region is None else f"  in {report.further_region}"
     print_lines(f"{format_time(report.taken)}  {state}  for {', '.join(report.recipients)}  {report.file}{region}")
     if report.recoverable_keys is None:

@@ -58,7 +58,7 @@ def _build_missing_file_error() -> OperatorError:
     return OperatorError(
         f"{FILE_NAME} is missing, although this module has had a root secret, which stays untouched",
         "put the file back, or restore a backup. If another module has the keys, you can instead add a new module, "
-        "which gets its own root secret: see docs/how-to/back-up-and-restore.md#if-modulesealed-is-missing",
+        "which gets its own root secret: see docs/how-to/restore.md#if-modulesealed-is-missing",
     )
 
 

@@ -22,7 +22,7 @@ ROOT_SECRET_BYTES: Final = 32
 GENERATION_NUMBER_BYTES: Final = 8
 DAMAGED_STATE_ADVICE: Final = (
     "keep the module's directory. If another module serves the keys, replace this one with a new module; "
-    "otherwise see docs/how-to/back-up-and-restore.md#if-a-root-secret-is-missing"
+    "otherwise see docs/how-to/restore.md#if-a-root-secret-is-missing"
 )
 """A module that is restored alone forgets its promises, and could fork the domain."""
 _FILE_PREFIX: Final = "root-slot"

@@ -1,10 +1,11 @@
 """A new volume gets only the recipients that the modules have pinned."""
 
 import dataclasses
+from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup.pods import keys, objects
+from keystead.admin.backup.pods import keys, objects, recipients
 from keystead.admin.backup.pods.recipients import pin_new_volumes
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.host.terminal import ExitStatus
@@ -63,3 +64,21 @@ def test_recipients_do_not_change_while_a_volume_is_away(pods, site):
     result = pods.namespace.run(*words, cwd=site.folder, pending=["keystead-module-2"])
     assert "no backup container runs in keystead-module-2" in result.stderr
     assert keys.read_pin(pods.host.data / "module-1") == pods.secret.build_pin("module-1")
+
+
+def test_an_interrupted_change_is_the_writers_problem_until_it_is_repeated(pods, monkeypatch):
+    def replace_key_until(owner, step):
+        def press_ctrl_c(*_):
+            raise KeyboardInterrupt
+
+        with monkeypatch.context() as patch:
+            patch.setattr(owner, step, press_ctrl_c)
+            with pytest.raises(KeyboardInterrupt):
+                recipients.change_recipients(Cluster("kms"), Path("new.key"), None, as_json=True)
+        pods.put_secret(vars(recipients)["_read_secret"](Cluster("kms")))
+        pods.writer.run_round()
+        return pods.writer.problem
+
+    pods.start()
+    assert "unfinished" in replace_key_until(keys.WriterSecret, "build_pin")
+    assert not replace_key_until(recipients, "WaitRequest")

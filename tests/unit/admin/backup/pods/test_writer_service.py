@@ -107,7 +107,7 @@ def test_no_backup_is_taken_without_a_secret_that_a_restore_needs(pods):
         pods.start()
 
 
-def test_a_new_coordinator_volume_continues_the_stream_and_its_retention(pods, site):
+def test_a_new_coordinator_volume_continues_the_stream_and_deletes_only_what_it_has_recorded(pods, site):
     (forgotten,) = pods.start()
     pods.lose_coordinator_volume()
     pods.host.create_key()
@@ -117,7 +117,8 @@ def test_a_new_coordinator_volume_continues_the_stream_and_its_retention(pods, s
     assert (pods.host.stream / forgotten.name).exists()
     pods.host.idle()
     newest = pods.host.back_up()
-    assert list(site.target.rglob("*.age")) == [newest]
+    (unrecorded,) = set(site.target.rglob("*.age")) - {newest}
+    assert unrecorded.name == "full-0000000000000001-000001.age"
     assert site.drill()["opened_keys"] == 2
 
 

@@ -5,28 +5,30 @@ from tests.simulators import backup_host
 site, host = backup_host.site, backup_host.host
 
 
-def test_the_list_says_that_it_omits_the_backups_of_a_replaced_host(site, host):
+def test_the_list_names_the_backups_of_a_replaced_host(site, host):
     restored = site.restore_host("restored")
     restored.set_up()
     site.run_command("backup", "list", "--data", restored.data)
-    assert "any that this one replaced, are not listed" in site.messages
+    assert f"{host.stream.name} (of another host; backups: 1)" in site.messages
 
 
 def test_the_list_names_the_backups_that_the_target_lacks(site, host):
     entry = host.run_round()[-1]
     site.run_command("backup", "list", "--data", host.data)
-    assert "not found" not in site.messages
+    assert not site.messages
     (file,) = site.folder.rglob(f"{entry.stream_id}/{entry.name}")
     file.unlink()
     site.run_command("backup", "list", "--data", host.data)
     assert f"not found: {file}" in site.messages
 
 
-def test_the_list_says_that_it_omits_a_backup_that_came_back_after_it_expired(site, host):
+def test_the_list_names_a_backup_that_came_back_after_it_expired(site, host):
     returning = host.back_up()
     away = returning.rename(site.folder / "away")
     host.back_up(keep=1, keep_days=0)
     away.rename(returning)
+    host.clock.offset += 3_600_000
+    host.run_round()
     listed = site.run_command("backup", "list", "--data", host.data)
     assert returning.name not in str(listed)
-    assert "own backups that were missing when they expired" in site.messages
+    assert f"{returning.name} (unrecorded)" in site.messages

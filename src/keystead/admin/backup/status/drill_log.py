@@ -1,0 +1,76 @@
+"""``keystead backup drill --record`` and ``--interval-days``."""
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.backup.status.drill_status import describe_secret
+from keystead.backup.full import create
+from keystead.backup.state.drill_facts import read_trials
+from keystead.core.backup.drills import NO_MEMBER, Drill, DrillLog, add_drills
+from keystead.core.backup.ways_back import Trial, WayKind
+from keystead.core.domain.state import DomainState
+from keystead.errors import NotFoundError, RepositoryError, UnreachableError
+from keystead.host.advice import format_command
+from keystead.host.data_directory import locate_repository
+from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.output.formatting import format_time
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores.drill_log import read_drill_log, update_drill_log
+
+
+class DrillLogReport(msgspec.Struct, frozen=True):
+    """The output of the command."""
+
+    secrets: list[Trial]
+    interval_days: int
+
+
+def change_drill_log(data: Path, declared: Sequence[str], interval_days: int | None, *, as_json: bool) -> int:
+    """Apply the changes, and print when each secret was last tried; raises OperatorError."""
+    state = create.verify_domain(data, create.require_installation(data).domain)
+    try:
+        report = asyncio.run(_change_log(data, state, declared, interval_days))
+    except RepositoryError as error:
+        raise UnreachableError(f"cannot use the database: {error}", f"follow {format_command('status')}") from None
+    if as_json:
+        print_json(report)
+        return ExitStatus.DONE
+    if not report.secrets:
+        print_lines("there is no encrypted backup that a drill could open")
+    for trial in report.secrets:
+        print_lines(f"{describe_secret(trial)}: {'no drill yet' if trial.tried is None else format_time(trial.tried)}")
+    if report.interval_days:
+        print_lines(f"the check fails after {report.interval_days} days without a drill")
+    return ExitStatus.DONE
+
+
+async def _change_log(
+    data: Path, state: DomainState, declared: Sequence[str], interval_days: int | None
+) -> DrillLogReport:
+    def change(log: DrillLog) -> DrillLog:
+        interval = log.interval_days if interval_days is None else interval_days
+        return replace(log, drills=add_drills(log.drills, drills), interval_days=interval)
+
+    async with open_database_context(locate_repository(data)) as database:
+        trials = await read_trials(data, database, state)
+        drills = [_declare_drill(name, trials, state, HostClock().now()) for name in declared]
+        await update_drill_log(database, change)
+        log, _ = await read_drill_log(database)
+        return DrillLogReport(await read_trials(data, database, state), log.interval_days)
+
+
+def _declare_drill(name: str, trials: Sequence[Trial], state: DomainState, now: int) -> Drill:
+    for trial in trials:
+        if name in trial.names and trial.kind is WayKind.BACKUP:
+            return Drill(NO_MEMBER, state.version, now, name, is_declared=True)
+        if name in trial.names:
+            member = next(member for member in state.members if member.name == name)
+            return Drill(member.id.hex(), state.version, now, is_declared=True)
+    choices = ", ".join(name for trial in trials for name in trial.names)
+    step = f"choose among {choices}" if choices else "take an encrypted backup first"
+    raise NotFoundError(f"nothing was recorded: no recovery key or member {name} opens the last backup", step)

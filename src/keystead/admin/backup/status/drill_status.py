@@ -1,0 +1,79 @@
+"""The findings about secrets that need a drill, and about the backups that stay until one has passed."""
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from keystead.admin.common.finding import Finding, Severity
+from keystead.backup.state.drill_facts import DrillFacts
+from keystead.core.backup.catalog import DAY_MS
+from keystead.core.backup.drills import DEFAULT_INTERVAL_DAYS
+from keystead.core.backup.last_backups import ROOT_SECRETS, KeptBackup
+from keystead.core.backup.ways_back import Trial, WayBack, WayKind, has_way, list_trials
+from keystead.core.domain.state import DomainState, MemberRole
+from keystead.host.advice import format_command
+from keystead.output.formatting import format_time
+
+DRILL_OPTIONS: Final = {WayKind.RECOVERY_MEMBER: ("--medium", "DIRECTORY"), WayKind.HSM: ("--device", "FILE")}
+_SECRET_NAMES: Final = {
+    WayKind.BACKUP: "the recovery key",
+    WayKind.RECOVERY_MEMBER: "the recovery member",
+    WayKind.HSM: "the HSM of",
+}
+
+
+def find_due_drills(facts: DrillFacts, ways: Sequence[WayBack], data: Path, now: int) -> Iterator[Finding]:
+    """Yield a finding for each secret that no recent drill has tried."""
+    log = facts.log
+    trials = list_trials(ways, facts.recipients, log.drills)
+    is_in_doubt = bool(log.domain_reverted_at) and not has_way(ways, WayKind.BACKUP)
+    max_age_ms = (log.interval_days or DEFAULT_INTERVAL_DAYS) * DAY_MS
+    # The distance counts in both directions, so that a clock that was ahead does not put off the next drill.
+    due = [trial for trial in trials if trial.tried is None or abs(now - trial.tried) >= max_age_ms]
+    with_members = [trial for trial in due if trial.kind is not WayKind.BACKUP]
+    if with_members and len(facts.recipients) <= 1:  # their drills try the only recovery key too
+        due = with_members
+    for trial in due:
+        what = f"no drill has opened the backups with {describe_secret(trial)}"
+        step = _format_drill_command(trial.kind, facts, data)
+        if trial.tried is not None:
+            what += f" since {format_time(trial.tried)}"
+        elif is_in_doubt:
+            what += " since the domain went back in time"
+        if log.interval_days or is_in_doubt:
+            yield Finding("drill-required", Severity.WARNING, what, step)
+        elif trial.tried is None:
+            yield Finding("no-drill", Severity.NOTE, what, step)
+        else:
+            yield Finding("drill-overdue", Severity.NOTE, what, step)
+
+
+def find_kept_backups(facts: DrillFacts, state: DomainState, data: Path) -> Iterator[Finding]:
+    """Yield a note for each backup that does not expire."""
+    for kept in facts.kept:
+        condition, step = explain_release(kept, facts, state, data)
+        yield Finding("last-backup-kept", Severity.NOTE, f"the backup {kept.file} stays until {condition}", step)
+
+
+def explain_release(kept: KeptBackup, facts: DrillFacts, state: DomainState, data: Path) -> tuple[str, str]:
+    """Return what a kept backup waits for, and the next step."""
+    if not kept.awaited:
+        return "a newer one has a way back", "see docs/reference/backups.md#ways-back"
+    members = [member for member in state.members if member.id.hex() in kept.awaited]
+    if members and ROOT_SECRETS not in kept.awaited:
+        kind = WayKind.RECOVERY_MEMBER if members[0].role is MemberRole.RECOVERY else WayKind.HSM
+        trial = Trial(kind, [members[0].name])
+    else:
+        trial = Trial(WayKind.BACKUP, [name for name in kept.awaited if name in facts.recipients])
+    return f"a drill passes here with {describe_secret(trial)}", _format_drill_command(trial.kind, facts, data)
+
+
+def describe_secret(trial: Trial) -> str:
+    """Name the secret that a drill tries."""
+    return f"{_SECRET_NAMES[trial.kind]} {' or '.join(trial.names)}".rstrip()
+
+
+def _format_drill_command(kind: WayKind, facts: DrillFacts, data: Path) -> str:
+    source = () if facts.is_automatic else ("--from", "TARGET")
+    options = (*source, "--recovery-key", "FILE", *DRILL_OPTIONS.get(kind, ()))
+    return format_command("backup", "drill", *options, data=data)

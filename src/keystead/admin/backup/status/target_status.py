@@ -1,0 +1,106 @@
+"""The findings of the coordinator's last comparison of its records with the backup target."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from keystead.admin.common.finding import Finding, Severity
+from keystead.backup.state.continuous_files import read_policy, read_target_report
+from keystead.backup.state.full_files import TargetReport
+from keystead.core.backup.comparison import Relation, Verdict
+from keystead.core.backup.drills import Drill
+from keystead.host.advice import format_command
+
+RIVAL_WARNING_CODES: Final = frozenset({"backup-other-history", "backup-directory-unknown"})
+_FIRST_BACKUP_TIMEOUT_MS: Final = 30 * 60_000
+_DIVERGENCES: Final = {
+    Relation.CONTINUED_PREDECESSOR: "the host that this one replaced has gone on",
+    Relation.SUCCESSOR: "a restored or copied host has taken this host's place",
+}
+_SETTLING_STEP: Final = (
+    "stop one of the two for good, move its directory out of the target, and take a backup on the other. To bring its "
+    "keys across, restore it elsewhere and re-encrypt their data: see docs/how-to/restore.md#settle-two-histories"
+)
+
+
+def find_rivals(data: Path) -> Iterator[Finding]:
+    """Yield a finding for each directory that a restore may refuse, or prefer to this host's; raises OSError."""
+    report, policy = read_target_report(data), read_policy(data)
+    if report is None or policy is None:
+        return
+    for stream_id, relation in report.comparison.relations.items():
+        directory = report.directories[stream_id]
+        place = f"{report.target}/{stream_id}"
+        risk = f"{place} may have keys that this host lacks. This host's directory is {report.stream_id}"
+        if relation in _DIVERGENCES:
+            what = f"{_DIVERGENCES[relation]}: {risk}"
+            yield Finding("backup-histories-diverged", Severity.PROBLEM, what, _SETTLING_STEP)
+        elif relation is Relation.UNRELATED and directory.last_segment > policy.harmless_streams.get(stream_id, -1):
+            what = f"the backup target has another history of this domain, as after a revert to a snapshot: {risk}"
+            step = f"a drill ends this warning if it prefers this host. Otherwise {_SETTLING_STEP}"
+            yield Finding("backup-other-history", Severity.WARNING, what, step, separator="; ")
+        elif relation is Relation.UNKNOWN and stream_id not in policy.harmless_streams:
+            # A new host or region ships segments before its first full backup.
+            is_new = abs(report.time - directory.first_seen) < _FIRST_BACKUP_TIMEOUT_MS
+            if directory.last_segment and not is_new:
+                what = f"a restore would report a gap, because no readable backup shows whose changes are in {place}"
+                drill = format_command(
+                    "backup", "drill", "--recovery-key", "FILE", "--backup", report.stream_id, data=data
+                )
+                step = f"move it out of the target, or if it is another installation's: {drill}"
+                yield Finding("backup-directory-unknown", Severity.WARNING, what, step, separator="; ")
+
+
+def select_harmless_streams(report: TargetReport | None, drill: Drill) -> dict[str, int]:
+    """Return the doubtful directories that have not kept a drill from restoring this host."""
+    if report is None or not drill.backup.startswith(report.stream_id):
+        return {}
+    harmless = {}
+    for stream_id, relation in report.comparison.relations.items():
+        if relation is Relation.UNKNOWN:
+            harmless[stream_id] = -1  # none of its segments was compared
+        elif relation is Relation.UNRELATED and not drill.is_chosen:
+            harmless[stream_id] = report.directories[stream_id].last_segment
+    return harmless
+
+
+def find_target_findings(data: Path) -> Iterator[Finding]:
+    """Yield what the target has, or may have, besides this host's recorded backups."""
+    report = read_target_report(data)
+    if report is None:
+        return
+    rivals = list(find_rivals(data))
+    yield from rivals
+    for stream_id, relation in report.comparison.relations.items():
+        if relation is Relation.UNRELATED and not rivals:
+            what = f"{report.target}/{stream_id} is another history of this domain, and never expires"
+            step = "a drill has preferred this host to it. Delete it once you no longer need it"
+            yield Finding("backup-history-obsolete", Severity.NOTE, what, step, separator="; ")
+    if unrecorded := report.comparison.list_files(Verdict.UNRECORDED):
+        what = f"{report.target} has backups that never expire, because this host has no record of them"
+        step = f"delete those whose keys you do not need; to see them: {format_command('backup', 'list', data=data)}"
+        yield Finding("backups-unrecorded", Severity.NOTE, f"{what} (files: {len(unrecorded)})", step, separator="; ")
+    if doubts := list_doubts(report):
+        what = f"another history in {report.target} could go unnoticed: {doubts[0]}"
+        step = "let the coordinator list and read the whole target, or rely on drills"
+        yield Finding("backup-target-not-compared", Severity.NOTE, what, step, separator="; ")
+
+
+def list_doubts(report: TargetReport) -> list[str]:
+    """Return why the comparison may have missed backups of this domain."""
+    doubts = [f"it cannot be listed ({report.listing_error})"] if report.listing_error else []
+    for stream_id, directory in report.directories.items():
+        relation = report.comparison.relations.get(stream_id)
+        if directory.error and relation not in {Relation.JOINED_HOST, Relation.OTHER_DOMAIN}:
+            doubts.append(f"{stream_id} cannot be read ({directory.error})")
+        elif directory.backups and relation is Relation.UNKNOWN:
+            doubts.append(f"the domain of {stream_id}/{directory.backups[-1]} is not known")
+    return doubts
+
+
+def describe_other_backups(backups: Mapping[str, Verdict]) -> list[str]:
+    """Return a line for each backup outside the catalog, or for each directory if it is another host's."""
+    lines = [f"{path} ({verdict})" for path, verdict in backups.items() if verdict is not Verdict.OTHER_HISTORY]
+    counts = Counter(path.partition("/")[0] for path, verdict in backups.items() if verdict is Verdict.OTHER_HISTORY)
+    return lines + [f"{stream_id} (of another host; backups: {count})" for stream_id, count in counts.items()]

@@ -1,0 +1,69 @@
+"""The database rows about drills, and about the secrets that open the files of jobs. They are not authenticated."""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.backup.drills import NO_MEMBER, DrillLog
+from keystead.core.backup.last_backups import BackupSecrets
+from keystead.persistence.database import Database, Queries, Transaction
+from keystead.persistence.keys.held_keys import read_clock_record
+
+T = TypeVar("T")
+
+_LOG_ROW: Final = "drills"
+_SELECT_ROWS: Final = "SELECT CAST(content AS BLOB) FROM registers WHERE name LIKE ?"
+_LOCK_ROW: Final = "UPDATE registers SET generation = 0 WHERE name = ?"
+_REPLACE_ROW: Final = """
+INSERT INTO registers (name, generation, content) VALUES (?, 0, ?)
+ON CONFLICT (name) DO UPDATE SET content = excluded.content
+"""
+
+
+async def read_drill_log(database: Queries) -> tuple[DrillLog, int]:
+    """Return the drills that still count, and the time before which none does; raises RepositoryError."""
+    log = await _read_whole_log(database)
+    clock = await read_clock_record(database)
+    reverted_at = max(log.domain_reverted_at, 0 if clock is None else clock.lost_until)
+    if any(drill.member != NO_MEMBER and drill.time >= log.domain_reverted_at for drill in log.drills):
+        log = replace(log, domain_reverted_at=0)  # settled, even if that drill no longer counts
+    return replace(log, drills=tuple(drill for drill in log.drills if drill.time >= reverted_at)), reverted_at
+
+
+async def update_drill_log(database: Database, change: Callable[[DrillLog], DrillLog]) -> None:
+    """Change the log; raises RepositoryError."""
+
+    async def write(transaction: Transaction) -> None:
+        await transaction.execute(_LOCK_ROW, (_LOG_ROW,))
+        log = change(await _read_whole_log(transaction))
+        await transaction.execute(_REPLACE_ROW, (_LOG_ROW, msgspec.json.encode(log)))
+
+    await database.write(write)  # no failpoint: without this record, status asks for another drill
+
+
+async def read_job_backups(database: Queries, job: str = "%") -> list[BackupSecrets]:
+    """Return the files of a job, by default of the one that ran last, oldest first; raises RepositoryError."""
+    jobs = await _read_rows(database, f"job/{job}", list[BackupSecrets])
+    return max(filter(None, jobs), key=lambda backups: backups[-1].taken, default=[])
+
+
+async def write_job_backups(database: Database, job: str, backups: Sequence[BackupSecrets]) -> None:
+    """Replace the record of a job's files; raises RepositoryError."""
+    values = (f"job/{job}", msgspec.json.encode(backups))
+    # No failpoint: a job deletes nothing until this has succeeded.
+    await database.write(lambda transaction: transaction.execute(_REPLACE_ROW, values))
+
+
+async def _read_whole_log(database: Queries | Transaction) -> DrillLog:
+    return next(iter(await _read_rows(database, _LOG_ROW, DrillLog)), DrillLog())
+
+
+async def _read_rows(database: Queries | Transaction, pattern: str, kind: type[T]) -> list[T]:
+    values = []
+    for (content,) in await database.fetch(_SELECT_ROWS, (pattern,)):
+        with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            values.append(msgspec.json.decode(content, type=kind))
+    return values

@@ -1,0 +1,108 @@
+"""A change of the recovery keys that stops halfway is undone, or fails the check until it is repeated."""
+
+import shlex
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from keystead.admin.backup.settings import continuous, notices, predecessors, setup
+from keystead.admin.backup.status.automatic_status import check_automatic_backups
+from keystead.backup.full import recovery_keys
+from keystead.backup.state import continuous_files
+from tests.simulators import backup_host
+
+pytestmark = pytest.mark.slow
+site = backup_host.site
+
+
+@pytest.fixture
+def host(site, monkeypatch):
+    """A host whose coordinator runs whenever a command waits for it."""
+    host = site.create_host().set_up()
+    monkeypatch.setattr(setup, "_require_running_coordinator", lambda _: None)
+    monkeypatch.setattr(setup, "store_keys", recovery_keys.write_writer_keys)
+    monkeypatch.setattr(continuous, "_wait_for_first_segment", lambda *_: bool(host.start_backups()))
+
+    def order_backup(data, policy):
+        continuous_files.write_policy(data, policy)
+        host.start_backups().back_up()
+        return host.run_round()[-1]
+
+    monkeypatch.setattr(setup, "order_backup", order_backup)
+    return host
+
+
+def press_ctrl_c(*_, **__):
+    raise KeyboardInterrupt
+
+
+def interrupt(host, monkeypatch, module, step, new_key, removed):
+    with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+        patch.setattr(module, step, press_ctrl_c)
+        setup.change_recipients(host.data, new_key, removed, as_json=True)
+
+
+def list_problems(host):
+    return check_automatic_backups(host.data, None)[1]
+
+
+def follow_advice(host):
+    (problem,) = list_problems(host)
+    host.site.run_command(*shlex.split(problem.next_step.partition("keystead ")[2]))
+    assert not list_problems(host)
+
+
+def test_an_unmounted_target_changes_nothing(site, host):
+    site.target.rename("unmounted")
+    site.run_command("backup", "recipient", "replace", "--recovery-key", "new.key", "--data", host.data, status=5)
+    assert recovery_keys.read_writer_keys(host.data / recovery_keys.KEYS_FILE) == host.keys
+    assert not Path("new.key").exists()
+
+
+@pytest.mark.parametrize("step", ["_prepare_target", "apply_settings"])
+def test_a_replacement_is_undone_until_the_stream_has_changed(site, host, monkeypatch, step):
+    interrupt(host, monkeypatch, continuous, step, Path("new.key"), None)
+    host.back_up()
+    assert not list_problems(host)
+    site.drill("--data", host.data)
+
+
+@pytest.mark.parametrize(
+    ("module", "step"),
+    [
+        (continuous, "_wait_for_first_segment"),
+        (notices, "record_choices"),
+        (predecessors, "record_own_streams"),
+        (setup, "order_backup"),
+        (setup, "warn_about_recovery_key"),
+    ],
+)
+def test_a_later_interruption_fails_the_check_until_the_advice_is_followed(site, host, monkeypatch, module, step):
+    notices.record_choices(host.data, None, host.settings, notices.build_choices(str(site.target), host.keys, None))
+    interrupt(host, monkeypatch, module, step, Path("new.key"), None)
+    follow_advice(host)
+    site.drill("--recovery-key", "new.key", "--data", host.data)
+
+
+def test_an_interrupted_removal_can_be_repeated(host, monkeypatch):
+    setup.change_recipients(host.data, Path("new.key"), [], as_json=True)
+    interrupt(host, monkeypatch, setup, "_print_result", None, list(host.keys.fingerprints))
+    follow_advice(host)
+
+
+def test_a_command_without_the_new_key_does_not_confirm_it(site, host, monkeypatch):
+    interrupt(host, monkeypatch, setup, "order_backup", Path("new.key"), None)
+    site.run_command("backup", "setup", "--to", site.target, "--data", host.data)
+    assert list_problems(host)
+    setup.change_recipients(host.data, Path("recovery.key"), None, as_json=True)
+    assert not list_problems(host)
+
+
+def test_an_interrupted_change_of_the_target_fails_the_check(site, host, monkeypatch):
+    site.target = site.folder / "second"
+    site.target.mkdir()
+    with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+        patch.setattr(notices, "record_choices", press_ctrl_c)
+        continuous.enable_continuous_backup(host.data, "second", None, as_json=True)
+    follow_advice(host)

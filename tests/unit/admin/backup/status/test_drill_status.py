@@ -1,0 +1,131 @@
+"""Only a drill tries a secret, and only a drill on the host releases a backup."""
+
+import pytest
+from msgspec.structs import replace
+
+from keystead.admin.backup.status import drill_status
+from keystead.admin.backup.status.automatic_status import check_automatic_backups
+from keystead.admin.erasure import copies
+from keystead.backup.state.drill_facts import DrillFacts, read_drill_facts
+from keystead.core.backup.catalog import DAY_MS
+from keystead.core.backup.drills import Drill, DrillLog
+from keystead.core.backup.ways_back import WayBack, WayKind
+from keystead.core.domain.change_request import AddDomainKey
+from keystead.host.system import HostDisk
+from keystead.persistence.keys.held_keys import record_restore
+from keystead.persistence.stores.drill_log import update_drill_log
+from tests.simulators import backup_host
+
+pytestmark = pytest.mark.slow
+site, host = backup_host.site, backup_host.host
+
+
+def read_facts(host):
+    return host.run(read_drill_facts(host.data, host.database))
+
+
+def list_due(host, days=0):
+    facts = read_facts(host)
+    ways = check_automatic_backups(host.data, None, drills=facts)[0].ways_back
+    return [
+        found.code for found in drill_status.find_due_drills(facts, ways, host.data, host.clock.now() + days * DAY_MS)
+    ]
+
+
+def test_a_drill_is_due_at_first_and_after_180_days(site, host):
+    assert list_due(host) == ["no-drill"]
+    site.drill("--data", host.data)
+    assert (list_due(host, 179), list_due(host, 180)) == ([], ["drill-overdue"])
+    site.run_command("backup", "drill", "--interval-days", 30, "--data", host.data)
+    assert (list_due(host, 29), list_due(host, 30)) == ([], ["drill-required"])
+
+
+def test_a_drill_from_before_a_revert_does_not_count(site, host):
+    site.drill("--data", host.data)
+    host.run(record_restore(host.database, host.clock.now() + 1))
+    assert list_due(host) == ["no-drill"]
+
+
+def test_a_domain_that_went_back_requires_a_drill_with_its_medium(host):
+    earlier = set((host.data / "domain").iterdir())
+    progress = host.data / "coordinator/continuous-backup.progress"
+    content = progress.read_bytes()
+    host.domain.change(AddDomainKey())
+    host.domain.publish(HostDisk(host.data / "domain", public=True), host.domain.state.version)
+    host.ship()
+    for file in set((host.data / "domain").iterdir()) - earlier:
+        file.unlink()
+    progress.write_bytes(content)
+    host.start_coordinator()
+    host.ship()
+    medium = WayBack(WayKind.RECOVERY_MEMBER, ["medium"], needs_recovery_key=True)
+    (finding,) = drill_status.find_due_drills(read_facts(host), [medium], host.data, 0)
+    assert (finding.code, list_due(host)) == ("drill-required", ["no-drill"])
+    drill = Drill("medium", 1, host.clock.now())
+    host.run(update_drill_log(host.database, lambda log: replace(log, drills=(drill,))))
+    host.run(record_restore(host.database, drill.time + 1))
+    (finding,) = drill_status.find_due_drills(read_facts(host), [medium], host.data, 0)
+    assert finding.code == "no-drill"
+
+
+def test_each_recovery_key_needs_its_own_drill(tmp_path):
+    facts = DrillFacts(DrillLog((Drill("", 1, 1, "first"),)), ["first", "second"])
+    way = WayBack(WayKind.BACKUP, needs_recovery_key=True, tried=1)
+    (finding,) = drill_status.find_due_drills(facts, [way], tmp_path, 1)
+    assert finding.what.endswith("second")
+
+
+def test_a_drill_elsewhere_prints_the_command_that_records_it(site, host):
+    site.drill()
+    command = site.messages.rpartition("keystead backup ")[2].splitlines()[0].split()
+    site.run_command("backup", *command, "--record", "typo", "--data", host.data, status=5)
+    assert list_due(host) == ["no-drill"]
+    site.run_command("backup", *command, "--data", host.data)
+    assert not list_due(host)
+
+
+def test_only_a_drill_on_the_host_releases_the_last_backup_of_a_replaced_key(site, host):
+    (old,) = host.stream.glob("*.age")
+    site.drill("--data", host.data)
+    host.set_up("new.key")
+    (new_key,) = host.keys.fingerprints
+    assert list_due(host) == ["no-drill"]
+    forged = Drill("", 1, host.clock.now(), new_key)
+    host.run(update_drill_log(host.database, lambda log: replace(log, drills=(forged,))))
+    site.run_command("backup", "drill", "--record", new_key, "--data", host.data)
+    host.back_up(keep=1, keep_days=0)
+    assert old.exists()
+    lines = copies.describe_backups([], host.data, host.domain.state, read_facts(host))
+    assert f"{old.name} stays until a drill passes here with the recovery key {new_key}" in lines[1]
+    site.drill("--recovery-key", "new.key", "--data", host.data, "--backup", host.stream.name)
+    host.run_round()
+    assert not old.exists()
+
+
+def test_a_job_beside_automatic_backups_learns_of_its_drill(site, host):
+    site.target = site.folder / "files"
+    site.target.mkdir()
+    host.run_job("--keep", 1, recovery_key="old.key")
+    host.run_job("--keep", 1)
+    site.drill("--data", host.data)
+    host.run_job("--keep", 1)
+    assert len(list(site.target.iterdir())) == 1
+
+
+def test_a_job_keeps_the_last_file_of_a_replaced_key_until_a_drill(site):
+    host = site.create_host()
+    old = site.target / host.run_job("--keep", 1, recovery_key="old.key")["file"]
+    host.run_job("--keep", 1)
+    (secret,) = site.run_command("backup", "drill", "--interval-days", 0, "--data", host.data)["secrets"]
+    site.run_command("backup", "drill", "--record", *secret["names"], "--data", host.data)
+    host.run_job("--keep", 1)
+    assert f"kept: {old}, until a drill" in site.messages
+    assert [kept.file for kept in read_facts(host).kept] == [old.name]
+    site.drill("--data", host.data)
+    host.run_job("--keep", 1)
+    assert len(list(site.target.iterdir())) == 1
+
+
+def test_no_drill_is_recorded_for_a_forged_domain(site, host):
+    backup_host.forge_domain(host.data)
+    site.run_command("backup", "drill", "--record", *host.keys.fingerprints, "--data", host.data, status=3)
