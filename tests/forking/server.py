@@ -122,6 +122,7 @@ def _start_fork(client: socket.socket, main: Callable[[], int]) -> Fork:
         os.environb.update(environment)
         time.tzset()
         _adjust_time()
+        import_module("backup_faults").install_faults()
         if "KEYSTEAD_TEST_MEMORY_IS_A_DISK" in os.environ:  # a test without root has no other second file system
             import_module("keystead.host.volumes").MEMORY_FILE_SYSTEMS = frozenset()
         sys.argv = arguments
@@ -206,6 +207,7 @@ if __name__ == "__main__":
     program = load(client_path)
     # Imported late, because the AWS CLI substitutes its own copy of botocore.
     import_module("botocore_cache").install_caches()
+    import_module("backup_faults")
     gc.freeze()
     gc.enable()
     serve(socket.socket(fileno=int(listening_descriptor)), program)

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from tests.operators import mistake_steps, owner_steps, recovery_steps, time_steps
+from tests.operators import mistake_steps, owner_steps, recovery_steps, target_steps, time_steps
 from tests.operators.features import ALTERNATIVES, Feature, Features
 from tests.operators.playing import Step
 from tests.operators.steps import History
@@ -80,6 +80,11 @@ STEPS: dict[Step, Conditions] = {
     recovery_steps.adopt_database: Conditions(Feature.POSTGRESQL),
     recovery_steps.lose_module: Conditions(),
     recovery_steps.move_data_directory: Conditions(obstacles=_STOPS),
+    target_steps.lose_answers: Conditions(_AUTOMATIC),
+    target_steps.archive_files: Conditions(_AUTOMATIC, _STOPS),
+    target_steps.return_after_replacement: Conditions(_AUTOMATIC, _STOPS),
+    target_steps.interrupt_key_replacement: Conditions(_AUTOMATIC),
+    target_steps.lose_recovery_key: Conditions(_AUTOMATIC, _STOPS),
     mistake_steps.start_without_module_files: Conditions(obstacles=_STOPS),
     mistake_steps.lose_mount: Conditions(),
     mistake_steps.switch_off_hsm: Conditions(Feature.HSM),

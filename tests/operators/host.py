@@ -113,6 +113,7 @@ class Host:
 
     def _build_environment(self) -> dict[str, str]:
         switches = {"AWS_EC2_METADATA_DISABLED": "true", "KEYSTEAD_TEST_MEMORY_IS_A_DISK": "1"}
+        switches["KEYSTEAD_TEST_TARGET_FAULTS_FILE"] = str(self.site.target_faults_file)
         return {**self.site.clock.environment, **self.hsm.environment, **switches}
 
     def wait_for_modules(self) -> None:

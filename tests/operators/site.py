@@ -3,6 +3,7 @@
 import mmap
 import shutil
 import time
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
@@ -82,12 +83,20 @@ class Site:
         self.hsm = Hsm(folder)
         self.device_file = folder / "hsm.toml"
         self._key_stores_file = folder / "key-stores.toml"
+        self.target_faults_file = folder / "target-faults"
         self._numbers = count()
         if features & {Feature.HSM, Feature.KEY_STORE}:
             self._install_hsm()
 
     def choose_name(self, stem: str) -> str:
         return f"{stem}-{next(self._numbers)}"
+
+    @contextmanager
+    def break_target(self, *faults):
+        """Have all processes meet these faults of ``tests.forking.backup_faults`` within the block."""
+        self.target_faults_file.write_text("\n".join(map(str, faults)))
+        yield
+        self.target_faults_file.write_text("")
 
     def list_options(self, *, is_first_start: bool) -> list[str]:
         """Return the options of ``keystead up``, except for the regions and their databases."""

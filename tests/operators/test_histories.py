@@ -10,6 +10,7 @@ import pytest
 from keystead.backup.shipping.service import SHIP_INTERVAL_SECONDS
 from tests.acceptance.service import ON_POSTGRESQL
 from tests.effort import choose_repetitions, use_random_seed
+from tests.operators import target_steps
 from tests.operators.features import Feature
 from tests.operators.playing import create_operator, keep_promises, play_steps, play_with_features
 from tests.operators.steps import AUTOMATIC_BACKUPS, CONTINUOUS_BACKUP, MANUAL_BACKUPS, History, choose_steps
@@ -43,6 +44,17 @@ def play(operator, random, setup, steps):
 def test_what_keystead_said_to_keep_opens_all_data(tmp_path, features, steps):
     with create_operator(tmp_path, frozenset(features)) as operator, keep_promises(operator):
         play_with_features(History(operator, Random(0)), steps)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    "step",
+    ["lose_answers", "archive_files", "return_after_replacement", "interrupt_key_replacement", "lose_recovery_key"],
+)
+def test_a_drill_passes_whenever_the_check_does(tmp_path, step):
+    with create_operator(tmp_path, frozenset({Feature.AUTOMATIC_BACKUPS})) as operator, keep_promises(operator):
+        operator.checks_restores = False  # the generated histories add those
+        play_with_features(History(operator, Random(0)), [getattr(target_steps, step)])
 
 
 @pytest.mark.soak
