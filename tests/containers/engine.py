@@ -1,5 +1,6 @@
 """Debian's Docker with locally built images, because tests cannot reach a registry."""
 
+import fcntl
 import os
 import shlex
 import subprocess
@@ -7,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from uuid import uuid4  # noqa: TID251 - engines in separate PID namespaces can have the same process ID
 
 import psutil
 
@@ -20,7 +22,7 @@ _DEBIAN_ARCHIVE = REPOSITORY / "build" / "containers" / "trixie.tar"
 """Kept between runs, because creating it takes minutes."""
 _IMPORT_DEBIAN_IMAGE = f"docker import --change 'ENV PIP_CERT=/etc/trusted.pem' {_DEBIAN_ARCHIVE} debian:trixie-slim"
 _BUILD_POSTGRESQL_IMAGE = f"docker build --tag postgres:17 {Path(__file__).with_name('postgres')}"
-_CONTROL_GROUP = f"{CGROUP_PREFIX}-containers-{os.getpid()}"
+_CONTROL_GROUP = f"{CGROUP_PREFIX}-containers-{uuid4().hex}"
 
 
 class Engine:
@@ -63,8 +65,11 @@ class Engine:
 
     def import_debian_image(self) -> None:
         """Build only the substitute for the Debian image."""
-        if not _DEBIAN_ARCHIVE.exists():
-            _create_debian_archive()
+        _DEBIAN_ARCHIVE.parent.mkdir(parents=True, exist_ok=True)
+        with _DEBIAN_ARCHIVE.with_name("lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not _DEBIAN_ARCHIVE.exists():
+                _create_debian_archive()
         self.type(_IMPORT_DEBIAN_IMAGE)
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
@@ -85,7 +90,6 @@ class Engine:
 def _create_debian_archive() -> None:
     """The image's pip trusts the same certificate authorities as this machine."""
     unfinished = _DEBIAN_ARCHIVE.with_name("unfinished.tar")
-    unfinished.parent.mkdir(parents=True, exist_ok=True)
     options = ("--quiet", "--variant=apt", "--include=postgresql", "--dpkgopt=force-unsafe-io")
     hook = f"--customize-hook=upload {_CA_BUNDLE} /etc/trusted.pem"
     subprocess.run(["unshare", "--mount", "mmdebstrap", *options, hook, "trixie", unfinished], check=True)
