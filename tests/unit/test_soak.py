@@ -269,6 +269,7 @@ RELEASE_KINDS = {
     "the life of a new installation": ".*life.*::test_a_new",
     "the life of an upgraded installation": ".*life.*::test_an_upgraded",
     "everyday jobs under Compose": "containers/test_everyday_jobs.py",
+    "everyday jobs on Kubernetes": "cluster/test_everyday_jobs.py",
     "the upgrade of hosts": "hosts/test_upgrades.py::test_hosts_are_upgraded",
     "the upgrade of the chart": "cluster/.*::test_the_last_release",
     "the production guide on Debian's kernel": "hosts/test_debian_kernel.py",
