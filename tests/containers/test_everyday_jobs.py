@@ -78,8 +78,12 @@ def test_another_computer_is_served_also_after_a_restore_without_containers(engi
     with other.enter():
         assert "refused" in engine.attempt(f": < /dev/tcp/{HOST_ADDRESS}/7600").stderr
     serving = [line.replace("keys.example", HOST_ADDRESS) for line in read_commands("Serve other computers")]
-    engine.type(CD_COMMAND, *serving)
-    type_section(engine, PAGE, "Give an application a key")
+    shorthand, granting, importing, *using = read_commands("Give an application a key")
+    printed = engine.type(CD_COMMAND, "exec 2>&1", shorthand, granting, importing, *serving, *using)
+    assert "next: docker compose restart cryptography\n" in printed
+    assert "a path in this container" not in printed
+    granting = "access grant other --key orders --output /operator/other.profile 2>&1"
+    assert "a path in this container" in engine.type(CD_COMMAND, f"{INIT} {granting}")
     with other.enter():
         engine.type(CD_COMMAND, USE_KEY_COMMAND)
 

@@ -1,18 +1,15 @@
-"""What a command in a container knows of its host: the services that were started, their ports, and shared paths."""
+"""What a command in a container knows of its host: the services that were started, and their ports."""
 
 import os
 import re
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from keystead.errors import OperatorError
-from keystead.host.advice import format_command, get_layout
+from keystead.host.advice import get_layout
 from keystead.host.config.production import locate_start_marker
 from keystead.host.layout import LayoutName
 from keystead.host.safe_paths import read_regular_file
-from keystead.host.terminal import print_message
-from keystead.host.volumes import is_mounted_under_own_name
 
 _PORT_MAPPING_VARIABLE: Final = "KEYSTEAD_PORT_MAPPING"
 _PORT_MAPPING_PATTERN: Final = re.compile(rb"(?P<published>[1-9][0-9]{0,4}):(?P<internal>[0-9]{1,5})")
@@ -42,12 +39,3 @@ def read_published_ports(service: str) -> dict[int, int]:
         if mapping and int(mapping["published"]) <= _MAX_PORT:
             return {int(mapping["internal"]): int(mapping["published"])}
     return {}
-
-
-def warn_of_container_path(profile: Path) -> None:
-    """Warn if the path by which a profile names its certificates means nothing on the host."""
-    if get_layout().name is LayoutName.COMPOSE and not is_mounted_under_own_name(profile):
-        print_message(
-            f"warning: {profile.absolute()} is a path in this container, so the profile works only after an import",
-            f"for one that applications can read directly, use: {format_command('access', '...')}",
-        )

@@ -21,8 +21,11 @@ from keystead.core.identities import principals
 from keystead.core.identities.access_jobs import read_access
 from keystead.core.identities.principals import Identities, Identity, LongTermKey
 from keystead.core.key_text import normalize_key
+from keystead.host.advice import get_layout
 from keystead.host.clock import HostClock
+from keystead.host.layout import LayoutName
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
+from keystead.host.volumes import is_mounted_under_own_name
 from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command
 from keystead.primitives.server_certificates import merge_certificates
@@ -167,8 +170,15 @@ def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> 
         f"on another computer: {format_command('access', 'import', path.name, *options)}",
     )
     warn_of_installed_access_key(profile)
+    is_in_container = get_layout().name is LayoutName.COMPOSE
+    if is_in_container and profile.certificates and not is_mounted_under_own_name(path):
+        print_message(
+            f"warning: {path.absolute()} is a path in this container, so on the host you must import the profile",
+            f"for profiles that applications read directly, begin with: {get_layout().format_program(['access'])}",
+        )
     if urlsplit(url := profile.endpoint).hostname in {"localhost", "127.0.0.1", "::1"}:
-        print_message(f"{url} can be reached only from this host; for other computers, see docs/how-to/tls.md")
+        page = "containers.md#serve-other-computers" if is_in_container else "tls.md"
+        print_message(f"{url} can be reached only from this host; for other computers, see docs/how-to/{page}")
 
 
 def _is_revoked_profile(store: AccessStore, path: Path, new: Profile) -> bool:

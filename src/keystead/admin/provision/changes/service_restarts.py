@@ -11,6 +11,7 @@ from keystead.admin.common.health import HealthReport, query_health
 from keystead.admin.provision import existing_host
 from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
 from keystead.errors import ForbiddenError, UnreachableError
+from keystead.host import compose
 from keystead.host.config import production
 from keystead.host.config.reconfigure import derive_settings
 from keystead.host.config.service_table import SERVICES
@@ -88,7 +89,8 @@ def _read_slots_outside_files() -> dict[str, str]:
 def restart_services(root: Path, services: Sequence[str]) -> None:
     """Restart services of a running host one at a time, or tell the operator to; raises OperatorError."""
     if existing_host.is_in_containers(root):
-        print_message(f"next: restart these containers: {', '.join(services)}")
+        if used := [name for name in services if not compose.is_unused(name)]:
+            print_message(f"next: docker compose restart {' '.join(used)}")
     elif is_host_running(root):
         # A module reports ready before it holds the others' root secrets again, so the next restart could lose one.
         has_memory_slot = any(derive_settings(existing_host.read_configurations(root)).modules.values())
