@@ -9,6 +9,8 @@ import pytest
 
 FALLBACK_DIRECTORY = Path(__file__).parents[1] / ".venv-programs" / "bin"
 """``make test`` installs ``programs.txt`` here, for systems that lack these programs."""
+CLIENT_DIRECTORY = Path(__file__).parents[1] / ".venv-clients" / "programs" / "bin"
+"""``make test-all`` installs ``clients/programs.txt`` here."""
 
 
 def require_program(name: str, package: str) -> str:
@@ -31,7 +33,7 @@ def _leave_out(remedy: str) -> None:
 
 
 def pytest_configure() -> None:
-    os.environ["PATH"] = os.pathsep.join([*os.get_exec_path(), str(FALLBACK_DIRECTORY)])
+    os.environ["PATH"] = os.pathsep.join([*os.get_exec_path(), str(FALLBACK_DIRECTORY), str(CLIENT_DIRECTORY)])
 
 
 def pytest_terminal_summary(terminalreporter) -> None:
