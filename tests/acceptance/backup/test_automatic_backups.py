@@ -107,6 +107,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> LostHost:
         wait_until(lambda: read_report(data)["restorable"])
         status = read_status_json(data)
         ciphertexts.append(create_ciphertext(service))
+        run("principal", "put", "user/latecomer", "--data", data)
         wait_until_shipped(data)
     secrets = [path.read_bytes() for path in (*data.glob("module-*/root-slot-*"), data / "credentials")]
     shutil.rmtree(data)
@@ -131,6 +132,7 @@ def test_a_new_host_serves_every_key_from_the_target_and_the_recovery_key(lost: 
     assert not (tmp_path / "new" / "backup-writer").exists()
     with running_keystead(tmp_path / "new") as service:
         require_decrypted(service, lost.ciphertexts)
+        assert "user/latecomer" in run("principal", "list", "--data", service.data)
 
 
 def test_setup_says_what_the_key_opens_and_status_lists_it(original: LostHost) -> None:

@@ -413,6 +413,14 @@ def test_only_the_same_trail_continues() -> None:
     assert not archiving.is_file_consistent_with_archive(first, archiving.verify_audit_file(second))
 
 
+def test_a_file_does_not_continue_another_history_with_as_many_records(world: World) -> None:
+    archived = verify_audit_file(world.module.host.log.read(1))
+    second = world.module.host.log.read(2)
+    assert archiving.is_file_consistent_with_archive(second, archived)
+    archived.digest = archived.digest[::-1]
+    assert not archiving.is_file_consistent_with_archive(second, archived)
+
+
 def test_a_missing_audit_file_is_named(world: World) -> None:
     reader = verify_audit_file(world.module.host.log.read(1))
     with pytest.raises(TrailBroken, match="part 3 follows part 1"):
