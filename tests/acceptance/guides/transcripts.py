@@ -23,7 +23,7 @@ def read_declared_options(document: str) -> tuple[str, ...]:
     program, _, *words = shlex.split(declared[1])
     if program == "keystead":
         return tuple(words)
-    dry_run = ["make", "--dry-run", "--silent", "--old-file=install", "up", *words]
+    dry_run = ["make", "--dry-run", "--silent", "--no-print-directory", "--old-file=install", "up", *words]
     recipe = shlex.split(subprocess.check_output(dry_run, cwd=REPOSITORY, text=True))
     return tuple(recipe[recipe.index("up") + 1 :])
 

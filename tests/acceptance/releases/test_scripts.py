@@ -32,7 +32,7 @@ WARNING_LISTS = {"warnings", "findings"}
 """A new entry in these is no change."""
 VARYING_MEMBERS = {
     "audit show": {"module", "number", "accountNumber"},  # either module can serve a request
-    "audit verify": {"last_part", "uses", "last_use", "signed", "since", "until"},
+    "audit verify": {"module", "head", "first_part", "last_part", "uses", "last_use", "signed", "since", "until"},
     "backup": {"size"},
     "domain request": {"fingerprint"},
     "operator show": {"fingerprint"},
