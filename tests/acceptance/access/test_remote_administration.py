@@ -263,3 +263,9 @@ def test_files_under_an_old_version_are_found_in_directories(run, name, become):
     assert "cannot inspect files/cut" in run("inspect files --outdated", ExitStatus.WAITING)
     become("kms:ListKeyRotations")
     assert "could not be read" in run("inspect files --outdated", ExitStatus.WAITING)
+
+
+def test_inspect_reads_a_ciphertext_as_powershell_saves_it(run, kms, name):
+    response = kms.request("Encrypt", KeyId=f"alias/{name}", Plaintext="AAAA")
+    Path("secret.txt").write_text(response["CiphertextBlob"] + "\r\n", encoding="utf-16")
+    assert response["KeyId"].rpartition("/")[2] in run("inspect secret.txt")
