@@ -16,3 +16,8 @@ def test_the_everyday_jobs_work_on_kubernetes(cluster: Cluster) -> None:
         operator = Operator(cluster.attempt, keystead=f"env $(cat bucket.env) {KEYSTEAD}")
         shorten_retirement(operator)
         run_everyday_jobs(operator)
+
+        operator.run("backup recipient replace --recovery-key new.key")
+        assert "recovery keys is unfinished" not in operator.run("status")
+        operator.run("backup drill --recovery-key new.key")
+        operator.wait_for(f"{operator.keystead} status --check")

@@ -79,7 +79,7 @@ def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> No
                 keys.write_pin(volume, pin)
             pipe.send([keys.read_pin(volume)])
         case "WaitRequest":
-            pipe.send(recipients.wait_for_writer(data, request["digest"]))
+            pipe.send(recipients.wait_for_writer(data, convert(request, recipients.WaitRequest)))
         case "DrillRequest":
             drill.send_expectation(pipe, data, pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY), request["target"])
         case "DrillRecord":

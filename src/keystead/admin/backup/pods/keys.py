@@ -19,6 +19,7 @@ from keystead.host.system import HostDisk
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import derive_key_material
 
+UNFINISHED_CHANGE: Final = "a change of the recovery keys is unfinished: keep all of them, and repeat that command"
 SECRET_NAME: Final = "keystead-backup-writer"  # noqa: S105 - not a secret
 SECRET_FILE: Final = "keys"  # noqa: S105 - not a secret
 PIN_FILE: Final = "backup-recipients"
@@ -47,7 +48,7 @@ class WriterSecret:
     """The streams of the installation from which this one was restored."""
     former_streams: tuple[str, ...] = ()
     is_changing: bool = False
-    """Whether a command has begun to pin other keys."""
+    """Whether a command has begun to pin other keys, and has not yet taken a backup for them."""
 
     @property
     def public_keys(self) -> WriterKeys:

@@ -24,7 +24,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, Operator
 from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import pods
-from keystead.host.terminal import print_message
+from keystead.host.terminal import ExitStatus, print_message
 
 _ROLES_WITH_PINS: Final = (service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE)
 _SECRET_TIMEOUT_SECONDS: Final = 150
@@ -41,6 +41,8 @@ class WaitRequest(Message, frozen=True):
     """Waits until the writer uses the keys with this digest. The answer is what keeps it from that."""
 
     digest: str
+    is_finished: bool = False
+    """Whether the writer must also have stopped reporting an unfinished change."""
 
 
 def set_up_backups(cluster: Cluster, options: SetupOptions, *, as_json: bool) -> int:
@@ -74,8 +76,9 @@ def change_recipients(cluster: Cluster, new_key: Path | None, removed: list[str]
     """Add a recovery key, remove recipients (all others for None), or both; raises OperatorError."""
     secret, pins = _read_secret(cluster), _read_all_pins(cluster)
     known = secret.keys.fingerprints
-    for fingerprint in set(removed or ()) - set(known):
-        raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(known)}")
+    unknown = set(removed or ()) - set(known)
+    if unknown and not secret.is_changing:  # the unfinished command may have removed it
+        raise NotFoundError(f"there is no recipient {min(unknown)}", f"choose one of {', '.join(known)}")
     leaving = known if removed is None else removed
     chosen = _select_pinned_keys(secret, pins)
     chosen = replace(chosen, recipients=tuple(entry for entry in chosen.recipients if entry.fingerprint not in leaving))
@@ -110,10 +113,11 @@ def _use_keys(
     if not chosen.recipients:
         raise UsageError("backups need at least one recovery key", "name its file with --recovery-key")
     coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
-    secret = dataclasses.replace(former.replace_keys(chosen), is_changing=False)
+    is_changing = former.is_changing or (bool(former.keys.recipients) and former.keys != chosen)
+    secret = dataclasses.replace(former.replace_keys(chosen), is_changing=is_changing)
     # New pins with the old Secret would stop the backups.
     cluster.apply([objects.build_writer_secret(secret)], "--dry-run=server")
-    if former.keys.recipients and former.keys != chosen:
+    if is_changing:
         cluster.apply([objects.build_writer_secret(dataclasses.replace(former, is_changing=True))])
     try:
         for name in names:
@@ -127,16 +131,30 @@ def _use_keys(
         raise
     for fingerprint in set(former.keys.fingerprints) - set(chosen.fingerprints):
         print_message(f"{fingerprint} is no longer a recipient, but still opens the backups that were made for it")
-    digest = secret.public_keys.digest
-    with suppress(OperatorError):  # any change of a pod makes its kubelet update the Secret sooner
-        cluster.run("annotate", "--overwrite", "pod", coordinator.name, f"keystead/backup-keys={digest}")
     print_message(f"pinned {', '.join(chosen.fingerprints)} on {len(names)} volumes; waiting for a backup")
-    with cluster.connect(coordinator.name, coordinator.role) as pipe:
-        if problem := pipe.call(WaitRequest(digest), str):
-            raise UnreachableError(
-                f"no backup was taken: {problem}", f"correct that, and see {format_command('status')}"
-            )
-    return run_in_pod(cluster, coordinator.role, ["backup", "now", *["--json"] * as_json], (), "")
+    return _finish_with_backup(cluster, coordinator.name, secret, as_json=as_json)
+
+
+def _finish_with_backup(cluster: Cluster, pod: str, secret: keys.WriterSecret, *, as_json: bool) -> int:
+    digest = secret.public_keys.digest
+    if problem := _deliver_secret(cluster, pod, WaitRequest(digest)):
+        raise UnreachableError(f"no backup was taken: {problem}", "correct that, and repeat this command")
+    status = run_in_pod(cluster, service_names.COORDINATOR_SERVICE, ["backup", "now", *["--json"] * as_json], (), "")
+    # After a failure, the operator may believe that the old key still opens new backups.
+    if secret.is_changing and status == ExitStatus.DONE:
+        cluster.apply([objects.build_writer_secret(dataclasses.replace(secret, is_changing=False))])
+        if _deliver_secret(cluster, pod, WaitRequest(digest, is_finished=True)):
+            print_message("the change is finished, but the status says so only once the kubelet has updated the Secret")
+    return status
+
+
+def _deliver_secret(cluster: Cluster, pod: str, request: WaitRequest) -> str:
+    """Wait until the writer has the new Secret; return what keeps it from that."""
+    annotation = f"keystead/backup-keys={request.digest}{'-finished' if request.is_finished else ''}"
+    with suppress(OperatorError):  # any change of a pod makes its kubelet update the Secret sooner
+        cluster.run("annotate", "--overwrite", "pod", pod, annotation)
+    with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
+        return pipe.call(request, str)
 
 
 def _read_secret(cluster: Cluster) -> keys.WriterSecret:
@@ -168,12 +186,17 @@ def _exchange_pin(cluster: Cluster, pod: str, pin: keys.Pin | None = None) -> ke
         return pipe.call(PinRequest(pin), tuple[keys.Pin | None])[0]
 
 
-def wait_for_writer(data: Path, digest: str) -> str:
+def wait_for_writer(data: Path, request: WaitRequest) -> str:
     """Answer a ``WaitRequest`` in the coordinator's pod."""
     for _ in range(_SECRET_TIMEOUT_SECONDS):
         policy = read_policy(data)
-        if policy is not None and policy.keys_digest.startswith(digest):
+        has_keys = policy is not None and policy.keys_digest.startswith(request.digest)
+        if has_keys and not (request.is_finished and _read_writers_problem() == keys.UNFINISHED_CHANGE):
             return ""
         time.sleep(1)
+    return _read_writers_problem() or "the writer still has the old Secret"
+
+
+def _read_writers_problem() -> str:
     report = collect_pod_facts(service_names.COORDINATOR_SERVICE).reports.get(pods.BACKUP_SERVICE)
-    return "the writer does not run" if report is None else report.problem or "the writer still has the old Secret"
+    return "the writer does not run" if report is None else report.problem

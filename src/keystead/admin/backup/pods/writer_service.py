@@ -38,7 +38,6 @@ from keystead.transport.unix import UnixNetwork
 _SECRET_FILE: Final = Path("etc/keystead-backup-writer", keys.SECRET_FILE)
 _BUCKET_FILE: Final = Path("etc/keystead-bucket/s3.toml")
 _CONTENTS_FILE: Final = "full-backups.contents"
-_UNFINISHED_CHANGE: Final = "a change of the recovery keys is unfinished: keep all of them, and repeat that command"
 _POLL_INTERVAL_SECONDS: Final = 1.0
 _RETRY_INTERVAL_SECONDS: Final = 10.0
 
@@ -78,7 +77,7 @@ class WriterService:
             except (KeysteadError, OSError) as error:
                 self._report(str(error))
             else:
-                self._report(_UNFINISHED_CHANGE if secret.is_changing else self._describe_lacking_parts())
+                self._report(keys.UNFINISHED_CHANGE if secret.is_changing else self._describe_lacking_parts())
                 return True
         return False
 

@@ -75,10 +75,18 @@ def test_an_interrupted_change_is_the_writers_problem_until_it_is_repeated(pods,
             patch.setattr(owner, step, press_ctrl_c)
             with pytest.raises(KeyboardInterrupt):
                 recipients.change_recipients(Cluster("kms"), Path("new.key"), None, as_json=True)
+        return read_problem()
+
+    def read_problem():
         pods.put_secret(vars(recipients)["_read_secret"](Cluster("kms")))
         pods.writer.run_round()
         return pods.writer.problem
 
     pods.start()
     assert "unfinished" in replace_key_until(keys.WriterSecret, "build_pin")
-    assert not replace_key_until(recipients, "WaitRequest")
+    assert "unfinished" in replace_key_until(recipients, "WaitRequest")
+    monkeypatch.setattr(recipients, "_deliver_secret", lambda *_: "")  # there is no kubelet
+    for status in (ExitStatus.UNREACHABLE, ExitStatus.DONE):
+        monkeypatch.setattr(recipients, "run_in_pod", lambda *_, status=status: status)
+        assert recipients.change_recipients(Cluster("kms"), Path("new.key"), None, as_json=True) == status
+        assert bool(read_problem()) == (status != ExitStatus.DONE)
