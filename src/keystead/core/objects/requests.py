@@ -17,7 +17,7 @@ from keystead.core.objects.headers import (
     remove_neutral_headers,
 )
 from keystead.core.objects.operations import ObjectOperation, Scope, find_operation
-from keystead.core.protocols.sigv4.s3 import unquote_query_component
+from keystead.core.protocols.sigv4.query import unquote_query_component
 from keystead.errors import ServiceError
 
 SYSTEM_BUCKET: Final = "keystead-system"

@@ -24,6 +24,7 @@ from keystead.core.protocols.sigv4.authorization import (
     parse_authorization_header,
 )
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
+from keystead.core.protocols.sigv4.query import canonicalize_query
 from keystead.errors import ServiceError, SignatureError
 from keystead.primitives.digest import Mac, sha256
 
@@ -39,7 +40,6 @@ MAX_CHUNKS_PER_BATCH: Final = 1_000
 _EMPTY_SHA256: Final = sha256().hex()
 _SIGNATURE_PARAMETER: Final = b"X-Amz-Signature"
 _MUST_SIGN_HEADER_PREFIX: Final = "x-amz-"
-_UNRESERVED_CHARACTERS: Final = "-_.~"
 _UNESCAPED_PATH_CHARACTERS: Final = "/-_.~"
 _ENCODED_SLASH_PATTERN: Final = re.compile(rb"%2[Ff]")
 _HEADER_WHITESPACE: Final = " \t"
@@ -326,28 +326,6 @@ def _canonicalize_path(path: bytes) -> str:
     """Return the path with every reserved character encoded, and slashes left as they were sent."""
     parts = _ENCODED_SLASH_PATTERN.split(path)
     return "%2F".join([quote_from_bytes(unquote_to_bytes(part), _UNESCAPED_PATH_CHARACTERS) for part in parts])
-
-
-def canonicalize_query(query: bytes) -> str:
-    """Return a query string with sorted parameters, in which exactly the reserved characters are escaped."""
-    if not query:
-        return ""
-    pairs = sorted(
-        tuple(map(_normalize_percent_encoding, part.partition(b"=")[::2])) for part in query.split(b"&") if part
-    )
-    return "&".join([f"{name}={value}" for name, value in pairs])
-
-
-def _normalize_percent_encoding(part: bytes) -> str:
-    return quote_from_bytes(unquote_query_component(part), _UNRESERVED_CHARACTERS)
-
-
-def unquote_query_component(encoded: bytes) -> bytes:
-    """Decode a name or value of a query string, in which a plus sign means a space, as in Amazon S3.
-
-    Signatures and requests both use this function, so that a request means what was signed.
-    """
-    return unquote_to_bytes(encoded.replace(b"+", b" "))
 
 
 class Signer:

@@ -25,7 +25,7 @@ from keystead.core.protocols.sigv4.canonical import (
     build_request_template,
     index_header_names,
 )
-from keystead.core.protocols.sigv4.s3 import canonicalize_query
+from keystead.core.protocols.sigv4.query import canonicalize_query
 from keystead.errors import ServiceError, SignatureError
 from keystead.primitives import client_keys
 from keystead.primitives.cache import Cache, estimate_strings_bytes
