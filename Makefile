@@ -48,9 +48,10 @@ quick-tests: $(VENV)/.installed-test $(FALLBACK_PROGRAMS)/.installed ## run the 
 	$(QUICK_PYTEST)
 
 # There are more workers than cores, because tests also wait.
-test: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters, the quick unit tests, and the essential tests with real services; five minutes, without root
+test: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters, the quick unit tests, and the essential tests with real services; needs no root
 	$(PYTEST) -n 3 --target=check --target=test --real-processes
 
+# The host runs alone, so that other tests cannot make it time out. The other hosts belong to the soak.
 test-all: test development $(CLIENTS)/.installed ## run all tests except those of make soak, and with root one real host
 	$(PYTEST) -n 3 --target=test-all
 	$(BIN)/python -m pytest -q tests/hosts/test_everyday_jobs.py

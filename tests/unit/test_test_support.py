@@ -31,7 +31,7 @@ def test_the_directory_and_the_marks_choose_the_target(directory, marks, target)
 def test_the_two_parts_of_test_all_run_each_test_once():
     def collect(*options):
         paths = ("tests/acceptance/releases", "tests/unit/primitives")
-        command = [sys.executable, "-m", "pytest", "-q", "--collect-only", *options, *paths]
+        command = [sys.executable, "-m", "pytest", "--verbosity=-1", "--collect-only", *options, *paths]
         return [line for line in subprocess.check_output(command, cwd=REPOSITORY).splitlines() if b"::" in line]
 
     first, rest = collect("--target=check", "--target=test"), collect("--target=test-all")
