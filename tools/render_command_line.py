@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 from typer.core import TyperArgument, TyperCommand, TyperGroup, TyperOption
 
 from keystead.cli.app import build_cli
-from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS
+from keystead.host.exit_status import EXIT_STATUS_DESCRIPTIONS
 from tools.markdown import GENERATED_NOTICE, render_table
 
 Command: TypeAlias = TyperCommand | TyperGroup

@@ -51,7 +51,8 @@ from keystead.host import manual
 from keystead.host.advice import Selection, complete_commands, select_cluster, select_installation
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
-from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message, stream_lines
+from keystead.host.exit_status import EXIT_STATUSES
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message, stream_lines
 
 app = typer.Typer(
     name="keystead",

@@ -17,7 +17,7 @@ from keystead.client.kms_client import KmsClient
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_message, stream_lines
 from keystead.output.coverage import Coverage, Unread
-from keystead.output.formatting import print_fields
+from keystead.output.printing import print_fields
 
 _MAX_NAMED_FILES: Final = 3
 _MESSAGE_STARTS: Final = (b"\x01\x80", b"\x02\x04\x78", b"\x02\x05\x78", b"AYAB", b"AYAD", b"AgR4", b"AgV4")

@@ -16,7 +16,7 @@ from keystead.core.operations.table import OPERATIONS
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
-from keystead.output import formatting
+from keystead.output import formatting, printing
 
 
 class CallersQuery(msgspec.Struct, frozen=True):
@@ -165,5 +165,5 @@ def _print_callers(key: str, report: CallersReport) -> None:
     table = formatting.create_table("caller", "succeeded", "failed")
     for caller in report.callers:
         table.add_row(caller.name, str(caller.succeeded), str(caller.failed))
-    formatting.create_console().print(table)
+    printing.create_console().print(table)
     print_message(f"uses of {report.key} {scope}")

@@ -14,7 +14,7 @@ from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.host.terminal import print_csv, print_json, print_message
-from keystead.output import formatting
+from keystead.output import formatting, printing
 from keystead.output.coverage import Coverage, Unread
 
 _ROLLED_BACK_STATE: Final = "RolledBack"
@@ -169,7 +169,7 @@ def _print_table(keys: Sequence[ListedKey], wanted: KeyFilter) -> None:
         names = formatting.format_multiline_cell([*(key.names or ()), *client_label])
         days = [_format_day(getattr(key, field)) or if_absent for field, if_absent in dates.items()]
         table.add_row(names, key.state, key.spec, *days, key.id)
-    formatting.create_console().print(table)
+    printing.create_console().print(table)
 
 
 def _format_day(date: str | None) -> str:

@@ -14,7 +14,7 @@ from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import is_accepted_by_terraform
-from keystead.output import formatting
+from keystead.output import formatting, printing
 
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
@@ -74,7 +74,7 @@ def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
     schedule = (
         f"every {details.rotation_days} days, next at {details.next_rotation}" if details.rotation_days else "off"
     )
-    formatting.print_fields(
+    printing.print_fields(
         {
             "name": hidden if details.names is None else details.names,
             "ARN": [details.arn],

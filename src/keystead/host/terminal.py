@@ -1,4 +1,4 @@
-"""Terminal output for commands and supervised processes, and the exit statuses of commands.
+"""Terminal output for commands and supervised processes.
 
 Everything that commands print goes through this module or ``output.rich_console``. Lines often contain untrusted
 text, such as names and server errors. Terminal control characters are therefore escaped, and no line can contain a line
@@ -16,15 +16,14 @@ import shlex
 import sys
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from enum import IntEnum
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final
 
 import msgspec
 
 from keystead import errors
 from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
+from keystead.host.exit_status import ExitStatus as ExitStatus  # noqa: PLC0414 - for commands that print
 from keystead.host.manual import list_reading_hints
 
 CONFIRMATION_PROMPT: Final = " Type yes: "
@@ -198,39 +197,3 @@ def read_startup_error(descriptor: int) -> errors.OperatorError | None:
     except (BlockingIOError, msgspec.DecodeError):
         return None
     return errors.OperatorError(content.problem, content.next_step, is_transient=content.may_pass)
-
-
-class ExitStatus(IntEnum):
-    """Exit statuses. A number never changes its meaning."""
-
-    DONE = 0
-    FAILED = 1
-    USAGE = 2
-    REFUSED = 3
-    UNREACHABLE = 4
-    NOT_FOUND = 5
-    WAITING = 6
-
-
-EXIT_STATUS_DESCRIPTIONS: Final[Mapping[ExitStatus, str]] = MappingProxyType(
-    {
-        ExitStatus.DONE: "success",
-        ExitStatus.FAILED: "any failure without a status of its own, such as a service that cannot start",
-        ExitStatus.USAGE: "the command line is wrong; nothing was done",
-        ExitStatus.REFUSED: "a rule forbids it, or the evaluated request is denied; nothing was changed",
-        ExitStatus.UNREACHABLE: "a module, the coordinator, the service or an agent does not respond",
-        ExitStatus.NOT_FOUND: "something that you named does not exist, or cannot be read",
-        ExitStatus.WAITING: "not finished yet: something or somebody else must act first",
-    }
-)
-
-EXIT_STATUSES: Final[Mapping[type[errors.OperatorError], ExitStatus]] = MappingProxyType(
-    {
-        errors.OperatorError: ExitStatus.FAILED,
-        errors.UsageError: ExitStatus.USAGE,
-        errors.ForbiddenError: ExitStatus.REFUSED,
-        errors.UnreachableError: ExitStatus.UNREACHABLE,
-        errors.NotFoundError: ExitStatus.NOT_FOUND,
-    }
-)
-"""Exit status of each kind of error."""

@@ -6,7 +6,7 @@ The rich library is imported lazily, because importing it would take a sixth of 
 import csv
 import io
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +16,6 @@ from keystead.host.advice import format_command as format_command  # noqa: PLC04
 from keystead.host.arguments import parse_time
 
 if TYPE_CHECKING:
-    from rich.console import Console
     from rich.table import Table
     from rich.text import Text
 
@@ -65,28 +64,11 @@ def parse_time_or_age(text: str, now: int) -> int:
             ) from None
 
 
-def create_console() -> "Console":
-    """Return a console that prints strings literally and does not wrap lines."""
-    from keystead.output.rich_console import PlainConsole  # noqa: PLC0415 - see above
-
-    return PlainConsole()
-
-
 def create_table(*headings: str) -> "Table":
     """Return an empty table that truncates nothing on a narrow terminal."""
     from keystead.output.tables import PlainTable  # noqa: PLC0415 - see above
 
     return PlainTable(*headings)
-
-
-def print_fields(fields: Mapping[str, Sequence[str]]) -> None:
-    """Print each name beside the lines of its value. Fields without a value are left out."""
-    table = create_table("", "")
-    table.show_header = False
-    for name, lines in fields.items():
-        if any(lines):
-            table.add_row(style_text(name, "bold"), format_multiline_cell(lines))
-    create_console().print(table)
 
 
 def style_text(text: str, style: str) -> "Text":

@@ -12,7 +12,8 @@ from typer.core import TyperArgument, TyperGroup, TyperOption
 from keystead import __version__
 from keystead.cli.app import HELP_PANELS, HELP_PANELS_BY_GROUP, build_cli, run_cli
 from keystead.errors import OperatorError
-from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES, ExitStatus
+from keystead.host.exit_status import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES
+from keystead.host.terminal import ExitStatus
 from keystead.transport.modules import module_client
 from tests.unit.interfaces.commands import COMMANDS_BY_PATH, Path_
 

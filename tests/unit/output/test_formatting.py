@@ -9,7 +9,6 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import print_csv
 from keystead.output import tables
 from keystead.output.formatting import (
-    create_console,
     create_table,
     format_command,
     format_csv_line,
@@ -18,6 +17,7 @@ from keystead.output.formatting import (
     format_time,
     style_text,
 )
+from keystead.output.printing import create_console
 
 
 @pytest.mark.parametrize("moment", [2**53 - 1, -(10**17), 10**400])

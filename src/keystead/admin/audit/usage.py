@@ -11,7 +11,8 @@ from keystead.admin.common.key_names import read_key_names
 from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
 from keystead.host import terminal
-from keystead.output.formatting import create_console, create_table, format_csv_line, format_time
+from keystead.output.formatting import create_table, format_csv_line, format_time
+from keystead.output.printing import create_console
 
 _HEADINGS = ("hour", "account", "key", "service", "operation", "uses", "failed")
 

@@ -18,7 +18,8 @@ from keystead.admin.cluster.kubectl import Cluster, Pod
 from keystead.admin.cluster.pipe import Line, LineWriter, Message, Pipe, PipeClosedError
 from keystead.errors import OperatorError, UnreachableError
 from keystead.host.advice import format_kubectl_command, select_cluster
-from keystead.host.terminal import EXIT_STATUSES, print_message_line
+from keystead.host.exit_status import EXIT_STATUSES
+from keystead.host.terminal import print_message_line
 
 P = ParamSpec("P")
 T = TypeVar("T")

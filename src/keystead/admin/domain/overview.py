@@ -16,7 +16,8 @@ from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_addre
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import ModuleId
-from keystead.output.formatting import create_console, create_table, format_elapsed, style_text
+from keystead.output.formatting import create_table, format_elapsed, style_text
+from keystead.output.printing import create_console
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 

@@ -24,7 +24,8 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_message
-from keystead.output.formatting import create_console, format_command, format_time, parse_duration
+from keystead.output.formatting import format_command, format_time, parse_duration
+from keystead.output.printing import create_console
 from keystead.persistence.domain.domain_directory import DomainDirectory, read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 

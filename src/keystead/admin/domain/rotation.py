@@ -18,7 +18,8 @@ from keystead.errors import ForbiddenError, NotPermitted, PeerUnavailable, Refus
 from keystead.host.advice import complete_commands
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.formatting import create_console, format_command, format_elapsed, style_text
+from keystead.output.formatting import format_command, format_elapsed, style_text
+from keystead.output.printing import create_console
 from keystead.primitives.openssh import OperatorKey, read_signer_public_key
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, fetch_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork

@@ -23,7 +23,8 @@ from keystead.core.protocols.module_session.messages import ShreddingReceiptResp
 from keystead.host.data_directory import locate_repository, read_host_installations
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId, is_key_id
-from keystead.output.formatting import create_console, format_command, style_text
+from keystead.output.formatting import format_command, style_text
+from keystead.output.printing import create_console
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys.key_reader import SqlKeyReader

@@ -28,7 +28,8 @@ from keystead.host.config import production
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import AccountId
-from keystead.output.formatting import create_console, create_table, format_command, format_multiline_cell
+from keystead.output.formatting import create_table, format_command, format_multiline_cell
+from keystead.output.printing import create_console
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork
 

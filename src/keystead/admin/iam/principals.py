@@ -42,13 +42,8 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.credentials import ProcessCredentials, print_credentials
-from keystead.output.formatting import (
-    create_console,
-    create_table,
-    format_command,
-    format_multiline_cell,
-    print_fields,
-)
+from keystead.output.formatting import create_table, format_command, format_multiline_cell
+from keystead.output.printing import create_console, print_fields
 from keystead.persistence.engines.engine import is_postgresql_url
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME

@@ -27,7 +27,8 @@ from keystead.host.layout import LayoutName
 from keystead.host.safe_paths import sync_with_parent
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.formatting import create_console, create_table, format_command, print_fields
+from keystead.output.formatting import create_table, format_command
+from keystead.output.printing import create_console, print_fields
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import kmip_index
 from keystead.primitives.certificates import extract_certificates, has_rsa_key

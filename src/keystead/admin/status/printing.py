@@ -17,7 +17,8 @@ from keystead.admin.status.report import StatusReport
 from keystead.host import data_directory, manual, terminal
 from keystead.host.endpoint import SHARED_USER_ISOLATION
 from keystead.host.system import HostClock
-from keystead.output.formatting import create_console, create_table, format_command, format_time
+from keystead.output.formatting import create_table, format_command, format_time
+from keystead.output.printing import create_console
 
 _UNKNOWN_VALUE_TEXT: Final = "unknown"
 _MAX_PRINTED_KEYS_PER_KIND: Final = 10

@@ -29,7 +29,8 @@ from keystead.core.identities.iam_steps import EMPTY_TRUST_POLICY
 from keystead.core.identities.principals import Identities, Identity
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.coverage import Coverage, Unread
-from keystead.output.formatting import create_console, create_table, format_command, format_multiline_cell
+from keystead.output.formatting import create_table, format_command, format_multiline_cell
+from keystead.output.printing import create_console
 
 _SESSIONS_BY_KIND: Final = {
     "user": "sessions that an operator created for the user, and those of the roles that they assumed",

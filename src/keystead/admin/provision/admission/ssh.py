@@ -11,7 +11,8 @@ from typing import Final
 import msgspec
 
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError, UsageError
-from keystead.host.terminal import EXIT_STATUSES, print_message
+from keystead.host.exit_status import EXIT_STATUSES
+from keystead.host.terminal import print_message
 
 COMMAND_TIMEOUT_SECONDS: Final = 600.0
 PROGRESS_INTERVAL_SECONDS: Final = 15.0

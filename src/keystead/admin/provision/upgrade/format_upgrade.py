@@ -23,7 +23,8 @@ from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_addre
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.identifiers import MIN_FORMAT_LEVEL_FOR_VERSION_4_KEY_IDS
-from keystead.output.formatting import create_console, create_table, format_command
+from keystead.output.formatting import create_table, format_command
+from keystead.output.printing import create_console
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines import engine
 from keystead.transport.clients.coordinator_client import fetch_format_levels

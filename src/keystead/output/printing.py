@@ -1,0 +1,63 @@
+"""Prints the results of commands, their progress and their questions."""
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from keystead.host import terminal
+from keystead.host.exit_status import ExitStatus
+from keystead.output.formatting import create_table, format_multiline_cell, style_text
+from keystead.output.result import Result, Table
+
+if TYPE_CHECKING:
+    from keystead.output.rich_console import PlainConsole
+
+
+class TerminalDialog:
+    """A dialog on standard error, which leaves standard output to the result."""
+
+    def report_progress(self, text: str, *details: str) -> None:
+        """Print a message."""
+        terminal.print_message(text, *details)
+
+    def confirm(self, question: str) -> bool | None:
+        """Ask the user to type yes; return None if standard input is not a terminal."""
+        return terminal.confirm(question)
+
+
+def print_result(result: Result, *, as_json: bool = False) -> ExitStatus:
+    """Print a result and then its remarks, and return its exit status."""
+    if as_json:
+        terminal.print_json(result.report)
+    else:
+        for line in result.lines:
+            _print_line(line)
+    for remark in result.remarks:
+        terminal.print_message(remark.text, *remark.details)
+    return result.status
+
+
+def _print_line(line: str | Table) -> None:
+    if isinstance(line, str):
+        terminal.print_lines(line)
+        return
+    table = create_table(*line.headings)
+    for row in line.rows:
+        table.add_row(*row)
+    create_console().print(table)
+
+
+def create_console() -> "PlainConsole":
+    """Return a console that prints strings literally and does not wrap lines."""
+    from keystead.output.rich_console import PlainConsole  # noqa: PLC0415 - rich is slow to import
+
+    return PlainConsole()
+
+
+def print_fields(fields: Mapping[str, Sequence[str]]) -> None:
+    """Print each name beside the lines of its value. Fields without a value are left out."""
+    table = create_table("", "")
+    table.show_header = False
+    for name, lines in fields.items():
+        if any(lines):
+            table.add_row(style_text(name, "bold"), format_multiline_cell(lines))
+    create_console().print(table)

@@ -1,0 +1,43 @@
+"""What a command returns, and how it reaches its user while it runs. ``output.printing`` puts both on the terminal."""
+
+from collections.abc import Sequence
+from typing import Protocol
+
+import msgspec
+
+from keystead.host.exit_status import ExitStatus
+
+
+class Remark(msgspec.Struct, frozen=True):
+    """A warning or a next step, for standard error."""
+
+    text: str
+    details: Sequence[str] = ()
+
+
+class Table(msgspec.Struct, frozen=True):
+    """Rows of text, for standard output."""
+
+    headings: Sequence[str]
+    rows: Sequence[Sequence[str]]
+
+
+class Result(msgspec.Struct, frozen=True, kw_only=True):
+    """The outcome of a command. A pure function derives all parts from one report, so they cannot disagree."""
+
+    report: object = None
+    """What ``--json`` prints instead of ``lines``."""
+    lines: Sequence[str | Table] = ()
+    """For standard output, beginning with the verdict."""
+    remarks: Sequence[Remark] = ()
+    status: ExitStatus = ExitStatus.DONE
+
+
+class Dialog(Protocol):
+    """What cannot wait for the result of a command."""
+
+    def report_progress(self, text: str, *details: str) -> None:
+        """Say what is happening, or what the user must know before the next step, which may fail."""
+
+    def confirm(self, question: str) -> bool | None:
+        """Ask the user to agree; return None if there is nobody to ask."""
