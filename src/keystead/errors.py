@@ -574,6 +574,10 @@ class ChangesStopped(RepositoryError):
     """The database has lost changes, and accepts no others until an operator recovers them or accepts the loss."""
 
 
+class ChangesMissing(ChangesStopped):
+    """Backups are paused, because they would hide that the database has lost changes."""
+
+
 class KeyRolledBack(RepositoryError):
     """The database has lost changes of this key, so its stored state must not be used."""
 

@@ -22,8 +22,9 @@ from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, 
 from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core import common_metrics, metrics
 from keystead.core.audit.identity_events import build_event_for_local_action
-from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
-from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.core.failures import Failure, FailureCode
+from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM, OUTDATED_STORE_PROBLEM
+from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import cores, service_names, system
 from keystead.host.config import other_hosts, schema
@@ -106,7 +107,7 @@ async def _serve(
 
 
 async def _report_missing_store() -> MonitoringReport:
-    return MonitoringReport(MISSING_STORE_PROBLEM, ())
+    return build_report(MISSING_STORE_PROBLEM, [FailureCode.USERS_MISSING])
 
 
 class _AuthenticationProcess:
@@ -278,17 +279,17 @@ class _AuthenticationProcess:
     async def _monitor_lag(self, process_number: int) -> None:
         reporter = self._identity if process_number == 1 else None
         await run_on_own_thread(
-            partial(self._lag.run, self._configuration.register, reporter, lambda: not self._describe_problem())
+            partial(self._lag.run, self._configuration.register, reporter, lambda: self._find_failure() is None)
         )
 
-    def _describe_problem(self) -> str:
-        """Return why this process cannot authenticate requests; empty if it can."""
+    def _find_failure(self) -> Failure | None:
+        """Return why this process cannot authenticate requests; None if it can."""
         if self._credentials.is_outdated and self._credentials.file.ciphertext is None:
-            return MISSING_STORE_PROBLEM
+            return Failure(MISSING_STORE_PROBLEM, FailureCode.USERS_MISSING)
         if self._credentials.is_outdated:
-            return "another host serves with newer users, so revocations may be missing here: check the link to it"
+            return Failure(OUTDATED_STORE_PROBLEM, FailureCode.USERS_OUTDATED)
         unserved = [region for region, session in self._sessions.items() if session.current_session is None]
-        return f"no module of {', '.join(unserved)} has granted a session" if unserved else ""
+        return Failure(f"no module of {', '.join(unserved)} has granted a session") if unserved else None
 
     def _lock_identity_store(self, recorder: ChangeRecorder) -> AbstractContextManager[CredentialStore]:
         disk = DiskWithIdentityStoreCache(self._file_cache)  # each lock needs its own handle
@@ -367,7 +368,8 @@ class _AuthenticationProcess:
             ),
             *list_metrics_for_issuer_keys(self._key_refresher, self._credentials),
         )
-        return MonitoringReport(self._describe_problem(), samples)
+        failure = self._find_failure()
+        return MonitoringReport("", samples) if failure is None else build_report(failure.text, [failure.code], samples)
 
 
 def _create_peer_clients(

@@ -29,7 +29,7 @@ from keystead.core.protocols.aws_json.extension import (
     DESCRIBE_DOMAIN_OPERATION,
     LOOKUP_EVENTS_OPERATION,
 )
-from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import compose, cores, service_names, system
 from keystead.host.config import other_hosts, request_quotas, schema
@@ -257,7 +257,7 @@ class _FrontEnd:
             samples.append(region.unstored_uses.collect_sample(region.region))
         if self._certificate is not None:
             samples += self._certificate.collect_samples()
-        return MonitoringReport(health.problem, tuple(samples))
+        return build_report(health.problem, health.failures, samples)
 
     def _create_background_tasks(self, config: Path) -> Iterator[Coroutine[object, object, None]]:
         """Yield the coroutines that every front end runs for as long as it serves."""

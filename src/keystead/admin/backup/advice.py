@@ -1,12 +1,11 @@
 """Says what a restore needs besides the backup file, and which command takes a backup that can be restored."""
 
-import errno
 import os
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import chain, count
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from keystead.admin.backup.ways import describe_needed_secrets
 from keystead.admin.common.finding import Finding, Severity
@@ -18,6 +17,7 @@ from keystead.core.backup.notices import Notice
 from keystead.core.backup.ways_back import Backup, WayBack, WayKind, find_ways_back, has_dependable_way, has_way
 from keystead.core.domain.backup_secrets import has_recovery_member
 from keystead.core.domain.state import DomainState
+from keystead.core.failures import FailureCode
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.advice import get_layout, is_cluster_selected
@@ -34,7 +34,19 @@ _FINISH_IN_POD_COMMAND: Final = "keystead --namespace NAMESPACE upgrade finish -
 _RECOVERY_MEMBER_ADVICE: Final = "Add a recovery member (docs/how-to/disaster-recovery.md), and take another backup"
 
 
+class BackupCommand(NamedTuple):
+    """The advice on how to take a full backup."""
+
+    line: str
+    includes_secret_files: bool = False
+
+
 def format_backup_command(data: Path, stem: str = "keystead") -> str:
+    """Return the line of ``choose_backup_command``."""
+    return choose_backup_command(data, stem).line
+
+
+def choose_backup_command(data: Path, stem: str = "keystead") -> BackupCommand:
     """Return the command to advise for a full backup, which is encrypted unless the format level forbids that.
 
     The backup includes the root secrets if it can, unless the operators have chosen a recovery member instead.
@@ -45,13 +57,14 @@ def format_backup_command(data: Path, stem: str = "keystead") -> str:
         level = read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY))
     if level < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
         names = chain([f"{stem}.backup"], (f"{stem}-{number}.backup" for number in count(2)))
-        return _format_file_command(data, "--to", next(name for name in names if not os.path.lexists(name)))
+        return _choose_file_command(data, "--to", next(name for name in names if not os.path.lexists(name)))
     if _is_backed_up_by_job(data) and not is_cluster_selected():
-        return _format_file_command(data, "--to", "DIRECTORY", "--encrypt-with", "KEYS-FILE")
-    return suggest_proved_backup(data)
+        return _choose_file_command(data, "--to", "DIRECTORY", "--encrypt-with", "KEYS-FILE")
+    is_setup = not _has_current_policy(data) and not _is_backed_up_by_job(data)  # which includes them by default
+    return BackupCommand(suggest_proved_backup(data), includes_secret_files=is_setup)
 
 
-def _format_file_command(data: Path, *options: str) -> str:
+def _choose_file_command(data: Path, *options: str) -> BackupCommand:
     words = ["backup", *options]
     # If these files are unreadable, the backup command itself reports that.
     with suppress(OperatorError):
@@ -59,7 +72,13 @@ def _format_file_command(data: Path, *options: str) -> str:
         has_secret_files = has_way(find_ways_back(state, Backup(state.version)), WayKind.ROOT_SECRET_FILES)
         if _has_local_modules(data) and has_secret_files and not has_recovery_member(state):
             words.append(_ROOT_SECRETS_OPTION)
-    return format_command(*words, data=data)
+    return BackupCommand(format_command(*words, data=data), _ROOT_SECRETS_OPTION in words)
+
+
+def _has_current_policy(data: Path) -> bool:
+    with suppress(OSError):
+        return read_policy(data) is not None and read_newer_notice(data) is None
+    return False
 
 
 def _has_local_modules(data: Path) -> bool:
@@ -100,10 +119,10 @@ def format_setup_command(data: Path) -> str:
     return format_command("backup", "setup", "--to", *target, *key, data=data)
 
 
-def suggest_recreating_target(reason: str, data: Path) -> str:
+def suggest_recreating_target(code: FailureCode, data: Path) -> str:
     """Return the way out if backups fail for lack of their directory; empty for any other reason."""
     # The coordinator never creates its directory, because it cannot tell a deleted one from a disk that is not mounted.
-    if not reason.startswith(f"[Errno {errno.ENOENT}]"):
+    if code is not FailureCode.TARGET_MISSING:
         return ""
     return f"mount the target, or if its files are lost, create it again and run: {format_setup_command(data)}"
 
@@ -119,9 +138,8 @@ def describe_newer_notice(notice: Notice) -> str:
 
 def suggest_proved_backup(data: Path) -> str:
     """Return the next step towards a backup that is encrypted and tested."""
-    with suppress(OSError):
-        if read_policy(data) is not None and read_newer_notice(data) is None:
-            return format_command("backup", "now", data=data)
+    if _has_current_policy(data):
+        return format_command("backup", "now", data=data)
     if _is_backed_up_by_job(data) and get_layout().name is not LayoutName.COMPOSE:
         return "see 'Back up' in docs/how-to/kubernetes-backup.md"
     return format_setup_command(data)
@@ -150,9 +168,8 @@ def report_unopenable_backup(ways: Sequence[WayBack]) -> Finding:
     return Finding("backup-needs-recovery-member", Severity.NOTE, what, step, separator=". ")
 
 
-def suggest_safer_backup(state: DomainState, backup_command: str) -> str:
+def suggest_safer_backup(state: DomainState, command: BackupCommand) -> str:
     """Return the next step for a backup that has no dependable way back."""
-    includes_secret_files = _ROOT_SECRETS_OPTION in backup_command or " backup setup " in backup_command
-    if has_dependable_way(find_ways_back(state, Backup(state.version, includes_secret_files))):
-        return f"Take another: {backup_command}"
+    if has_dependable_way(find_ways_back(state, Backup(state.version, command.includes_secret_files))):
+        return f"Take another: {command.line}"
     return _RECOVERY_MEMBER_ADVICE

@@ -321,7 +321,7 @@ def _write_backup_file(data: Path, target: Path, *, root_slots: bool, as_json: b
     ways_back = ways.find_ways_of_manifest(state, manifest)
     _describe_root_secrets(state, ways_back)
     if not has_dependable_way(ways_back):
-        next_step = advice.suggest_safer_backup(state, advice.format_backup_command(data))
+        next_step = advice.suggest_safer_backup(state, advice.choose_backup_command(data))
         print_message(f"without that, losing the modules loses every key. {next_step}")
     advice.suggest_automatic_backups(data)
     return ways_back

@@ -84,9 +84,10 @@ def read_policy(path: Path, kind: PolicyKind) -> tuple[str, PolicyDocument]:
             ),
             "",
         )
-        where = describe_json_error(text) or foreign or find_lookalike(text)
+        syntax_error = describe_json_error(text)
+        where = syntax_error or foreign or find_lookalike(text)
         problem = error.message or error.code
-        if where and problem.startswith(f"{INVALID_JSON_MESSAGE} at "):  # ``where`` has the position already
+        if syntax_error and not foreign:  # ``where`` has the position already
             problem = f"{INVALID_JSON_MESSAGE}."
         raise errors.ForbiddenError(f"{path}{where and ', '}{where}: {problem}", "correct the policy") from None
 

@@ -199,7 +199,7 @@ def _list_version_pages(
         query = "&".join(f"{name}={quote(value, _UNRESERVED_URL_CHARACTERS)}" for name, value in parameters.items())
         status, body = client.request("GET", f"/{position.bucket}", query, {})
         if status >= HTTPStatus.MULTIPLE_CHOICES:
-            problem = _describe_error(body)
+            _, problem = _parse_error(body)
             if status == HTTPStatus.NOT_FOUND:
                 raise NotFoundError(f"{position.bucket}: {problem}", "list your buckets with aws s3 ls")
             raise OperatorError(f"cannot list {position.bucket}: {problem}", "check your credentials and permissions")
@@ -225,15 +225,19 @@ def _rewrap_version(client: StorageClient, bucket: str, key_id: str, key: str, v
     # A deleted version needs no rewrap. Try twice, so that one spurious 404 cannot leave a version under the old key.
     for _ in range(2):
         status, body = client.request("POST", path, query, {KMS_KEY_HEADER: expand_key_name(key_id)} if key_id else {})
-        problem = "" if status < HTTPStatus.MULTIPLE_CHOICES else _describe_error(body)
-        if not problem.startswith(("NoSuchKey:", "NoSuchVersion:")):
+        if status < HTTPStatus.MULTIPLE_CHOICES:
+            break
+        code, problem = _parse_error(body)
+        if code not in {"NoSuchKey", "NoSuchVersion"}:
             return problem
     return ""
 
 
-def _describe_error(body: bytes) -> str:
+def _parse_error(body: bytes) -> tuple[str | None, str]:
+    """Return the code of an S3 error, and a message that includes it."""
     try:
         error = parse_document(body)
     except ServiceError:
-        return "the server did not return a valid S3 response"
-    return f"{error.findtext('Code')}: {error.findtext('Message')}"
+        return None, "the server did not return a valid S3 response"
+    code = error.findtext("Code")
+    return code, f"{code}: {error.findtext('Message')}"

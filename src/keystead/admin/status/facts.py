@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin.backup import stored_objects
-from keystead.admin.backup.advice import format_backup_command, suggest_proved_backup
+from keystead.admin.backup.advice import BackupCommand, choose_backup_command, suggest_proved_backup
 from keystead.admin.backup.restore.start_advice import has_waiting_restore
 from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport
@@ -214,7 +214,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
     On Kubernetes, the caller supplies the endpoint, and what the services in the pods have said.
     """
     endpoint = endpoint or read_endpoint_file(data)
-    backup_command = format_backup_command(data)
+    backup_command = choose_backup_command(data)
     verify_command = format_command("audit", "verify", data=data)
     recovery_key_warnings = list(coverage.find_recovery_key_warnings(data))
     with chdir(data):  # the addresses of sockets are relative
@@ -231,7 +231,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
                 clock = await read_clock_report(repository, endpoint.region)
         except RepositoryError as error:
             database = DatabaseFacts(error=error)
-        backups = await _read_backups(directory, endpoint, services, backup_command, database)
+        backups = await _read_backups(directory, endpoint, services, backup_command.line, database)
         lacks_own_backups = is_left_out_of_backups(
             services, database, backups, has_units=service_checks.is_systemd_host()
         )
@@ -364,8 +364,7 @@ async def _query_components(endpoint: Endpoint, service_url: str, service: str) 
         return components
     # The container of the operator's commands has no network, but shares the services' sockets.
     if get_layout().name is LayoutName.COMPOSE and (report := await query_first_process(service)):
-        failing = report.problem.removeprefix("not working: ").split(", ")
-        return dict.fromkeys(failing, False) if report.problem else {"ready": True}
+        return {"ready": not report.problem} | {code.value: False for code in report.list_problem_codes()}
     return {}
 
 
@@ -464,7 +463,7 @@ def _list_disconnected_services(hosts: list[HostReport]) -> list[str]:
     return [service.name for host in disconnected for service in by_host.get(host, ())]
 
 
-async def _read_database(repository: str, data: Path, backup_command: str) -> DatabaseFacts:
+async def _read_database(repository: str, data: Path, backup_command: BackupCommand) -> DatabaseFacts:
     async with open_database_context(repository) as database:
         key_problems = list(await check_for_lost_changes(database, data))
         last_backup = None

@@ -8,8 +8,8 @@ from keystead.admin.common import systemd_units
 from keystead.admin.common.finding import Finding, Severity
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
-from keystead.core.domain_key_rotation.replicas import CURE_SEPARATOR
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
+from keystead.core.failures import split_obstacle
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryConnectionsExhausted, RepositoryError
@@ -167,8 +167,8 @@ def find_rotation_problems(rotation: RotationStatus | None, data: Path) -> Itera
     # While keys are being rewrapped, even a healthy standby may lag.
     if rotation is not None and rotation.stage in {"resealed", "retired"}:
         for obstacle in rotation.obstacles:
-            cause, has_cure, cure = complete_commands(obstacle).rpartition(CURE_SEPARATOR)
-            if has_cure:
+            cause, cure = split_obstacle(complete_commands(obstacle))
+            if cure is not None:
                 what = f"the old domain keys cannot be dropped, because {cause}"
                 yield Finding("domain-key-drop-blocked", Severity.PROBLEM, what, cure)
 

@@ -12,6 +12,7 @@ from keystead.core import metrics, module_metrics
 from keystead.core.certificate_expiry import find_expiring_certificates
 from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_WORK_METRIC, Metric
+from keystead.core.failures import FailureCode
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.fetch_report import list_issuer_key_download_failures
 from keystead.core.identities.size_quotas import MAX_STORE_BYTES_FOR_OPERATORS, STORE_WARNING_BYTES
@@ -185,7 +186,7 @@ def _find_storage_warnings(report: MonitoringReport) -> Iterator[Finding]:
 
 
 def _find_authentication_warnings(report: MonitoringReport, now: float) -> Iterator[Finding]:
-    if report.problem == MISSING_STORE_PROBLEM:
+    if FailureCode.USERS_MISSING in report.list_problem_codes():
         step = (
             "check that this host is admitted, and that the others run; "
             "if they are lost or removed, follow docs/how-to/users-and-roles.md#if-a-host-has-no-users"

@@ -34,7 +34,8 @@ from keystead.core.backup.drills import Drill
 from keystead.core.backup.segments import SegmentChain, derive_stream_id
 from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.common_metrics import Sample
-from keystead.errors import ChangesStopped, FormatError, KeysteadError, PeerUnavailable
+from keystead.core.failures import FailureCode, classify_backup_error
+from keystead.errors import ChangesMissing, FormatError, KeysteadError, PeerUnavailable
 from keystead.persistence.domain import backups
 from keystead.persistence.history.lost_changes import summarize_losses
 from keystead.persistence.stores.drill_log import read_drill_log
@@ -108,7 +109,7 @@ class FullBackups:
                     # If the next round makes room, an operator who waits for this backup still gets it.
                     can_make_room = is_lack_of_space(error) and self._is_expiry_due(shipper, policy)
                     if shipper.was_rolled_back or not can_make_room:
-                        await self._report_failure(shipper, policy, describe_failure(error))
+                        await self._report_failure(shipper, policy, error)
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def run_round(self, shipper: JournalShipper, policy: BackupPolicy, *, is_up_to_date: bool = True) -> None:
@@ -185,7 +186,7 @@ class FullBackups:
     async def _take_backup(self, shipper: JournalShipper, policy: BackupPolicy) -> bool:
         """Take and store a backup; return False if a change of the domain has interrupted it."""
         if await summarize_losses(self._context.database) is not None:
-            raise ChangesStopped("committed changes are missing from the database: run keystead repository losses")
+            raise ChangesMissing("committed changes are missing from the database: run keystead repository losses")
         catalog = self._get_catalog(shipper)
         self._remove_leftovers(shipper)
         store = self._open_store(shipper.settings)
@@ -270,7 +271,8 @@ class FullBackups:
         with suppress(KeysteadError, OSError):  # the backup may be lost, and must then still be replaced
             for newest in catalog.entries[-1:]:
                 if await run_in_thread(store.keeps_deleted_versions, newest):
-                    catalog = replace(catalog, retention_failure=VERSIONING_REASON)
+                    code = FailureCode.BUCKET_VERSIONED
+                    catalog = replace(catalog, retention_failure=VERSIONING_REASON, retention_failure_code=code)
         expired_entries = self._select_expired(shipper, policy)
         for expired in expired_entries:
             retained = tuple(entry for entry in catalog.entries if entry != expired)
@@ -278,7 +280,8 @@ class FullBackups:
                 with suppress(FileNotFoundError):  # the directory of an earlier stream is gone
                     await run_in_thread(store.delete, expired, retained)
             except (KeysteadError, OSError) as error:
-                catalog = replace(catalog, retention_failure=describe_failure(error))
+                code = classify_backup_error(error)
+                catalog = replace(catalog, retention_failure=describe_failure(error), retention_failure_code=code)
                 if await run_in_thread(store.has_leftovers, expired, retained):
                     continue
             catalog = replace(catalog, entries=retained)
@@ -286,11 +289,13 @@ class FullBackups:
         self._tried_ids = {entry.id for entry in expired_entries}
         await self._save(catalog)
 
-    async def _report_failure(self, shipper: JournalShipper, policy: BackupPolicy, reason: str) -> None:
+    async def _report_failure(self, shipper: JournalShipper, policy: BackupPolicy, error: Exception) -> None:
+        reason, code = describe_failure(error), classify_backup_error(error)
         self._context.report("full_backup_failed", reason=reason)
         self._pause()
         with suppress(OSError):  # the log and the metrics report the failure too
-            await self._save(replace(self._get_catalog(shipper), failure=reason, failed_order=policy.order))
+            catalog = self._get_catalog(shipper)
+            await self._save(replace(catalog, failure=reason, failure_code=code, failed_order=policy.order))
 
     def _pause(self) -> None:
         self._next_attempt = self._context.clock.monotonic() + self._retries.next_delay()

@@ -14,6 +14,7 @@ from keystead.backup.state.state_files import BackupFailure, BackupProgress, Bac
 from keystead.backup.target.targets import describe_failure
 from keystead.core import metrics
 from keystead.core.common_metrics import Sample
+from keystead.core.failures import classify_backup_error
 from keystead.core.ports import Clock, Disk
 from keystead.errors import FormatError, KeysteadError
 from keystead.primitives.digest import sha256
@@ -114,7 +115,7 @@ class ContinuousBackup:
             try:
                 has_backlog = not await self._upload_next_segment(settings) or await self._check_for_gap()
             except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
-                failure = BackupFailure(sha256(settings), describe_failure(error))
+                failure = BackupFailure(sha256(settings), describe_failure(error), classify_backup_error(error))
                 self._report("continuous_backup_failed", reason=failure.reason)
             self._is_failing = failure is not None
             self._is_up_to_date = failure is None and not has_backlog

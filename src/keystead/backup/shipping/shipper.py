@@ -35,7 +35,7 @@ from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.recorded_uses import list_merely_used_keys
-from keystead.errors import ChangesStopped, ForbiddenError, FormatError, KeysteadError, PeerUnavailable
+from keystead.errors import ChangesMissing, ChangesStopped, ForbiddenError, FormatError, KeysteadError, PeerUnavailable
 from keystead.persistence.database import Database
 from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE
 from keystead.persistence.history import lost_changes
@@ -392,7 +392,7 @@ class JournalShipper:
 
     async def _require_no_lost_changes(self) -> None:
         if await lost_changes.summarize_losses(self._context.database) is not None:
-            raise ChangesStopped(
+            raise ChangesMissing(
                 "the backup is paused because committed changes are missing from the database: "
                 "run keystead repository losses"
             )

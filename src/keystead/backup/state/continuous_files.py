@@ -23,6 +23,7 @@ from keystead.core.backup.drills import Drill
 from keystead.core.backup.notices import Notice, OwnNotices
 from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT, NULL_SEGMENT_REFERENCE, derive_stream_id
 from keystead.core.domain.state import DomainState
+from keystead.core.failures import Failure, parse_failure
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
 from keystead.host import open_directories, service_names
@@ -91,13 +92,13 @@ def read_newer_notice(data: Path) -> Notice | None:
     return newer.notice if newer is not None and read_own_notices(data).is_behind(newer.notice) else None
 
 
-def read_failure_reason(data: Path) -> str | None:
+def read_failure_reason(data: Path) -> Failure | None:
     """Return why the coordinator cannot use the current settings; None if it reports no failure. Raises OSError."""
     failure = read_state_file(data, state_files.FAILURE_FILE, state_files.BackupFailure)
     if failure is None:
         return None
     settings = read_regular_file(data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE)
-    return failure.reason if failure.settings_digest == sha256(settings) else None
+    return parse_failure(failure.reason, failure.code) if failure.settings_digest == sha256(settings) else None
 
 
 def read_replay_starting_point(data: Path) -> RestoreStartingPoint | None:

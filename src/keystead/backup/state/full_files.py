@@ -13,6 +13,7 @@ from keystead.backup.state.origin import Origin
 from keystead.backup.state.state_files import FullBackupRecord, RestoreStartingPoint
 from keystead.core.backup.catalog import BackupEntry
 from keystead.core.backup.comparison import Comparison, Directory
+from keystead.core.failures import Failure, FailureCode, parse_failure
 
 DIRECTORY: Final = "full-backups"
 POLICY_FILE: Final = "policy"
@@ -63,6 +64,19 @@ class Catalog(msgspec.Struct, frozen=True):
     """Why expired files could not be deleted, as in an append-only target."""
     uploads: tuple[BackupEntry, ...] = ()
     """The backups that were sent without a known result."""
+    failure_code: str = ""
+    retention_failure_code: str = ""
+
+    @property
+    def last_failure(self) -> Failure | None:
+        """``failure`` with its code; None if the last attempt succeeded."""
+        return parse_failure(self.failure, self.failure_code) if self.failure else None
+
+    @property
+    def is_deletion_refused(self) -> bool:
+        """Whether the target refused to delete an expired file. A bucket with versioning deletes, but keeps a copy."""
+        code = parse_failure(self.retention_failure, self.retention_failure_code).code
+        return bool(self.retention_failure) and code is not FailureCode.BUCKET_VERSIONED
 
     def belongs_to(self, origin: Origin, target: str) -> bool:
         """Whether the catalog is for this data directory and target. A copy must not delete the original's files."""

@@ -115,6 +115,7 @@ class BackupFailure(msgspec.Struct, frozen=True):
     settings_digest: bytes
     """SHA-256 of the settings file that it used."""
     reason: str
+    code: str = ""
 
 
 @dataclass(frozen=True)

@@ -1,9 +1,8 @@
 """Decides which replicas of a PostgreSQL database keep an old domain key from being dropped."""
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-CURE_SEPARATOR: Final = "; next: "
-"""Precedes what an operator has to do about a replica. An obstacle without it ends by itself."""
+from keystead.core.failures import CURE_SEPARATOR
 
 
 class Replica(NamedTuple):

@@ -26,6 +26,9 @@ MAX_SILENCE_SECONDS: Final = 8.0
 MAX_LAG_SECONDS: Final = 10.0
 """Longer than ``MAX_SILENCE_SECONDS``, so that a host that is lost right after its change interrupts no other."""
 MISSING_STORE_PROBLEM: Final = "this host has no users, because no other host has sent it the identity store"
+OUTDATED_STORE_PROBLEM: Final = (
+    "another host serves with newer users, so revocations may be missing here: check the link to it"
+)
 
 
 class StoreReport(msgspec.Struct, frozen=True, array_like=True, tag=1):

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 from msgspec import structs
 
+from keystead.core.failures import FailureCode
 from keystead.core.keys.repository import KeyReader
 from keystead.core.ports import Clock
 from keystead.errors import RecordError, RepositoryError
@@ -34,10 +35,14 @@ class FrontEndHealth(msgspec.Struct, frozen=True):
         return self.modules and self.authentication and self.repository and self.clock
 
     @property
+    def failures(self) -> list[FailureCode]:
+        """The dependencies whose failure keeps requests from being served."""
+        return [FailureCode(name) for name, works in structs.asdict(self).items() if not works and name != "primary"]
+
+    @property
     def problem(self) -> str:
         """A message that lists the failing dependencies; empty if requests can be served."""
-        failing = [name for name, works in structs.asdict(self).items() if not works and name != "primary"]
-        return f"not working: {', '.join(failing)}" if failing else ""
+        return f"not working: {', '.join(self.failures)}" if self.failures else ""
 
 
 class HealthCheck:

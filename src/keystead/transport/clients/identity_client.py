@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
+from keystead.core.failures import FailureCode, translate_sentence
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
-    UNWRITABLE_TRAIL_MESSAGE,
     AuthenticationRequest,
     Challenge,
     ChallengeResponse,
@@ -103,7 +103,9 @@ class IdentityClient:
 
 
 def _is_trail_unwritable(response: IdentityResponse) -> bool:
-    return response.status == HTTPStatus.SERVICE_UNAVAILABLE and UNWRITABLE_TRAIL_MESSAGE.encode() in response.body
+    if response.status != HTTPStatus.SERVICE_UNAVAILABLE:
+        return False
+    return FailureCode.TRAIL_UNWRITABLE in translate_sentence(response.body.decode(errors="replace"))
 
 
 class _Connection(ChannelHandler):

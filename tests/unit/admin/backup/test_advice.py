@@ -46,7 +46,7 @@ def read_status(host):
         async with open_database_context(str(host.data / "repository.sqlite")) as database:
             return await full_status.check_last_backup(database, host.domain.state, command)
 
-    command = advice.format_backup_command(host.data)
+    command = advice.choose_backup_command(host.data)
     report, warnings = asyncio.run(check())
     return full_status.describe_backup(report, HostClock().now()), [warning.format_line() for warning in warnings]
 
@@ -102,7 +102,7 @@ def test_a_secret_outside_the_hosts_counts_only_for_backups_since_its_renewal(ho
     assert has_dependable_way(later)
     assert needs not in ways.describe_needed_secrets(earlier)
     assert not has_dependable_way(earlier)
-    assert advice.suggest_safer_backup(state, "command") == "Take another: command"
+    assert advice.suggest_safer_backup(state, advice.BackupCommand("command")) == "Take another: command"
 
 
 def test_the_metric_counts_a_backup_as_restorable_only_if_something_opens_it(host, tmp_path):

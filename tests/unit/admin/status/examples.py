@@ -55,7 +55,8 @@ from keystead.core.clock_gaps import Gap
 from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_WORK_METRIC, Sample
 from keystead.core.domain.history_size import HistorySize
 from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainSettings, DomainState, RootSlotKind
-from keystead.core.domain_key_rotation.replicas import CURE_SEPARATOR, Replica
+from keystead.core.domain_key_rotation.replicas import Replica
+from keystead.core.failures import CURE_SEPARATOR, Failure, FailureCode
 from keystead.core.identities.fetch_report import DOWNLOAD_FAILED_METRIC_NAME
 from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
 from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
@@ -290,7 +291,7 @@ def neglect_backups() -> Iterator[Finding]:
     state = make_domain_state()
     content = Backup(state.version)
     with supply(advice, read_data_format_level=advice.MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS):
-        command = advice.format_backup_command(DATA)
+        command = advice.choose_backup_command(DATA)
     for domain_keys in ({b"dropped"}, set()):
         with supply(full_status, read_last_backup=(NOW, domain_keys), read_last_backup_content=content):
             yield from asyncio.run(full_status.check_last_backup(None, state, command))[1]
@@ -339,9 +340,9 @@ def break_continuous_backup() -> Iterator[Finding]:
     command = format_command("backup", "now")
     yield from continuous_status.find_continuous_backup_problems(replace(report, host_rolled_back=True), DATA, command)
     for files in (
-        {"read_failure_reason": "[Errno 2] No such file"},
-        {"read_failure_reason": "[Errno 28] No space left"},
-        {"read_failure_reason": "run keystead repository losses"},
+        {"read_failure_reason": Failure("[Errno 2] No such file", FailureCode.TARGET_MISSING)},
+        {"read_failure_reason": Failure("[Errno 28] No space left", FailureCode.TARGET_FULL)},
+        {"read_failure_reason": Failure("the backup is paused", FailureCode.DATABASE_LACKS_CHANGES)},
         {"read_foreign_origin": replace(identify_origin(DATA), directory="DIRECTORY", machine="")},
         {"read_newer_notice": SimpleNamespace(choices=SimpleNamespace(target="TARGET", recipients=()), end=None)},
     ):

@@ -2,7 +2,8 @@
 
 import pytest
 
-from keystead.core.domain_key_rotation.replicas import CURE_SEPARATOR, Replica, describe_lag
+from keystead.core.domain_key_rotation.replicas import Replica, describe_lag
+from keystead.core.failures import CURE_SEPARATOR
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,8 @@ from keystead.backup.full import recovery_keys
 from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.state.continuous_files import read_policy
 from keystead.backup.state.state_files import decode_state_file
+from keystead.core.failures import FailureCode
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UnreachableError, UsageError
 from keystead.host import service_names
 from keystead.host.advice import format_command
@@ -191,12 +193,16 @@ def wait_for_writer(data: Path, request: WaitRequest) -> str:
     for _ in range(_SECRET_TIMEOUT_SECONDS):
         policy = read_policy(data)
         has_keys = policy is not None and policy.keys_digest.startswith(request.digest)
-        if has_keys and not (request.is_finished and _read_writers_problem() == keys.UNFINISHED_CHANGE):
+        if has_keys and not (request.is_finished and _is_writer_changing_keys()):
             return ""
         time.sleep(1)
-    return _read_writers_problem() or "the writer still has the old Secret"
+    return _read_writers_report().problem or "the writer still has the old Secret"
 
 
-def _read_writers_problem() -> str:
+def _is_writer_changing_keys() -> bool:
+    return FailureCode.RECOVERY_KEYS_CHANGING in _read_writers_report().list_problem_codes()
+
+
+def _read_writers_report() -> MonitoringReport:
     report = collect_pod_facts(service_names.COORDINATOR_SERVICE).reports.get(pods.BACKUP_SERVICE)
-    return "the writer does not run" if report is None else report.problem
+    return report or MonitoringReport("the writer does not run", ())

@@ -24,7 +24,8 @@ from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.locations import open_stream
 from keystead.backup.target.targets import parse_segment_number
 from keystead.core.backup.catalog import BackupPolicy, Proof
-from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.core.failures import FailureCode
+from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.errors import KeysteadError, NotFoundError, OperatorError
 from keystead.host.advice import format_command, select_cluster
 from keystead.host.config import pods, production
@@ -63,6 +64,7 @@ class WriterService:
         self._next_probe = 0.0
         self._has_pod_returned = False
         self.problem = "starting"
+        self.problem_code = FailureCode.OTHER
 
     def run_round(self) -> bool:
         """Apply the settings, and write any backup that is asked for; return False after an error."""
@@ -77,14 +79,17 @@ class WriterService:
             except (KeysteadError, OSError) as error:
                 self._report(str(error))
             else:
-                self._report(keys.UNFINISHED_CHANGE if secret.is_changing else self._describe_lacking_parts())
+                if secret.is_changing:
+                    self._report(keys.UNFINISHED_CHANGE, FailureCode.RECOVERY_KEYS_CHANGING)
+                else:
+                    self._report(self._describe_lacking_parts())
                 return True
         return False
 
-    def _report(self, problem: str) -> None:
+    def _report(self, problem: str, code: FailureCode = FailureCode.OTHER) -> None:
         if problem != self.problem:
             print_message(problem or f"backups go to {self._values.target}")
-        self.problem = problem
+        self.problem, self.problem_code = problem, code
 
     def _read_secret(self) -> keys.WriterSecret:
         if read_data_format_level(HostDisk(self._data / DOMAIN_DIRECTORY)) < parts.MIN_FORMAT_LEVEL_FOR_PARTS:
@@ -206,7 +211,7 @@ async def serve_writer(root: Path, values: str) -> None:
     service = WriterService(root, msgspec.json.decode(values, type=BackupValues))
 
     async def read_report() -> MonitoringReport:
-        return MonitoringReport(service.problem, ())
+        return build_report(service.problem, [service.problem_code])
 
     address = production.format_monitoring_address(pods.BACKUP_SERVICE)
     await UnixNetwork(group_may_connect=True).listen(address, lambda: ReportSender(read_report))

@@ -336,7 +336,8 @@ def _was_rejected(found: Evidence, epoch: int, recorded: dict[str, int]) -> bool
 def _list_failures(result: Candidate, proof: ProofResult, ways_back: Sequence[WayBack]) -> Iterator[str]:
     if reason := result.stop_reason:
         errors = {} if result.stream.directory is None else result.stream.directory.errors
-        yield "; ".join([reason, *(str(error) for name, error in errors.items() if name in reason)])
+        segment = None if result.summary.changes is None else result.summary.changes.missing_segment
+        yield f"{reason}; {errors[segment]}" if segment in errors else reason
     yield from (f"key {key_id} does not open" for key_id in proof.unreadable)
     if proof.problem and not proof.unreadable:
         yield proof.problem

@@ -91,6 +91,8 @@ class ReplayReport(msgspec.Struct, frozen=True):
     domain_version: int
     stopped_by: str | None
     """Why later changes were not applied; None if the replay reached the end or the requested time."""
+    missing_segment: str | None = None
+    """The file whose lack has stopped the replay, if that is the reason."""
 
 
 class _SegmentsToReplay(NamedTuple):
@@ -212,7 +214,7 @@ async def _replay_backup_segments(
         # Try chains that started after the requested time last. Such a chain may continue from a rollback, and then
         # lacks the state that existed at that time.
         chains.sort(key=lambda candidate: until is not None and candidate.chain.time > until)
-        stopped_by = _describe_gap(numbers[0]) if numbers else None
+        stop = _build_gap_error(numbers[0]) if numbers else None
         for chain, chain_numbers, is_newest in chains:
             try:
                 previous = start if chain.first_number <= start.number else NULL_SEGMENT_REFERENCE
@@ -222,12 +224,14 @@ async def _replay_backup_segments(
                     chain_numbers, partial("applied {1} of {0} segments".format, len(chain_numbers))
                 )
                 is_reached = await replay.apply_chain(_read_segment_chain(store, counted, previous), until)
-                stopped_by = None if is_reached or (is_newest and replay.is_connected) else _DIVERGED_HISTORY_REASON
+                is_complete = is_reached or (is_newest and replay.is_connected)
+                stop = None if is_complete else ReplayStoppedError(_DIVERGED_HISTORY_REASON)
             except ReplayStoppedError as error:
-                stopped_by = str(error)
+                stop = error
             if replay.is_connected:
                 break
-        return await replay.finish(stopped_by)
+        report = await replay.finish(None if stop is None else str(stop))
+        return msgspec.structs.replace(report, missing_segment=None if stop is None else stop.missing_segment)
 
 
 def _read_segment_time(store: SegmentStore, reference: SegmentReference) -> int:
@@ -258,15 +262,16 @@ def _read_segment_chain(store: SegmentStore, numbers: Iterable[int], previous: S
         if stored is None:  # harmless if the next one continues the chain: the coordinator has skipped this number
             continue
         if stored.segment.previous != previous:
-            raise ReplayStoppedError(_describe_gap(max(previous.number + 1, stored.segment.chain.first_number)))
+            raise _build_gap_error(max(previous.number + 1, stored.segment.chain.first_number))
         yield stored.segment
         previous = stored.link
     if stored is None:
-        raise ReplayStoppedError(_describe_gap(previous.number + 1))
+        raise _build_gap_error(previous.number + 1)
 
 
-def _describe_gap(number: int) -> str:
-    return f"{format_segment_name(number)} is missing, damaged or forged"
+def _build_gap_error(number: int) -> ReplayStoppedError:
+    name = format_segment_name(number)
+    return ReplayStoppedError(f"{name} is missing, damaged or forged", name)
 
 
 class _SegmentReplayer:

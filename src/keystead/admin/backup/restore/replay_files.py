@@ -32,6 +32,10 @@ _NEWER_BACKUP_ADVICE: Final = "later changes need a newer full backup"
 class ReplayStoppedError(Exception):
     """The later changes cannot be applied to this backup. The message says why."""
 
+    def __init__(self, reason: str, missing_segment: str | None = None) -> None:
+        super().__init__(reason)
+        self.missing_segment = missing_segment
+
 
 class _StagedDocuments:
     """An in-memory overlay on the domain directory, so that new documents are verified before they are written."""

@@ -155,10 +155,12 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
 
 def report_idle_coordinator(data: Path) -> int:
     """Say that the coordinator has not used a new target, and return the exit status."""
+    failure = read_failure_reason(data)
     print_message(
         f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds",
-        read_failure_reason(data)
-        or "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log",
+        failure.text
+        if failure
+        else "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log",
     )
     return ExitStatus.WAITING
 
@@ -266,7 +268,7 @@ def _switch_target(data: Path, settings: BackupSettings, former: BackupSettings 
         if former is not None and not is_shipping and (reason := read_failure_reason(data)):
             apply_settings(data, former, has_units=has_units)
             raise UnreachableError(
-                f"the coordinator cannot use {settings.target}: {reason}",
+                f"the coordinator cannot use {settings.target}: {reason.text}",
                 f"the previous settings, with the target {former.target}, are in use again",
             )
     return is_shipping

@@ -36,6 +36,7 @@ from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.locations import open_stream
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupEntry, BackupPolicy, Proof
 from keystead.core.backup.ways_back import Backup, WayKind, find_ways_back, has_way
+from keystead.core.failures import Failure
 from keystead.errors import (
     ForbiddenError,
     NotFoundError,
@@ -473,8 +474,8 @@ def order_backup(data: Path, policy: BackupPolicy) -> BackupEntry:
         catalog = continuous_files.read_catalog(data)
         if catalog is not None and catalog.entries and catalog.entries[-1].order == order:
             return catalog.entries[-1]
-        if catalog is not None and catalog.failed_order == order:
-            raise _build_backup_error(data, catalog.failure)
+        if catalog is not None and catalog.last_failure and catalog.failed_order == order:
+            raise _build_backup_error(data, catalog.last_failure)
         if time.monotonic() - checked >= _CHECK_INTERVAL_SECONDS:
             checked = time.monotonic()
             _require_running_coordinator(data)
@@ -482,13 +483,13 @@ def order_backup(data: Path, policy: BackupPolicy) -> BackupEntry:
                 raise _build_backup_error(data, reason)
             print_message(f"still taking the backup, after {checked - started:.0f} s")
         time.sleep(_POLL_INTERVAL_SECONDS)
-    raise _build_backup_error(data, "it is not finished after an hour")
+    raise _build_backup_error(data, Failure("it is not finished after an hour"))
 
 
-def _build_backup_error(data: Path, reason: str) -> OperatorError:
+def _build_backup_error(data: Path, reason: Failure) -> OperatorError:
     return OperatorError(
-        f"no full backup was stored: {reason}",
-        advice.suggest_recreating_target(reason, data)
+        f"no full backup was stored: {reason.text}",
+        advice.suggest_recreating_target(reason.code, data)
         or f"correct that; the coordinator keeps trying, and {format_command('status', data=data)} shows the result",
     )
 

@@ -15,10 +15,10 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
 from keystead.backup.state.drill_facts import DrillFacts
-from keystead.backup.target.full_store import VERSIONING_REASON
 from keystead.core.backup.catalog import DAY_MS, BackupEntry, Proof, count_overdue
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
+from keystead.core.failures import FailureCode
 from keystead.errors import OperatorError
 from keystead.host import volumes
 from keystead.host.advice import complete_commands, get_layout
@@ -68,6 +68,8 @@ class AutomaticBackupReport(msgspec.Struct, frozen=True, kw_only=True):
     also_needs: str | None = None
     is_on_host: bool = False
     failure: str | None = None
+    failure_code: FailureCode | None = None
+    """Of the coordinator's last attempt, if that has failed."""
     overdue: int = 0
     """The number of backups that expired over a week ago, and whose files the target refuses to delete."""
     ways_back: Sequence[WayBack] = ()
@@ -142,8 +144,9 @@ def _build_report(
         for recipient in keys.recipients
     ]
     catalog = continuous_files.read_catalog(data)
-    failure = "" if catalog is None else catalog.failure
-    report = AutomaticBackupReport(target=settings.target, recipients=recipients, failure=failure or None)
+    report = AutomaticBackupReport(target=settings.target, recipients=recipients)
+    if catalog is not None and (failure := catalog.last_failure):
+        report = msgspec.structs.replace(report, failure=failure.text, failure_code=failure.code)
     if catalog is None or not catalog.entries:
         return report, []
     last = catalog.entries[-1]
@@ -160,7 +163,7 @@ def _build_report(
     if last.is_unreadable:
         damage = "the last full backup cannot be read from the target"
     is_undisputed = not any(target_status.find_rivals(data))
-    is_deletion_refused = catalog.retention_failure not in {"", VERSIONING_REASON}
+    overdue = count_overdue(catalog.entries, policy, HostClock().now(), drills.kept)
     report = msgspec.structs.replace(
         report,
         taken=last.taken,
@@ -174,7 +177,7 @@ def _build_report(
         ways_back=ways_back if last.is_usable and is_readable else (),
         is_on_host=last.is_on_host,
         failure=report.failure or damage or last.problem or None,
-        overdue=count_overdue(catalog.entries, policy, HostClock().now(), drills.kept) if is_deletion_refused else 0,
+        overdue=overdue if catalog.is_deletion_refused else 0,
     )
     warnings = [describe_target_on_host(settings.target, data)] if last.is_on_host else []
     if not can_be_opened:
@@ -203,8 +206,8 @@ def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Findin
         yield Finding("backup-test-failed", Severity.PROBLEM, what, FAILED_TEST_ADVICE)
     elif report.failure is not None:
         what = f"automatic full backups are failing: {complete_commands(report.failure)}"
-        step = advice.suggest_recreating_target(report.failure, data) or f"correct that, and run {retry}"
-        yield Finding("full-backup-failing", Severity.PROBLEM, what, step)
+        step = advice.suggest_recreating_target(report.failure_code or FailureCode.OTHER, data)
+        yield Finding("full-backup-failing", Severity.PROBLEM, what, step or f"correct that, and run {retry}")
     elif report.taken is None or HostClock().now() - report.taken > MAX_BACKUP_AGE_MS:
         what = "the backup target has no full backup of the last two days"
         yield Finding("full-backup-overdue", Severity.PROBLEM, what, retry)

@@ -1,6 +1,5 @@
 """The continuous backup in ``keystead status``, from the metrics and files of this host's coordinator."""
 
-import errno
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from keystead.admin.common.monitoring import query_first_process
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_failure_reason, read_foreign_origin, read_newer_notice
 from keystead.core import metrics
+from keystead.core.failures import Failure, FailureCode
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host.advice import complete_commands, get_layout
 from keystead.host.layout import LayoutName
@@ -112,16 +112,16 @@ def _suggest_step_for_copy(data: Path) -> str:
     )
 
 
-def _suggest_repair(reason: str | None, data: Path) -> str:
-    if not reason:
+def _suggest_repair(reason: Failure | None, data: Path) -> str:
+    if reason is None:
         log = get_layout().locate_log(COORDINATOR_SERVICE)
         return f"check the target, and look for continuous_backup_failed in the coordinator's log: {log}"
-    if reason.endswith("repository losses"):  # the coordinator has paused the backup, and the target is not at fault
+    if reason.code is FailureCode.DATABASE_LACKS_CHANGES:  # the target is not at fault
         return f"it resumes once the lost changes are recovered or accepted: {format_command('repository', 'losses')}"
-    step = f"check the target, and correct this error: {complete_commands(reason)}"
-    if way_out := suggest_recreating_target(reason, data):
+    step = f"check the target, and correct this error: {complete_commands(reason.text)}"
+    if way_out := suggest_recreating_target(reason.code, data):
         step += f"; {way_out}"
-    if reason.startswith((f"[Errno {errno.ENOSPC}]", f"[Errno {errno.EDQUOT}]")):
+    if reason.code is FailureCode.TARGET_FULL:
         fewer = "set up backups again with a lower --keep and --keep-days"
         if get_layout().name is LayoutName.KUBERNETES:
             fewer = "lower backup.keep and backup.keepDays"

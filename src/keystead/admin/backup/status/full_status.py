@@ -38,7 +38,7 @@ class BackupReport(msgspec.Struct, frozen=True):
 async def check_last_backup(
     database: Database,
     state: DomainState,
-    backup_command: str,
+    backup_command: advice.BackupCommand,
     dates: Mapping[int, int] | None = None,
     drills: DrillFacts | None = None,
 ) -> tuple[BackupReport | None, list[Finding]]:
@@ -64,7 +64,7 @@ async def check_last_backup(
     )
     if restorable is False:
         problem = "the last backup cannot be restored: a domain key that it needs has been dropped"
-        step = f"Take another: {backup_command}"
+        step = f"Take another: {backup_command.line}"
         return report, [Finding("backup-outdated", Severity.WARNING, problem, step, separator=". ")]
     if has_dependable_way(ways_back):
         return report, []
