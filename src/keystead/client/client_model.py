@@ -3,6 +3,7 @@
 botocore loads service models from ``~/.aws/models`` and generates boto3 clients and AWS CLI commands from them.
 """
 
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from types import NoneType, UnionType
@@ -14,6 +15,7 @@ from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS, LOOK
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, Shape
 from keystead.errors import OperatorError
 from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.output.preview import Preview, announce_preview
 
 _BOTOCORE_TYPES: Final[Mapping[object, str]] = {
     str: "string",
@@ -76,6 +78,7 @@ _WAITER_MAX_ATTEMPTS: Final = 60
 def write_model(directory: Path, *, as_json: bool) -> int:
     """Write the service model, paginators and waiters under a botocore model directory."""
     path = directory / SERVICE_NAME / _API_VERSION / "service-2.json"
+    is_new = not os.path.lexists(path)
     contents = {
         path.name: build_service_model(),
         "paginators-1.json": build_paginators(),
@@ -90,6 +93,8 @@ def write_model(directory: Path, *, as_json: bool) -> int:
     if as_json:
         print_json({"model": str(path)})
     print_message(f"written: {path}; try: aws {SERVICE_NAME} help")
+    if is_new:  # no command sets a shredding rule, but the AWS CLI and boto3 need this model for that
+        announce_preview(Preview.SHREDDING_RULES)
     return ExitStatus.DONE
 
 

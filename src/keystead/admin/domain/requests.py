@@ -18,13 +18,14 @@ from keystead.core.domain.change_preview import (
 from keystead.core.domain.fingerprints import FingerprintCheck, compute_document_fingerprint
 from keystead.core.domain.hosts import EMPTY_HOST_HISTORY
 from keystead.core.domain.quorum import RequestKind, iter_operators
-from keystead.core.domain.state import DomainState, MemberRole, derive_operator_id
+from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind, derive_operator_id
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_message
 from keystead.output.formatting import format_command, format_time, parse_duration
+from keystead.output.preview import Preview, announce_preview
 from keystead.output.printing import create_console
 from keystead.persistence.domain.domain_directory import DomainDirectory, read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
@@ -155,7 +156,16 @@ def create_request_to_add_module(
             f"no security module responds at {address}: {error}", "check the address, and that the module is running"
         ) from None
     print_message(describe_member(member))
+    feature = _find_preview_feature(member)
+    if feature and feature not in map(_find_preview_feature, domain.state.members):
+        announce_preview(feature)
     return write_request(source, domain, change_request.AddMember(member), options)
+
+
+def _find_preview_feature(member: Member) -> Preview | None:
+    if member.role is MemberRole.RECOVERY:
+        return Preview.RECOVERY_MEMBERS
+    return {RootSlotKind.MEMORY: Preview.ROOT_SECRETS_IN_MEMORY, RootSlotKind.PKCS11: Preview.HSMS}.get(member.slot)
 
 
 def build_request(

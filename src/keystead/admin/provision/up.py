@@ -40,6 +40,7 @@ from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSett
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
 from keystead.host.terminal import print_message
+from keystead.output.preview import Preview, announce_preview
 from keystead.persistence.engines import sqlite
 
 SUPERVISE_COMMAND: Final = "supervise"
@@ -109,12 +110,23 @@ def run_all_services(options: UpOptions) -> int:
             plan = build_plan(directory, options, listener.fileno(), listener.getsockname()[1], storage, identity)
             directory_stamp.hide_from_git(directory.path)
             check_root_secrets_exist(plan)
+            announce_new_previews(directory, plan)
             servers = (storage, identity, *select_tls_servers(options).values())
             optional = [service.listener for service in servers if service is not None]
             inherited = (listener.fileno(), *(descriptor for descriptor in optional if descriptor is not None))
             return Watchdog((SUPERVISE_COMMAND, plan.to_json()), inherited, terminal.try_print_message).run()
     finally:
         os.close(lock)
+
+
+def announce_new_previews(directory: DataDirectory, plan: StartupPlan) -> None:
+    """Name each preview that this start sets up for the first time."""
+    if plan.devices and directory.read_installation() is None:
+        announce_preview(Preview.HSMS)
+    if plan.key_stores and not (directory.path / service_names.KEY_STORE_SERVICE).is_dir():
+        announce_preview(Preview.KEY_STORES)
+    if len(plan.regions) > 1 and not directory.list_additional_regions():
+        announce_preview(Preview.SEVERAL_REGIONS)
 
 
 def _check_chosen_access_key(directory: DataDirectory, options: UpOptions) -> None:

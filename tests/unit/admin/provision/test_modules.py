@@ -1,18 +1,20 @@
 """A module is added only after a person confirmed its fingerprint."""
 
+import re
 import shlex
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.domain import peers
+from keystead.admin.domain import peers, requests
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.requests import RequestOptions
 from keystead.admin.provision import modules
 from keystead.admin.provision.modules import _confirm_fingerprint, _read_device_error, add_module
 from keystead.admin.recovery.commands import create_replacements_for_lost_modules
-from keystead.core.domain.state import compute_module_fingerprint
+from keystead.core.domain.state import MemberRole, RootSlotKind, compute_module_fingerprint
 from keystead.errors import OperatorError, UsageError
 from keystead.host.service_names import read_hsm_configuration, write_module_list
 from tests.simulators.memory_root_slots import MemorySlotDomain
@@ -54,6 +56,33 @@ def test_the_request_for_a_module_is_written_to_the_working_directory(
     add_module(data, None, shown, RequestOptions.from_arguments(None, "1d", None, as_json=False))
     (written,) = (tmp_path / "my requests").iterdir()
     assert shlex.split(capsys.readouterr().err.splitlines()[-1])[-3:] == [str(written), "--key", "FILE"]
+
+
+@pytest.mark.parametrize(
+    ("slot", "role", "announced"),
+    [
+        (RootSlotKind.FILE, MemberRole.ACTIVE, []),
+        (RootSlotKind.FILE, MemberRole.RECOVERY, ["recovery members"]),
+        (RootSlotKind.MEMORY, MemberRole.ACTIVE, ["root secrets in memory"]),
+        (RootSlotKind.PKCS11, MemberRole.ACTIVE, ["HSMs"]),
+    ],
+)
+def test_only_the_first_member_of_its_kind_announces_a_preview(slot, role, announced, data, monkeypatch, capsys):
+    source = DomainDocumentLocation(data=data)
+    state = read_domain(source).state
+    member = replace(state.members[0], slot=slot, role=role)
+    ordinary = replace(member, slot=RootSlotKind.FILE, role=MemberRole.ACTIVE)
+    monkeypatch.setattr(peers.LocalServicesClient, "fetch_module_public_keys", lambda *_: member)
+    monkeypatch.setattr(requests, "write_request", lambda *_: 0)
+
+    def list_announced(*members):
+        domain = SimpleNamespace(state=replace(state, members=members))
+        monkeypatch.setattr(requests.documents, "read_domain", lambda _: domain)
+        requests.create_request_to_add_module(source, "new", "address", role, None)
+        return re.findall("keystead: (.+) are a preview", capsys.readouterr().err)
+
+    assert list_announced(ordinary) == announced
+    assert list_announced(member) == []
 
 
 def test_a_removed_module_without_its_sealed_file_is_not_taken_for_the_new_one(

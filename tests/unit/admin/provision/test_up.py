@@ -14,6 +14,7 @@ from cryptography import x509
 from keystead.admin.provision.up import (
     UpOptions,
     _bind_identity_service_port,
+    announce_new_previews,
     build_plan,
     check_root_secrets_exist,
     run_all_services,
@@ -286,6 +287,26 @@ def test_each_module_of_the_first_start_gets_its_device(tmp_path: Path) -> None:
     make_initialized_directory(directory.path, "us-east-1")
     write_hsm_configuration(directory.path / "module-1", plan.devices[0])
     assert build_plan(directory, make_options(directory.path, devices=files), 3, 7600).devices == plan.devices
+
+
+def test_only_the_start_that_sets_up_a_preview_announces_it(tmp_path, capsys):
+    directory, key_stores = DataDirectory(tmp_path / "data"), tmp_path / "key-stores.toml"
+    announce_new_previews(directory, build_plan(directory, make_options(directory.path), 3, 7600))
+    assert capsys.readouterr().err == ""
+
+    key_stores.touch()
+    regions, devices = ("us-east-1", "us-west-2"), write_device_files(tmp_path)
+    options = make_options(directory.path, regions=regions, devices=devices, key_stores=key_stores)
+    plan = build_plan(directory, options, 3, 7600)
+    announce_new_previews(directory, plan)
+    announced = [line.partition(" are a preview")[0] for line in capsys.readouterr().err.splitlines()]
+    assert announced == ["keystead: HSMs", "keystead: key stores", "keystead: several regions"]
+
+    make_initialized_directory(directory.path, "us-east-1")
+    make_initialized_directory(directory.path / REGIONS_DIRECTORY / "us-west-2", "us-west-2")
+    (directory.path / "keystores").mkdir()
+    announce_new_previews(directory, plan)
+    assert capsys.readouterr().err == ""
 
 
 def test_devices_are_refused_where_modules_would_not_use_them(tmp_path: Path) -> None:

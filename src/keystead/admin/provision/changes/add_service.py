@@ -44,6 +44,7 @@ from keystead.host.config.service_table import SERVICES, HostSettings
 from keystead.host.config.toml_io import load
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.output.preview import Preview, announce_preview
 from keystead.primitives.openssh import OperatorPublicKey
 
 
@@ -117,8 +118,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
             service_restarts.restart_services(host.root, [*dependents, service_name])
         else:
             print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
-    if service_name in host.configurations:
-        print_message(f"this host already had the {service_name} service, which keeps its configuration")
+    _print_setup_remark(host, service_name)
     request_full_backup(host.state)
     if options.given:
         report_unapplied_options(options, require_installation(host.state), is_new=False)
@@ -133,6 +133,13 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
     if as_json:
         print_json(ServiceReport(service_name, sorted(desired)))
     return ExitStatus.DONE
+
+
+def _print_setup_remark(host: _ExistingHost, service_name: str) -> None:
+    if service_name in host.configurations:
+        print_message(f"this host already had the {service_name} service, which keeps its configuration")
+    elif service_name == service_names.KEY_STORE_SERVICE:
+        announce_preview(Preview.KEY_STORES)
 
 
 def _pass_on_copy_mark(host: _ExistingHost, service_name: str) -> None:

@@ -14,6 +14,7 @@ from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.existing_services import keep_existing_services
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.admin.provision.up import announce_new_previews
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.backup.settings.value import InstallationSettings, read_settings_file
 from keystead.bootstrap.runtime.service_config import load_operator_identity
@@ -202,6 +203,7 @@ def _create_domain(incoming: data_directory.DataDirectory, options: HostOptions,
     """Create a new domain in the staging directory ``incoming``. Its files are installed on the host later."""
     plan = production_host.build_first_start_plan(incoming, options, operators)
     incoming.check_new_regions(plan.regions)
+    announce_new_previews(incoming, plan)
     for name, key in operators.items():
         _ensure_operator_key(key, name)
     initialize_data_directory(plan, run_first_start)

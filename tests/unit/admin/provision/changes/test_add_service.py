@@ -137,6 +137,15 @@ def test_only_an_explicit_option_replaces_an_edit(options, days, capsys) -> None
     assert ("audit_keep in module-2.toml" in capsys.readouterr().err) == bool(options)
 
 
+def test_only_a_new_key_store_service_announces_the_preview(capsys):
+    root = make_host("host")
+    (root / "etc/keystead/key-stores.toml").touch()
+    assert run_add_service(root, "keystores") == 0
+    assert "key stores are a preview" in capsys.readouterr().err
+    assert run_add_service(root, "keystores") == 0
+    assert "a preview" not in capsys.readouterr().err
+
+
 def test_a_new_key_store_service_in_a_copy_is_a_copy() -> None:
     root = make_host("host")
     copy_mark.mark_as_restored(root / "var/lib/keystead")
