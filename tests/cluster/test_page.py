@@ -227,7 +227,7 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         install_version_0_2(cluster)
         encrypt(cluster)
         before = operating.list_volumes(cluster)
-        (script,) = pages.read_commands("upgrade.md", "From version 0.2 on Kubernetes")
+        (script,) = pages.read_commands("upgrade-from-older-versions.md", "From version 0.2 on Kubernetes")
         assert "need their volumes" in expect_failure(cluster, script[script.index("helm upgrade") :])
         assert "replicas=1" in expect_failure(
             cluster, pages.substitute(script, {"--set authentication.replicas=1": ""})

@@ -21,6 +21,7 @@ from tests.postgresql import find_program_directory
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 
 PAGE = "upgrade.md"
+OLDER_VERSIONS_PAGE = "upgrade-from-older-versions.md"
 START_COMMAND = "systemctl daemon-reload && systemctl enable --now keystead.target"
 FIRST_RELEASE = REPOSITORY / "tests" / "releases" / "1" / "installation.tar.xz"
 MANUAL_INSTALL_SCRIPT = r"""
@@ -132,7 +133,7 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, imag
         with load.report_errors("the upgrade is finished"):
             site.type_command(second, find_printed_command(second.try_run(showing).stdout, finishing) + " --yes")
         assert "was finished" in third.try_run(going_back).stdout
-        site.type_section(first, PAGE, "From version 0.2 or earlier")
+        site.type_section(first, OLDER_VERSIONS_PAGE, "From version 0.2 or earlier")
     for one in (old, mixed, new):
         one.require_decrypted()
 
@@ -205,11 +206,11 @@ def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: 
     host.run("tar --extract --xz", FIRST_RELEASE.read_bytes())
     host.run("tar --extract --xz", Path(__file__).with_name("units-0.1.tar.xz").read_bytes())
     host.run(MANUAL_INSTALL_SCRIPT)
-    site.type_section(host, PAGE, "From version 0.1.0 under systemd")
+    site.type_section(host, OLDER_VERSIONS_PAGE, "From version 0.1.0 under systemd")
     *_, showing, finishing = pages.read_commands(PAGE, "Under systemd")
     wait_for_status(host, "2, 2 of them live")
     site.type_command(host, find_printed_command(host.try_run(showing).stdout, finishing) + " --yes")
-    site.type_section(host, PAGE, "From version 0.2 or earlier")
+    site.type_section(host, OLDER_VERSIONS_PAGE, "From version 0.2 or earlier")
     region = next(iter(released.then["keys"]))
     calls = [one for one in released.then["calls"] if one["region"] == region]
     with host.network.enter():

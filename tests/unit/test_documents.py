@@ -16,11 +16,11 @@ from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_
 from tools.render_reference import PAGES
 
 ROOT = Path(__file__).parents[2]
-DIRECTORIES = ("deploy", "docs", "spec", "tests/releases", "tests/simulators", "tests/vectors")
+DIRECTORIES = ("deploy", "docs", "spec", "tests/releases", "tests/simulators", "tests/soak", "tests/vectors")
 DOCUMENTS = sorted(
     [
         *ROOT.glob("*.md"),
-        ROOT / "tests" / "README.md",
+        *ROOT.glob("tests/*.md"),
         *(path for folder in DIRECTORIES for path in (ROOT / folder).rglob("*.md")),
     ]
 )
@@ -36,10 +36,11 @@ PATH_TO_PRODUCTION = (
     "docs/how-to/upgrade.md",
 )
 MAX_WORDS_TO_PRODUCTION = 6_000
+UPGRADE_PAGES = {"upgrade.md", "upgrade-from-older-versions.md", "breaking-changes.md"}
 MANUAL_PAGES = [
     page
     for page in sorted((ROOT / "docs").rglob("*.md"))
-    if page.parent.name != "adr" and page.name not in {"upgrade.md", "breaking-changes.md"}
+    if page.parent.name != "adr" and page.name not in UPGRADE_PAGES
 ]
 OLD_VERSION = re.compile(r"\b(?:[Vv]ersion|[Rr]elease|Keystead|upgrade from)\s+0\.\d\b")
 
@@ -160,12 +161,13 @@ def test_the_threat_model_numbers_each_entry_once(letter: str, form: str) -> Non
     [
         ("ARCHITECTURE.md", "The path of a request"),
         ("ARCHITECTURE.md", "Source tree"),
-        ("CONTRIBUTING.md", "How to add"),
+        ("RECIPES.md", ""),
     ],
 )
 def test_the_paths_in_the_code_walkthroughs_exist(document, title):
     """Each folder or file that these sections name for a stage, a job or a step is there."""
-    section = (ROOT / document).read_text().partition(f"## {title}")[2].partition("\n## ")[0]
+    text = (ROOT / document).read_text()
+    section = text.partition(f"## {title}")[2].partition("\n## ")[0] if title else text
     named = re.findall(r"`([a-z_]+(?:/[a-z_]+)*(?:\.py)?)`", section)
     assert named
     roots = (ROOT / "src" / "keystead", ROOT)
@@ -250,6 +252,14 @@ def test_the_changelog_announces_the_breaking_changes_of_each_version() -> None:
             assert f"breaking-changes.md#version-{major}{minor})" in section
             announced.append(f"{major}.{minor}")
     assert announced == listed
+
+
+def test_the_changelog_leads_users_of_each_older_version_to_their_steps() -> None:
+    page = (ROOT / "docs/how-to/upgrade-from-older-versions.md").read_text()
+    minors = re.findall(r"^## From version 0\.(\d) or earlier", page, re.MULTILINE)
+    linked = re.findall(r"older-versions\.md#from-version-0(\d)-or-earlier", (ROOT / "CHANGELOG.md").read_text())
+    assert minors
+    assert linked == minors
 
 
 def test_no_format_level_belongs_to_a_later_version() -> None:

@@ -62,7 +62,7 @@ const KEYWORDS = {
 const KEYWORD_SCORE = 8;
 /** The first pattern that matches a page's name applies. Most readers look for a guide. */
 const PAGE_WEIGHTS = [
-    [/^(docs\/adr\/|CHANGELOG|CONTRIBUTING|tests\/)|\/index$/, 0.45],
+    [/^(docs\/adr\/|CHANGELOG|CONTRIBUTING|RECIPES|tests\/)|from-older-versions$|\/index$/, 0.45],
     [/^spec\//, 0.6],
     [/^docs\/(how-to|tutorial)\//, 1],
     [/./, 0.85],

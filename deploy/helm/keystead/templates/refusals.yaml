@@ -10,7 +10,7 @@
 {{- fail (printf "the domain was founded with more than %v modules: set modules.count to their number" $.Values.modules.count) }}
 {{- end }}
 {{- if and (eq (int $.Values.authentication.replicas) 2) (lookup "apps/v1" "StatefulSet" $.Release.Namespace "keystead-module-1") }}
-{{- fail "version 0.2 has one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
+{{- fail "version 0.2 has one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade-from-older-versions.md" }}
 {{- end }}
 {{- $configMaps := int (get . "domain-size.json" | default "{}" | fromJson).config_maps }}
 {{- if gt $configMaps (int ($.Values.domainConfigMaps | default 10)) }}
@@ -49,6 +49,6 @@
 {{- $former := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s-0" $name) }}
 {{- $present := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s" $name) }}
 {{- if or (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name) (and $former (not $present)) }}
-{{- fail "the modules of version 0.2 need their volumes under new names: see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
+{{- fail "the modules of version 0.2 need their volumes under new names: see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade-from-older-versions.md" }}
 {{- end }}
 {{- end }}

@@ -22,7 +22,7 @@ DECODERS: dict[str, Callable[[bytes], object]] = {
 def test_messages_of_the_last_release_are_unchanged(kind: str) -> None:
     """Decoders accept only what this version would send, so an additional field fails here.
 
-    A new message needs a number of its own instead (``docs/reference/compatibility.md``).
+    A new message needs a number of its own instead (``RECIPES.md``).
     """
     assert RELEASED_MESSAGES[kind]
     for message in RELEASED_MESSAGES[kind]:
