@@ -46,13 +46,14 @@ def _run_on_linux() -> int:
             return serve(_run_cli)
         case ["health", "--config", config, *option] if option in ([], ["--live"], ["--newest-domain"]):
             # Service managers run this every few seconds, and loading the full CLI takes longer than the check itself.
-            from keystead.admin.common.health import show_health  # noqa: PLC0415
+            from keystead.admin.common.health import probe_service  # noqa: PLC0415
             from keystead.errors import OperatorError  # noqa: PLC0415
+            from keystead.host.terminal import print_lines  # noqa: PLC0415
 
             with suppress(OperatorError):  # the full CLI below repeats the check and prints the error
-                return show_health(
-                    Path(config), live="--live" in option, newest_domain="--newest-domain" in option, as_json=False
-                )
+                result = probe_service(Path(config), live="--live" in option, newest_domain="--newest-domain" in option)
+                print_lines(*map(str, result.lines))
+                return result.status
         case ["up", *options] if not {"-h", "--help"} & {*options}:
             # Printed first: on a busy host, loading the full CLI takes seconds.
             from keystead.host.terminal import reopen_closed_standard_streams, try_print_message  # noqa: PLC0415

@@ -210,9 +210,10 @@ def check_health(
     The configuration files are in keystead-data/run, or in /etc/keystead on a production host.
     To check a whole installation, use keystead status.
     """
-    from keystead.admin.common.health import show_health
+    from keystead.admin.common.health import probe_service
+    from keystead.output.printing import print_result
 
-    raise typer.Exit(show_health(config, live=live, newest_domain=newest_domain, as_json=as_json))
+    raise typer.Exit(print_result(probe_service(config, live=live, newest_domain=newest_domain), as_json=as_json))
 
 
 @app.command("identify")

@@ -260,7 +260,7 @@ IDENTITY_TRAIL_FAILING_METRIC: Final = define_metric(
     "authentication service",
     "gauge",
     "keystead_audit_trail_failing",
-    "1 while the service cannot open its audit trail, and so refuses new sessions and changes of users",
+    "1 while the service cannot write its audit trail, and so refuses new sessions and changes of users",
 )
 IDENTITY_STORE_KEY_MISSING_METRIC: Final = define_metric(
     "authentication service",

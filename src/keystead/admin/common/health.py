@@ -9,7 +9,8 @@ import msgspec
 
 from keystead.errors import PeerUnavailable, UsageError
 from keystead.host.config.toml_io import load
-from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.host.exit_status import ExitStatus
+from keystead.output.result import Result
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork, is_listening, list_worker_addresses
 
@@ -28,8 +29,8 @@ class HealthReport(msgspec.Struct, frozen=True):
     problem: str
 
 
-def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool) -> int:
-    """Print the health of the service that uses this configuration file, and return the exit status.
+def probe_service(config: Path, *, live: bool, newest_domain: bool) -> Result:
+    """Return the health of the service that uses this configuration file.
 
     The exit status is 0 if the service is ready, ``WAITING`` if it is running but not ready, and ``UNREACHABLE`` if it
     does not respond. With ``live``, any response counts as success.
@@ -47,14 +48,13 @@ def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool)
         health = HealthReport(live=True, ready=not problem, problem=problem)
     if health.problem:
         health = msgspec.structs.replace(health, problem=_complete_advice(health.problem, config))
-    if as_json:
-        print_json(health)
-    else:
-        state = "ready" if health.ready else "not ready" if health.live else _describe_missing_response(config)
-        print_lines(f"{state}: {health.problem}" if health.problem else state)
     if not health.live:
-        return ExitStatus.UNREACHABLE
-    return ExitStatus.DONE if health.ready or live else ExitStatus.WAITING
+        state, status = _describe_missing_response(config), ExitStatus.UNREACHABLE
+    elif not health.ready:
+        state, status = "not ready", ExitStatus.DONE if live else ExitStatus.WAITING
+    else:
+        state, status = "ready", ExitStatus.DONE
+    return Result(report=health, lines=[f"{state}: {health.problem}" if health.problem else state], status=status)
 
 
 def _complete_advice(problem: str, config: Path) -> str:

@@ -80,6 +80,7 @@ class IdentityAuditTrail:
         self._trail = MultiProcessAuditTrail(log, OperatorKeySigner(key))
         self.operator: Final = derive_operator_id(key.public_key)
         self.has_inspection_failed = False
+        """Whether the trail could not be read, or still not be written after a failed write."""
 
     @property
     def records_access_keys(self) -> bool:
@@ -141,6 +142,7 @@ class IdentityAuditTrail:
         try:
             with self._lock_and_seek_to_end() as trail:
                 trail.inspect()
+                trail.require_writable_disk()
             self.has_inspection_failed = False
         except NotWrittenDown:
             self.has_inspection_failed = True

@@ -11,7 +11,7 @@ from keystead.core import common_metrics, module_metrics
 from keystead.core.common_metrics import Sample
 from keystead.core.ports import Clock, Disk
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.errors import DeviceUnavailable
+from keystead.errors import DeviceUnavailable, NotWrittenDown
 from keystead.primitives.secret import get_arena
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.module import SecurityModule
@@ -51,9 +51,19 @@ class HsmMonitor:
 
 def build_report(module: SecurityModule) -> MonitoringReport:
     """Return the health and the metrics of a module."""
-    problem = "" if module.is_in_service else "the module is not an active member of its domain"
-    problem = module.device_problem or problem
-    return MonitoringReport(problem, tuple(_collect_samples(module)))
+    return MonitoringReport(_find_problem(module), tuple(_collect_samples(module)))
+
+
+def _find_problem(module: SecurityModule) -> str:
+    if module.device_problem:
+        return module.device_problem
+    if not module.is_in_service:
+        return "the module is not an active member of its domain"
+    try:
+        module.trail.require_writable_disk()  # tries again, because a module that is not ready may get no requests
+    except NotWrittenDown as refusal:
+        return f"the module refuses all requests until its disk is writable: {refusal}"
+    return ""
 
 
 def _collect_samples(module: SecurityModule) -> Iterator[Sample]:

@@ -139,6 +139,20 @@ def test_nothing_is_appended_to_a_tampered_audit_trail(clients: IdentityClients)
     assert (clients.log.read(1), trail.count_unacknowledged_breaks()) == (evidence, 1)
 
 
+def test_a_failed_write_is_reported_until_the_disk_works_again() -> None:
+    log = MemoryLog()
+    trail = make_memory_trail(log)
+    trail.record(AUDIT_EVENT)
+    log.is_broken = True
+    with pytest.raises(NotWrittenDown):
+        trail.record(AUDIT_EVENT)
+    trail.count_unacknowledged_breaks()
+    assert trail.has_inspection_failed
+    log.is_broken = False
+    assert trail.count_unacknowledged_breaks() == 0
+    assert not trail.has_inspection_failed
+
+
 def test_the_service_and_commands_write_one_trail() -> None:
     """One after the other. Each goes on where the other one ended."""
     log = MemoryLog()

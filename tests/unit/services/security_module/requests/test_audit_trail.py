@@ -14,6 +14,7 @@ from keystead.core.protocols.module_session.work import encode_request_frame, pa
 from keystead.core.protocols.proof import get_proof_id
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.primitives.digest import Mac
+from keystead.services.security_module.monitoring import build_report
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import MemoryLog
 
@@ -101,6 +102,15 @@ def test_a_module_without_a_writable_trail_refuses_sessions(used_module: UsedMod
     assert used_module.get_frame_refusal() == ErrorResponse(NotWrittenDown.number, "broken")
     with pytest.raises(AssertionError, match="broken"):
         FrontEnd(used_module.domain)
+
+
+def test_a_module_is_not_ready_until_it_can_write_its_trail_again(used_module: UsedModule) -> None:
+    """It needs neither a request nor a restart to notice that."""
+    used_module.log.is_broken = True
+    used_module.get_frame_refusal()
+    assert "refuses all requests" in build_report(used_module.host.module).problem
+    used_module.log.is_broken = False
+    assert build_report(used_module.host.module).problem == ""
 
 
 def test_requests_that_cannot_be_recorded_are_not_answered(used_module: UsedModule) -> None:
