@@ -11,6 +11,7 @@ from keystead.errors import UsageError
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.printing import TerminalDialog, print_result
 
 if TYPE_CHECKING:
     from keystead.client.access.store import AccessStore
@@ -121,6 +122,9 @@ def grant(  # noqa: PLR0913, options of a command
 ) -> None:
     """Let a user or role use keys. Creates it if needed, and writes its AWS profile.
 
+    Warns if other policies keep the jobs from working. For a prefix, view and admin, it assumes the default key policy.
+    Access to a prefix follows the name: it begins when a key gets such a name, and ends when the key loses it.
+
     Needs the host, --namespace or --iam.
     """
     from keystead.client.access.jobs import AccessOptions, grant_access
@@ -128,7 +132,7 @@ def grant(  # noqa: PLR0913, options of a command
     options = AccessOptions(keys=tuple(key or ()), jobs=tuple(job or ()))
     pairs = frozenset(parse_unique_pairs(context, "--context").items())
     store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
-    raise typer.Exit(grant_access(store, name, options, pairs, output, as_json=as_json))
+    raise typer.Exit(print_result(grant_access(store, name, options, pairs, output), as_json=as_json))
 
 
 @app.command("import")
@@ -160,12 +164,15 @@ def list_(  # noqa: PLR0913, options of a command
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """List what keystead access has granted."""
+    """List what keystead access has granted.
+
+    This omits the root user, roles that a principal can assume, and what key policies and grants allow.
+    """
     from keystead.client.access.jobs import AccessOptions, list_access
 
     options = AccessOptions(keys=tuple(key or ()))
     store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
-    raise typer.Exit(list_access(store, name, options, as_json=as_json))
+    raise typer.Exit(print_result(list_access(store, name, options), as_json=as_json))
 
 
 @app.command()
@@ -185,13 +192,16 @@ def revoke(  # noqa: PLR0913, options of a command
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Revoke access to keys. Without --key, --job or --context, revoke all and delete the user's access keys."""
+    """Revoke access to keys. Without --key, --job or --context, revoke all and delete the user's access keys.
+
+    Says what access remains to the keys of those jobs, also through roles. It does not read other keys.
+    """
     from keystead.client.access.jobs import AccessOptions, revoke_access
 
     options = AccessOptions(keys=tuple(key or ()), jobs=tuple(job or ()))
     pairs = frozenset(parse_unique_pairs(context, "--context").items())
     store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
-    raise typer.Exit(revoke_access(store, name, options, pairs, as_json=as_json))
+    raise typer.Exit(print_result(revoke_access(store, name, options, pairs), as_json=as_json))
 
 
 @app.command()
@@ -204,12 +214,15 @@ def who(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """List everyone who can use a key, by any policy or grant. Exits with 6 if something could not be read."""
+    """List everyone who can use a key, by any policy or grant. Exits with 6 if something could not be read.
+
+    It also says who can assume each listed role, but not who can give themselves access through IAM or on the host.
+    """
     from keystead.admin.iam.host_lookup import LookupOptions
-    from keystead.admin.iam.who_can import show_key_access
+    from keystead.admin.iam.who_can import find_key_access
 
     options = LookupOptions(data=data, region=region, ca_bundle=ca_bundle, read_as=read_as)
-    raise typer.Exit(show_key_access(key, options, as_json=as_json))
+    raise typer.Exit(print_result(find_key_access(key, options), as_json=as_json))
 
 
 @app.command()
@@ -232,7 +245,7 @@ def issue(  # noqa: PLR0913, options of a command
     from keystead.client.access.profiles import issue_profile
 
     store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
-    raise typer.Exit(issue_profile(store, name, output, as_json=as_json))
+    raise typer.Exit(print_result(issue_profile(store, name, output), as_json=as_json))
 
 
 @app.command()
@@ -251,4 +264,4 @@ def retire(
     from keystead.client.access.profiles import retire_access_key
 
     store = _open_store(invocation, data, ConnectionOptions(profile, None, None), ca_bundle, iam=iam)
-    raise typer.Exit(retire_access_key(store, name, confirmed=yes, as_json=as_json))
+    raise typer.Exit(print_result(retire_access_key(store, name, TerminalDialog(), confirmed=yes), as_json=as_json))

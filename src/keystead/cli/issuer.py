@@ -7,6 +7,7 @@ import typer
 
 from keystead.cli.options import DataOption, JsonOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.printing import print_result
 
 IssuerNameArgument = Annotated[
     str, typer.Argument(help="Name of the issuer in trust policies: its URL without https://, or a custom name.")
@@ -77,7 +78,7 @@ def put(  # noqa: PLR0913, options of a command
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Register or replace an issuer, for example to update its keys, and print its ARN for trust policies."""
+    """Register or replace an issuer, for example with new --keys, and print its ARN for trust policies."""
     from keystead.admin.iam.issuers import IssuerOptions, put_issuer
 
     source = context.get_parameter_source("subject_claim")
@@ -92,7 +93,7 @@ def put(  # noqa: PLR0913, options of a command
         accepts_access_tokens=accept_access_tokens,
         accepts_unverified_email=accept_unverified_email,
     )
-    raise typer.Exit(put_issuer(data, name, options, as_json=as_json))
+    raise typer.Exit(print_result(put_issuer(data, name, options), as_json=as_json))
 
 
 @app.command()
@@ -100,7 +101,7 @@ def remove(name: IssuerNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTOR
     """Remove an issuer, and revoke all sessions that were obtained with its tokens."""
     from keystead.admin.iam.issuers import remove_issuer
 
-    raise typer.Exit(remove_issuer(data, name, as_json=as_json))
+    raise typer.Exit(print_result(remove_issuer(data, name), as_json=as_json))
 
 
 @app.command("list")
@@ -108,4 +109,4 @@ def list_(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = Fa
     """List all issuers."""
     from keystead.admin.iam.issuers import list_issuers
 
-    raise typer.Exit(list_issuers(data, as_json=as_json))
+    raise typer.Exit(print_result(list_issuers(data), as_json=as_json))

@@ -227,9 +227,11 @@ def show_who_used_key(
     as_json: JsonOption = False,
 ) -> None:
     """Show who has used a key. Exits with 6 if callers may be missing. Requires keystead:LookupEvents."""
-    from keystead.client.key_callers import CallersQuery, show_callers
+    from keystead.client.key_callers import CallersQuery, list_callers
+    from keystead.output.printing import print_result
 
-    raise typer.Exit(show_callers(connection, CallersQuery(key, since, until, operation or ()), as_json=as_json))
+    result = list_callers(connection, CallersQuery(key, since, until, operation or ()))
+    raise typer.Exit(print_result(result, as_json=as_json))
 
 
 @app.command()

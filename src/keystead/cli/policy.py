@@ -9,6 +9,7 @@ from keystead.cli.access import CaBundleOption, ReadAsOption
 from keystead.cli.options import JsonOption, RegionOption, resolve_data_directory
 from keystead.host.arguments import parse_pairs, parse_unique_pairs
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.printing import TerminalDialog, print_result
 
 PLACEHOLDER_KEY_ARN: Final = "arn:aws:kms:us-east-1:000000000000:key/00000000-0000-4000-8000-000000000000"
 
@@ -95,6 +96,5 @@ def explain(  # noqa: PLR0913, options of a command
         account_policies=tuple(account_policy or ()),
         conditions=parse_pairs(condition, "--condition"),
         encryption_context=parse_unique_pairs(encryption_context, "--encryption-context"),
-        as_json=as_json,
     )
-    raise typer.Exit(explain_request(options))
+    raise typer.Exit(print_result(explain_request(options, TerminalDialog()), as_json=as_json))

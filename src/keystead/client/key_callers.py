@@ -15,8 +15,9 @@ from keystead.client.kms_client import KmsClient
 from keystead.core.operations.table import OPERATIONS
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_message
-from keystead.output import formatting, printing
+from keystead.output import formatting
+from keystead.output.coverage import Coverage, Unread
+from keystead.output.result import Remark, Result, Table
 
 
 class CallersQuery(msgspec.Struct, frozen=True):
@@ -50,10 +51,11 @@ class CallersReport(msgspec.Struct, frozen=True):
     """Empty for all cryptographic operations."""
     other_uses: dict[str, int] = {}
     """The requests with other cryptographic operations, such as ReEncrypt, which also decrypts."""
+    coverage: Coverage = Coverage("the key's callers")
 
 
-def show_callers(options: ConnectionOptions, query: CallersQuery, *, as_json: bool) -> int:
-    """Print the callers of operations with a key. The status is ``WAITING`` if some may be missing."""
+def list_callers(options: ConnectionOptions, query: CallersQuery) -> Result:
+    """Return the callers of operations with a key. The status is ``WAITING`` if some may be missing."""
     key = query.key
     audit_command = formatting.format_command("audit", "show", "--key", key)
     _parse_period(query, HostClock().now())  # a wrong time is reported even without credentials
@@ -67,21 +69,31 @@ def show_callers(options: ConnectionOptions, query: CallersQuery, *, as_json: bo
                 f"cannot tell who used {key}: {error.message}", f"run on each host: {audit_command}"
             ) from None
         warn_of_related_keys(client, report.key)
-    if as_json:
-        print_json(report)
+    return describe_callers(key, report, audit_command)
+
+
+def describe_callers(key: str, report: CallersReport, audit_command: str) -> Result:
+    """Return the callers as a table, with what may be missing."""
+    advice = f"run on each host, with --archive for former hosts and the time before a restore: {audit_command}"
+    coverage = Coverage(f"the callers of {key}", [report.key], [Unread(gap, advice) for gap in report.gaps])
+    scope = f"from {report.since} until {report.until}" if report.until else f"since {report.since}"
+    if report.operations:
+        scope = f"with {' or '.join(report.operations)} {scope}"
+    if report.callers:
+        verdict = f"uses of {report.key}"
     else:
-        _print_callers(key, report)
+        verdict = f"no caller was found for {key}" if report.gaps else f"nobody has used {key}"
+    remarks = [Remark(f"{verdict} {scope}"), *coverage.list_remarks()]
     if report.other_uses:
         counts = ", ".join(f"{count} {name}" for name, count in report.other_uses.items())
-        print_message(f"the key had other uses, which --operation leaves out: {counts}")
-    if report.gaps:
-        print_message(
-            "callers may be missing:",
-            *report.gaps,
-            f"for all records, run on each host: {audit_command}",
-            "for those of former hosts, and from before a restore, add --archive",
-        )
-    return ExitStatus.WAITING if report.gaps else ExitStatus.DONE
+        remarks.append(Remark(f"the key had other uses, which --operation leaves out: {counts}"))
+    rows = [(caller.name, str(caller.succeeded), str(caller.failed)) for caller in report.callers]
+    return Result(
+        report=msgspec.structs.replace(report, coverage=coverage),
+        lines=[Table(("caller", "succeeded", "failed"), rows)] if rows else [],
+        remarks=remarks,
+        status=coverage.status,
+    )
 
 
 def fetch_callers(client: KmsClient, query: CallersQuery) -> CallersReport:
@@ -152,18 +164,3 @@ def _describe_gaps(counter: CallerCounter, start: float) -> Iterator[str]:
         yield f"events are complete only since {format_timestamp(counter.complete_since)}"
     for module in sorted(counter.modules_away):
         yield f"the events of module {module} are not available"
-
-
-def _print_callers(key: str, report: CallersReport) -> None:
-    scope = f"from {report.since} until {report.until}" if report.until else f"since {report.since}"
-    if report.operations:
-        scope = f"with {' or '.join(report.operations)} {scope}"
-    if not report.callers:
-        finding = "no caller was found for" if report.gaps else "nobody has used"
-        print_message(f"{finding} {key} {scope}")
-        return
-    table = formatting.create_table("caller", "succeeded", "failed")
-    for caller in report.callers:
-        table.add_row(caller.name, str(caller.succeeded), str(caller.failed))
-    printing.create_console().print(table)
-    print_message(f"uses of {report.key} {scope}")

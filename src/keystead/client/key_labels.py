@@ -16,6 +16,7 @@ from keystead.core.access.lockout import Labels, LockoutCheck, find_needed_label
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
+from keystead.output.result import Remark
 
 _LOCKOUT_ADVICE: Final = (
     "nobody can override a key policy, so first let an administrator call kms:PutKeyPolicy without a condition"
@@ -130,10 +131,15 @@ def _format_list(items: Sequence[str] | None) -> str:
 
 def warn_of_needed_labels(key: KeyFacts) -> None:
     """Warn if the right to change a key's policy depends on its names or tags."""
-    needed = find_needed_labels(key)
+    for remark in describe_needed_labels(find_needed_labels(key)):
+        print_message(remark.text, *remark.details)
+
+
+def describe_needed_labels(needed: Labels) -> Iterator[Remark]:
+    """Yield a warning if the right to change a key's policy depends on any names or tags."""
     if labels := [*needed.aliases, *(f"the tag {name}" for name in needed.tags)]:
-        print_message(
+        yield Remark(
             f"warning: the right to change the key's policy depends on {', '.join(labels)}; "
             "removing that may lock everybody out for ever",
-            _LOCKOUT_ADVICE,
+            [_LOCKOUT_ADVICE],
         )

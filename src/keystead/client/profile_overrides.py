@@ -3,6 +3,7 @@
 import configparser
 import os
 import shlex
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -11,6 +12,7 @@ from keystead.client import aws_files
 from keystead.client.profile_file import Profile
 from keystead.errors import OperatorError
 from keystead.host.terminal import print_message
+from keystead.output.result import Remark
 
 _ACCESS_KEY_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
 
@@ -36,12 +38,12 @@ def warn_of_overrides(profile: Profile) -> None:
         print_message("warning: settings in this shell override the profile", f"first run: unset {' '.join(settings)}")
 
 
-def warn_of_installed_access_key(profile: Profile) -> None:
+def warn_of_installed_access_key(profile: Profile) -> Iterator[Remark]:
     """Warn if this user's credentials file has another access key under the profile's name."""
     if _has_other_installed_access_key(profile):
-        print_message(
+        yield Remark(
             f"warning: {aws_files.locate_credentials_file()} has another access key for {profile.name}, which wins",
-            "to replace it, import the new profile with --force",
+            ["to replace it, import the new profile with --force"],
         )
 
 

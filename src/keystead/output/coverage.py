@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from keystead.host.terminal import ExitStatus, print_message
+from keystead.output.result import Remark
 
 _MAX_PRINTED_PLACES: Final = 10
 
@@ -30,12 +31,20 @@ class Coverage(msgspec.Struct, frozen=True):
     unread: Sequence[Unread] = ()
     """Unless this is empty, the answer may lack something."""
 
-    def report(self) -> ExitStatus:
-        """Warn of what was not read, and return the exit status of an answer that is otherwise a success."""
-        if not self.unread:
-            return ExitStatus.DONE
+    @property
+    def status(self) -> ExitStatus:
+        """The exit status of an answer that is otherwise a success."""
+        return ExitStatus.WAITING if self.unread else ExitStatus.DONE
+
+    def list_remarks(self) -> list[Remark]:
+        """Return a warning of what was not read, if anything."""
         lines = [f"{place.what}; {place.next_step}" for place in self.unread[:_MAX_PRINTED_PLACES]]
         if omitted := len(self.unread) - len(lines):
             lines.append(f"and {omitted} more")
-        print_message(f"warning: the answer about {self.subject} is incomplete", *lines)
-        return ExitStatus.WAITING
+        return [Remark(f"warning: the answer about {self.subject} is incomplete", lines)] if lines else []
+
+    def report(self) -> ExitStatus:
+        """Print the warning, and return the exit status."""
+        for remark in self.list_remarks():
+            print_message(remark.text, *remark.details)
+        return self.status

@@ -42,7 +42,7 @@ def _print_line(line: str | Table) -> None:
         return
     table = create_table(*line.headings)
     for row in line.rows:
-        table.add_row(*row)
+        table.add_row(*(cell if isinstance(cell, str) else format_multiline_cell(cell) for cell in row))
     create_console().print(table)
 
 

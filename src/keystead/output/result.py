@@ -19,7 +19,8 @@ class Table(msgspec.Struct, frozen=True):
     """Rows of text, for standard output."""
 
     headings: Sequence[str]
-    rows: Sequence[Sequence[str]]
+    rows: Sequence[Sequence[str | list[str]]]
+    """A list is a cell with several lines."""
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):

@@ -333,11 +333,12 @@ def test_a_new_profile_has_the_region_of_the_users_keys(run, tmp_path: Path) -> 
     used, _ = json.loads(run(f"principal show web --json {data}"))["access_key_usage"]
     assert "may still be in use" in run(f"principal revoke {used['id']} {data}")
     assert "could not check" in run(f"access issue web {data}")
-    assert "may remain" in run(f"access revoke web {data}")
+    assert "remaining access was not fully checked" in run(f"access revoke web {data}")
 
 
 def test_access_to_a_prefix_follows_the_name_until_it_is_revoked(run, key: str, user: str) -> None:
-    assert "follows the name" in run(f"access grant {user} --key {user}/*")
+    assert "follows the name" in " ".join(run("access grant --help").split())
+    assert "warning" not in run(f"access grant {user} --key {user}/*")
     run(f"access import {user}.profile")
     run(f"key create {user}/acme")
     run(f"encrypt --profile {user} --key {user}/acme plain -o message")
@@ -447,7 +448,7 @@ def test_a_role_is_not_called_denied_if_the_tags_of_a_session_decide(run, key: s
     run(f"{explain} Decrypt --condition aws:PrincipalTag/team=red")
     run(f"{explain} Decrypt --condition aws:PrincipalTag/team=blue", ExitStatus.REFUSED)
     run(f"{explain} Encrypt", ExitStatus.REFUSED)
-    assert "not listed: who can assume" in run(f"access who {key}")
+    assert f"role/{user}" in run(f"access who {key}")
 
 
 def connect_session(run, host, command: str) -> KmsClient:
@@ -515,7 +516,9 @@ def test_the_job_reencrypt_is_granted_only_by_name(run, key: str, user: str, wil
     assert f"user/{user}" in run(f"access who {key}")
     run(f"access grant {user} --key {key}{wildcard} --job decrypt")
     assert "can reveal data" in run(f"access revoke {user} --job decrypt")
-    assert "no jobs remain" in run(f"access revoke {user} --job reencrypt")
+    verdict = "other access may remain" if wildcard else "no jobs remain"
+    assert verdict in run(f"access revoke {user} --job reencrypt")
+    assert json.loads(run(f"access list {user} --json")) == []
 
 
 def connect_as(run, user: str) -> KmsClient:

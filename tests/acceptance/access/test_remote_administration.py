@@ -196,6 +196,30 @@ def test_missing_permissions_are_never_taken_for_success(run, name, become):
     assert "no jobs remain" not in printed
 
 
+@pytest.mark.parametrize("way", ["", "--iam"])
+def test_a_grant_says_that_the_key_policy_blocks_it(run, name, kms, way):
+    assert "warning" not in run(f"access grant role/{name} --key {name} --context tenant=acme {way}")
+    managing = {"Action": ["kms:Describe*", "kms:Get*", "kms:List*", "kms:Put*"], "Resource": "*"}
+    policy = build_policy({"Effect": "Allow", "Principal": {"AWS": "000000000000"}, **managing})
+    key = kms.request("CreateKey", Policy=policy)["KeyMetadata"]["Arn"]
+    verdict, cause, *_ = run(f"access grant user/{name} --key {key} {way}").splitlines()
+    assert "will not work" in verdict
+    assert "Decrypt, Encrypt, GenerateDataKey: no key policy or grant allows it" in cause
+
+
+def test_a_revocation_names_a_role_that_keeps_the_access_or_says_that_it_cannot_know(run, name, iam):
+    user = run(f"access grant user/{name} --key {name} --json")["principal"]
+    trust = build_policy({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": user}})
+    wait_until(lambda: name in run("access list --iam"))
+    iam.request("CreateRole", RoleName=name, AssumeRolePolicyDocument=trust)
+    run(f"access grant role/{name} --key {name}")
+    remotely = run(f"access revoke user/{name} --key {name} --iam")
+    assert "other access may remain" in remotely.splitlines()[0]
+    assert "could not read the roles that it can assume" in remotely
+    assert f"through role/{name}" in run(f"access revoke user/{name} --key {name}").splitlines()[0]
+    assert f"can be assumed by user/{name}" in run(remotely.partition("on the host, see keystead ")[2].splitlines()[0])
+
+
 def test_lists_are_read_to_their_last_page(iam, name):
     for number in range(3):
         iam.request("CreateUser", UserName=f"{name}-{number}", Path=f"/{name}/")

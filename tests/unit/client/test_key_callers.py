@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from keystead.client.caller_counts import CallerCounter, split_period
-from keystead.client.key_callers import build_report
+from keystead.client.key_callers import CallersReport, build_report, describe_callers
+from keystead.host.exit_status import ExitStatus
 
 COMPLETE = {
     "Periods": [{"Succeeded": 2, "Failed": 0}],
@@ -47,3 +48,10 @@ def test_windows_cover_a_period_once_within_the_limits_of_the_service(slots, has
         assert "EndTime" not in window or length % (window["PeriodInMinutes"] * 60) == 0
         position += length
     assert position == end
+
+
+def test_a_gap_is_in_the_coverage_and_nobody_is_not_claimed():
+    result = describe_callers("key", CallersReport("arn", "today", [], ["a gap"]), "audit")
+    assert [place.what for place in result.report.coverage.unread] == result.report.gaps
+    assert result.remarks[0].text.startswith("no caller was found")
+    assert result.status == ExitStatus.WAITING

@@ -17,7 +17,7 @@ from keystead.admin.iam.principals import (
     read_policy,
     read_text,
 )
-from keystead.admin.iam.who_can import warn_of_unread_parts
+from keystead.admin.iam.who_can import build_coverage
 from keystead.client.access.key_facts import GrantListEntry, fetch_key_facts
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.core.access import prediction
@@ -25,6 +25,7 @@ from keystead.core.access.callers import Caller, CallerDirectory, NamedPolicy
 from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
 from keystead.core.identities.principals import Identities, Identity, find_identity
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT
+from keystead.core.objects.conditions import list_policy_condition_keys
 from keystead.core.policy import compiled, condition_keys, document, explanation, request
 from keystead.core.policy.equivalents import get_aws_equivalent
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
@@ -35,9 +36,10 @@ from keystead.core.policy.signers import CONDITION_KEY_FOR_REQUEST_SIGNER
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, ServiceError, UsageError
 from keystead.host.advice import format_command
 from keystead.host.endpoint import read_endpoint_file
+from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import parse_arn
+from keystead.output.result import Dialog, Remark, Result
 
 ALLOWED_VERDICT: Final = "allowed"
 _UNDECIDED_VERDICT: Final = "undecided"
@@ -45,6 +47,16 @@ ENCRYPTION_CONTEXT_PREFIX: Final = "kms:encryptioncontext:"
 _ACTIONS_WITHOUT_KEY: Final = ACTIONS_EXEMPT_FROM_KEY_POLICIES | {
     *("keystead:DescribeDomain", "keystead:LookupEvents", "keystead:SearchKeys")
 }
+_ACTIONS_WITH_CONTEXT: Final = (
+    *("kms:CreateGrant", "kms:Decrypt", "kms:Encrypt", "kms:GenerateDataKey", "kms:ReEncrypt", "keystead:ReKey"),
+)
+"""The beginnings of their names."""
+_LINKED_CONDITION_KEYS: Final = (
+    {"aws:currenttime", "aws:epochtime"},
+    {"kms:keyspec", "kms:customermasterkeyspec"},
+    {"kms:keyusage", "kms:customermasterkeyusage"},
+)
+"""In a real request, the keys of each set state the same fact."""
 _SESSION_PATTERN: Final = re.compile(
     r"(arn:aws:sts::(?P<account>[0-9]+):assumed-role/|(?!user/|role/))(?P<role>[^/:]+)/(?P<name>[^/]+)"
 )
@@ -75,7 +87,6 @@ class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
     conditions: Sequence[tuple[str, str]]
     """A name that is repeated has several values."""
     encryption_context: Mapping[str, str]
-    as_json: bool
 
 
 class ListGrantsResponse(msgspec.Struct, frozen=True, rename="pascal"):
@@ -94,35 +105,47 @@ class AuthorizationReport(msgspec.Struct, frozen=True):
     depends_on: list[str]
     """What is unknown, and could change the verdict."""
     warnings: list[str]
-    """Conditions that no real request meets, such as misspelt ones, or those that only Amazon S3 would meet."""
+    """Options that were not applied as given, and conditions that only Amazon S3 would meet."""
 
 
-def explain_request(options: ExplainOptions) -> int:
-    """Print a line for each statement and grant, then the verdict, and return the exit status.
+def explain_request(options: ExplainOptions, dialog: Dialog) -> Result:
+    """Return the verdict, and a line for each statement and grant.
 
     Raises OperatorError for a file that cannot be read, or a malformed policy, principal or key.
     """
     options = replace(options, action=_resolve_action(options))
-    caller = _resolve_caller(options)
-    key = _load_key(options, caller)
-    report = _build_report(options, caller, key)
-    if options.as_json:
-        print_json(report)
-    else:
-        print_lines(*report.reasons, report.verdict)
-    warn_of_unread_parts(key)
-    for warning in report.warnings:
-        print_message(f"warning: {warning}")
-    if report.depends_on:
-        print_message("the verdict depends on:", *report.depends_on, "--condition NAME=VALUE sets a condition key")
-    if report.verdict == _UNDECIDED_VERDICT:
-        return ExitStatus.WAITING
-    return ExitStatus.DONE if report.allowed else ExitStatus.REFUSED
-
-
-def _build_report(options: ExplainOptions, caller: Caller, key: KeyFacts) -> AuthorizationReport:
-    is_live, has_key = options.policy is None, _has_key(options)
+    caller = _resolve_caller(options, dialog)
+    key = _load_key(options, caller, dialog)
+    caller = replace(caller, policies=(*caller.policies, *_read_attached_policies(options)))
     values = _collect_conditions(options, caller, key)
+    unapplied = dict(_find_unapplied_options(options, caller, key))
+    unapplied.update(_find_unapplied_conditions(options, caller, key, values))
+    return _build_result(_build_report(options, caller, key, values), key, unapplied)
+
+
+def _build_result(report: AuthorizationReport, key: KeyFacts, unapplied: Mapping[str, str]) -> Result:
+    """``unapplied`` has a reason for each option that the verdict does not reflect."""
+    verdict = report.verdict
+    if unapplied:
+        verdict += f", but this does not fully reflect {', '.join(unapplied)}"
+    warnings = [*(f"{option}: {reason}" for option, reason in unapplied.items()), *report.warnings]
+    remarks = [*build_coverage(key).list_remarks(), *(Remark(f"warning: {warning}") for warning in warnings)]
+    if report.depends_on:
+        advice = "--condition NAME=VALUE sets a condition key"
+        remarks.append(Remark("the verdict depends on:", [*report.depends_on, advice]))
+    status = ExitStatus.DONE if report.allowed else ExitStatus.REFUSED
+    return Result(
+        report=replace(report, warnings=warnings),
+        lines=[verdict, *report.reasons],
+        remarks=remarks,
+        status=ExitStatus.WAITING if report.verdict == _UNDECIDED_VERDICT else status,
+    )
+
+
+def _build_report(
+    options: ExplainOptions, caller: Caller, key: KeyFacts, values: Mapping[str, condition_keys.ConditionValue]
+) -> AuthorizationReport:
+    is_live, has_key = options.policy is None, _has_key(options)
     asked = request.EvaluationRequest(
         principal=caller.principal,
         action=options.action,
@@ -131,9 +154,7 @@ def _build_report(options: ExplainOptions, caller: Caller, key: KeyFacts) -> Aut
         context=values,
         encryption_context=options.encryption_context,
     )
-    name = "key policy" if key.policy else "assumed default key policy"
-    key_policy = NamedPolicy(name, document.PolicyKind.KEY, key.assumed_policy)
-    attached, grants = (*caller.policies, *_read_attached_policies(options)), key.grants or ()
+    key_policy, attached, grants = key.named_policy, caller.policies, key.grants or ()
     names = {
         compiled.compile_policy(document.parse_policy(policy.text, policy.kind)): policy.name
         for policy in (key_policy, *attached)
@@ -155,16 +176,53 @@ def _build_report(options: ExplainOptions, caller: Caller, key: KeyFacts) -> Aut
             unknown.append("the same permission on the alias, which identity policies must give")
     if is_live and unknown:
         verdict = _UNDECIDED_VERDICT
-    warnings = [*_describe_unknown_conditions(options), *_list_warnings(key_policy, *attached)]
+    warnings = _list_warnings(key_policy, *attached)
     return AuthorizationReport(verdict == ALLOWED_VERDICT, verdict, reasons, unknown, warnings)
 
 
-def _describe_unknown_conditions(options: ExplainOptions) -> Iterator[str]:
+def _find_unapplied_options(options: ExplainOptions, caller: Caller, key: KeyFacts) -> Iterator[tuple[str, str]]:
+    """Yield each option that has no effect, or that no real request could have, with the reason."""
+    principal = caller.principal
+    role_name = principal.arn.partition(":assumed-role/")[2].partition("/")[0]
+    if options.is_key_named and not _has_key(options):
+        yield "--key", f"{options.action} is not about a key"
+    if options.grants and not _has_key(options):
+        yield "--grants", f"{options.action} is not about a key"
+    if options.read_as and not (options.data and options.is_key_named and _has_key(options)):
+        yield "--read-as", "no key was read from the installation"
+    if options.region and options.region != key.arn.split(":")[3]:
+        yield "--region", f"the key is {key.arn}"
+    if options.role and options.role.rpartition("/")[2] != role_name:
+        yield "--role", f"it has no effect, because {options.principal} is not a session of {options.role}"
+    if options.identity_policies and not principal.direct:
+        yield "--identity-policy", "a root user has no identity policies; try --account-policy"
+    if options.encryption_context and not options.action.startswith(_ACTIONS_WITH_CONTEXT):
+        yield "--encryption-context", f"no real request for {options.action} has one, so the verdict may differ"
+
+
+def _find_unapplied_conditions(
+    options: ExplainOptions, caller: Caller, key: KeyFacts, values: Mapping[str, condition_keys.ConditionValue]
+) -> Iterator[tuple[str, str]]:
+    """Yield each ``--condition`` that the evaluation of ``values`` ignores or applies in part, with the reason."""
+    given = condition_keys.group_by_condition_key("", dict.fromkeys(options.conditions))
+    documents = [document.parse_policy(policy.text, policy.kind) for policy in (key.named_policy, *caller.policies)]
+    tested = {condition_keys.fold_case(name) for parsed in documents for name in list_policy_condition_keys(parsed)}
     for name in dict(options.conditions):
-        key = condition_keys.fold_case(name)
+        option, folded = f"--condition {name}", condition_keys.fold_case(name)
+        linked = {other for keys in _LINKED_CONDITION_KEYS if folded in keys for other in keys}
         # Other prefixes name the claims of identity providers.
-        if key.startswith(("aws:", "keystead:", "kms:")) and not is_known_condition_key(key):
-            yield f"no real request has the condition key {name}, so the verdict may differ; check its spelling"
+        may_be_claim = ":" in folded and not folded.startswith(("aws:", "keystead:", "kms:"))
+        if not is_known_condition_key(folded) and not (may_be_claim and folded in tested):
+            hint = "check its spelling" if ":" in name else "for an encryption context, use --encryption-context"
+            yield option, f"no real request has the condition key {name}, so the verdict may differ; {hint}"
+        elif folded.startswith("kms:encryptioncontext"):
+            yield option, "grants and the other context keys do not see it; use --encryption-context"
+        elif values[folded] != given[folded]:
+            yield option, f"the principal and kms:ViaService decide it, so it is {values[folded]}"
+        elif unset := (linked & tested) - given.keys():
+            yield option, f"a policy tests {unset.pop()}, so give that too"
+        elif folded == "kms:viaservice" and options.policy and "aws:viaawsservice" in tested:
+            yield option, "with a policy file, aws:ViaAWSService stays false"
 
 
 def _list_warnings(*policies: NamedPolicy) -> list[str]:
@@ -207,7 +265,7 @@ def _resolve_action(options: ExplainOptions) -> str:
     )
 
 
-def _load_key(options: ExplainOptions, caller: Caller) -> KeyFacts:
+def _load_key(options: ExplainOptions, caller: Caller, dialog: Dialog) -> KeyFacts:
     """Return the key as the service has it, with the policy and the grants that the options put in their place."""
     if options.data is not None and not _has_key(options):
         region = options.region or read_endpoint_file(options.data).region
@@ -216,14 +274,14 @@ def _load_key(options: ExplainOptions, caller: Caller) -> KeyFacts:
     if options.data is None or not options.is_key_named:
         key = KeyFacts(arn=options.key)
     else:
-        key = _fetch_key(options, options.data, options.key)
+        key = _fetch_key(options, options.data, options.key, dialog)
     if parse_arn(key.arn) is None:
         raise UsageError(f"{options.key} is not the ARN of a key", "to look up a name or an ID, add --data")
     grants = key.grants if options.grants is None else _read_grants(options.grants)
     return replace(key, policy=policy or key.policy, grants=grants)
 
 
-def _fetch_key(options: ExplainOptions, data: Path, name: str) -> KeyFacts:
+def _fetch_key(options: ExplainOptions, data: Path, name: str, dialog: Dialog) -> KeyFacts:
     reach = LookupOptions(data=data, region=options.region, ca_bundle=options.ca_bundle, read_as=options.read_as)
     try:
         return fetch_key_facts(open_lookup(reach, read_identity_store(data).identities, name), name)
@@ -231,7 +289,7 @@ def _fetch_key(options: ExplainOptions, data: Path, name: str) -> KeyFacts:
         if options.policy is None or options.region or options.read_as:
             raise
         arn = resolve_key_arn(data, name)
-        print_message(f"evaluating without the key's tags, aliases and stored grants: {error.problem}")
+        dialog.report_progress(f"evaluating without the key's tags, aliases and stored grants: {error.problem}")
         return KeyFacts(arn=arn)
 
 
@@ -243,15 +301,15 @@ def _read_attached_policies(options: ExplainOptions) -> list[NamedPolicy]:
     return [NamedPolicy(str(path), kind, read_policy(path, kind)[0]) for kind, paths in files.items() for path in paths]
 
 
-def _resolve_caller(options: ExplainOptions) -> Caller:
+def _resolve_caller(options: ExplainOptions, dialog: Dialog) -> Caller:
     if options.data is None:
         return _build_caller_from_arn(options)
     try:
-        return _load_registered_caller(options.data, options)
+        return _load_registered_caller(options.data, options, dialog)
     except NotFoundError as error:
         if options.must_be_registered:
             raise
-        print_message(f"evaluating only the policies given as options: {error.problem}")
+        dialog.report_progress(f"evaluating only the policies given as options: {error.problem}")
         return _build_caller_from_arn(options)
 
 
@@ -265,25 +323,23 @@ def _build_caller_from_arn(options: ExplainOptions) -> Caller:
         ) from None
 
 
-def _load_registered_caller(data: Path, options: ExplainOptions) -> Caller:
+def _load_registered_caller(data: Path, options: ExplainOptions, dialog: Dialog) -> Caller:
     """Return a stored principal, without the policies that the options replace, as ``principal update`` would.
 
     A role is represented by a session that starts now.
     """
-    name, role = options.principal, options.role
+    name = options.principal
     stored = read_identity_store(data)
     identity, session_name = _find_identity_and_session_name(stored.identities, name)
-    if role is not None and identity.name[1:] != ("role", role.rpartition("/")[2]):
-        print_message(f"warning: --role has no effect, because {name} is not a session of {role}")
     if options.identity_policies and identity.policies and identity.kind != "root":
-        print_message(
+        dialog.report_progress(
             f"--identity-policy replaces the inline policies of {name}: {', '.join(identity.inline_policies)}"
         )
         identity = replace(identity, policies=(), policy_names=())
     caller = CallerDirectory(stored, HostClock().now()).build_caller(identity, session_name)
     kept = tuple(policy for policy in caller.policies if policy.kind is not document.PolicyKind.ACCOUNT)
     if options.account_policies and kept != caller.policies:
-        print_message(f"--account-policy replaces the policies of the account {identity.account}")
+        dialog.report_progress(f"--account-policy replaces the policies of the account {identity.account}")
         return replace(caller, policies=kept)
     return caller
 

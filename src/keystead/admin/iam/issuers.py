@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from keystead.admin.iam.principals import (
     describe_json_error,
     find_trust_problems,
+    list_misplaced_claims,
     lock_identity_store,
     read_identity_store,
     read_text,
-    warn_of_misplaced_claims,
 )
 from keystead.core.common_metrics import Sample
 from keystead.core.identities import fetch_report, issuers
@@ -26,10 +26,10 @@ from keystead.errors import ForbiddenError, FormatError, PeerUnavailable
 from keystead.host import service_names
 from keystead.host.config import production
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import AccountId
-from keystead.output.formatting import create_table, format_command, format_multiline_cell
-from keystead.output.printing import create_console
+from keystead.output.formatting import format_command
+from keystead.output.result import Remark, Result, Table
+from keystead.services.authentication.issuer_keys import REFRESH_INTERVAL_SECONDS
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork
 
@@ -76,18 +76,19 @@ class IssuerOptions(msgspec.Struct, frozen=True, kw_only=True):
     accepts_unverified_email: bool = False
 
 
-def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) -> int:
-    """Register an issuer, or replace it, and print the ARN for trust policies."""
+def put_issuer(data: Path, name: str, options: IssuerOptions) -> Result:
+    """Register an issuer, or replace it, and return the ARN for trust policies."""
     if _AWS_STS_AUDIENCE in options.audiences:
         raise ForbiddenError(
             f"anyone who receives a token for {_AWS_STS_AUDIENCE} can also use it at AWS",
             "request tokens with your own audience, or accept the risk with --accept-aws-tokens",
         )
+    skipped: list[str] = []
     issuer = issuers.Issuer(
         name=name,
         url=options.url or f"https://{name}",
         audiences=(*options.audiences, *([_AWS_STS_AUDIENCE] if options.accepts_aws_tokens else [])),
-        keys=() if options.keys is None else _read_keys(options.keys),
+        keys=() if options.keys is None else _read_keys(options.keys, skipped),
         subject="sub" if options.subject_claim is None else options.subject_claim,
         is_fetched=options.keys is None,
         membership_claims=options.membership_claims,
@@ -105,32 +106,29 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         changed = replace(stored, issuers=issuers.put_issuer(stored.issuers, issuer), ended=ended)
         credentials.save_new_version(changed)
         account = stored.identities[0].account
-    if as_json:
-        print_json(_build_report(issuer, account, ()))
-    else:
-        print_lines(issuer.format_arn(account))
-    if before is not None:
-        _report_settings(before, requested, issuer)
-    _warn_of_risky_settings(issuer)
-    _warn_about_affected_roles(stored, changed)
+    remarks = [Remark(f"warning: {options.keys}: skipped {key}") for key in skipped]
+    remarks += _warn_of_risky_settings(issuer)
+    remarks += _warn_about_affected_roles(stored, changed)
     if issuer.is_fetched:
-        print_message(_describe_next_fetch(issuer.url, _read_authentication_metrics(data)))
-    return ExitStatus.DONE
+        remarks += describe_next_fetch(issuer, changed.issuers, _read_authentication_metrics(data))
+    if before is not None:
+        remarks += _report_settings(before, requested, issuer)
+    return Result(report=_build_report(issuer, account, ()), lines=[issuer.format_arn(account)], remarks=remarks)
 
 
-def _warn_of_risky_settings(issuer: issuers.Issuer) -> None:
+def _warn_of_risky_settings(issuer: issuers.Issuer) -> Iterator[Remark]:
     if issuer.accepts_unverified_email:
-        print_message(
+        yield Remark(
             "warning: whoever can enter another person's email address at the provider can assume that person's roles",
-            "keep --accept-unverified-email only if nobody but administrators can create accounts or change addresses",
+            ["keep --accept-unverified-email only if nobody but administrators can add accounts or change addresses"],
         )
     elif issuer.subject in issuers.USER_CHOSEN_CLAIMS:
-        print_message(
+        yield Remark(
             f"warning: people who can change their own {issuer.subject} at the provider can assume the roles of others",
-            "unless the provider prevents that, use --subject-claim sub",
+            ["unless the provider prevents that, use --subject-claim sub"],
         )
     if issuer.accepts_access_tokens:
-        print_message(
+        yield Remark(
             "warning: every application that gets access tokens for these audiences can assume the roles of its users. "
             f"To admit only some, test {issuer.name}:azp or {issuer.name}:client_id in the trust policies"
         )
@@ -142,17 +140,17 @@ def _keep_omitted_settings(before: issuers.Issuer, requested: issuers.Issuer, op
     return replace(requested, url=options.url or before.url, subject=subject)
 
 
-def _report_settings(before: issuers.Issuer, requested: issuers.Issuer, after: issuers.Issuer) -> None:
+def _report_settings(before: issuers.Issuer, requested: issuers.Issuer, after: issuers.Issuer) -> Iterator[Remark]:
     """Name the omitted settings that were kept, and those that have changed."""
     if after.url != requested.url:
-        print_message(f"kept --url {after.url}")
+        yield Remark(f"kept --url {after.url}")
     if after.subject != requested.subject:
-        print_message(f"kept --subject-claim {after.subject}")
+        yield Remark(f"kept --subject-claim {after.subject}")
     if changes := list(_list_changed_settings(before, after)):
-        print_message(f"changed the settings of {after.name}; repeat every option that should stay:", *changes)
+        yield Remark(f"changed the settings of {after.name}; repeat every option that should stay:", changes)
     if changes or not set(before.keys) <= set(after.keys):
         command = format_command("principal", "end-sessions", f"{after.name}|")
-        print_message(f"sessions from the former keys and settings stay valid; to revoke them, run: {command}")
+        yield Remark(f"sessions from the former keys and settings stay valid; to revoke them, run: {command}")
 
 
 def _list_changed_settings(before: issuers.Issuer, after: issuers.Issuer) -> Iterator[str]:
@@ -175,10 +173,10 @@ def _describe_settings(issuer: issuers.Issuer) -> dict[str, str]:
     }
 
 
-def _read_keys(file: Path) -> tuple[issuers.IssuerKey, ...]:
+def _read_keys(file: Path, skipped: list[str]) -> tuple[issuers.IssuerKey, ...]:
     text = read_text(file)
     try:
-        return issuers.parse_key_set(text.encode(), lambda key: print_message(f"warning: {file}: skipped {key}"))
+        return issuers.parse_key_set(text.encode(), skipped.append)
     except FormatError as error:
         where = describe_json_error(text) or find_lookalike(text)
         raise ForbiddenError(
@@ -187,16 +185,17 @@ def _read_keys(file: Path) -> tuple[issuers.IssuerKey, ...]:
         ) from None
 
 
-def _warn_about_affected_roles(before: IdentityStore, after: IdentityStore) -> None:
+def _warn_about_affected_roles(before: IdentityStore, after: IdentityStore) -> Iterator[Remark]:
     """Warn about the statements that are ineffective with the changed issuers."""
     changed = tuple(issuer for issuer in after.issuers if issuer not in before.issuers)
     for role in after.identities:
         if role.kind == "role":
-            warn_of_misplaced_claims(role.arn, (*role.policies, role.boundary), changed)
+            for problem in list_misplaced_claims((*role.policies, role.boundary), changed):
+                yield Remark(f"warning: {role.arn}: {problem}")
         known = find_trust_problems(role, before.issuers)
         for problem in find_trust_problems(role, after.issuers):
             if problem not in known:
-                print_message(f"warning: {role.arn}: {problem}")
+                yield Remark(f"warning: {role.arn}: {problem}")
 
 
 def _read_authentication_metrics(data: Path) -> Sequence[Sample]:
@@ -210,48 +209,56 @@ def _read_authentication_metrics(data: Path) -> Sequence[Sample]:
         return ()
 
 
-def _describe_next_fetch(url: str, samples: Sequence[Sample]) -> str:
+def describe_next_fetch(
+    issuer: issuers.Issuer, registered: issuers.Issuers, samples: Sequence[Sample]
+) -> Iterator[Remark]:
+    """Say when an issuer's keys are fetched. Only a URL without stored keys is fetched at once."""
+    result = f"see the result in {format_command('principal', 'issuer', 'list')}"
+    has_keys = any(known.keys for known in registered if known.is_fetched and known.url == issuer.url)
+    if has_keys:
+        remove = format_command("principal", "issuer", "remove", issuer.name)
+        yield Remark(
+            "this fetched no keys: the stored ones stay valid until a fetch succeeds, "
+            f"which is tried every {REFRESH_INTERVAL_SECONDS / 60:.0f} minutes",
+            [f"to reject a withdrawn key now, and end the issuer's sessions, repeat this command after: {remove}"],
+        )
     if fetch_report.KEY_DOWNLOADS_DISABLED_REPORT in samples:
-        return f"warning: {fetch_report.explain_how_to_supply_issuer_keys(url)}"
-    when = "within seconds" if samples else "once Keystead runs with --issuer-host"
-    return f"the fetcher requests its keys {when}: see the result in {format_command('principal', 'issuer', 'list')}"
+        yield Remark(f"warning: {fetch_report.explain_how_to_supply_issuer_keys(issuer.url)}")
+    elif not samples:
+        yield Remark(f"the fetcher requests its keys once Keystead runs with --issuer-host: {result}")
+    elif cause := fetch_report.list_issuer_key_download_failures(samples).get(issuer.url):
+        yield Remark(f"warning: the last fetch of its keys failed: {cause}")
+    elif not has_keys:
+        yield Remark(f"the fetcher requests its keys within seconds: {result}")
 
 
-def remove_issuer(data: Path, name: str, *, as_json: bool) -> int:
+def remove_issuer(data: Path, name: str) -> Result:
     """Remove an issuer, which invalidates the sessions obtained with its tokens."""
     with lock_identity_store(data, "issuer-remove") as credentials:
         stored = credentials.current
         changed = replace(stored, issuers=issuers.remove_issuer(stored.issuers, name))
         credentials.save_new_version(changed)
-    _warn_about_affected_roles(stored, changed)
-    if as_json:
-        print_json({"removed": name})
-    return ExitStatus.DONE
+    return Result(report={"removed": name}, remarks=list(_warn_about_affected_roles(stored, changed)))
 
 
-def list_issuers(data: Path, *, as_json: bool) -> int:
-    """Print all issuers, and the problems with fetching their keys."""
+def list_issuers(data: Path) -> Result:
+    """Return all issuers, after the problems with fetching their keys."""
     stored = read_identity_store(data)
-    samples = _read_authentication_metrics(data) if any(issuer.is_fetched for issuer in stored.issuers) else ()
+    is_any_fetched = any(issuer.is_fetched for issuer in stored.issuers)
+    samples = _read_authentication_metrics(data) if is_any_fetched else ()
     reports = [_build_report(issuer, stored.identities[0].account, samples) for issuer in stored.issuers]
-    if not samples and any(issuer.is_fetched for issuer in stored.issuers):
-        print_message("warning: the authentication service does not respond, so failed fetches of keys are not shown")
-    if as_json:
-        print_json(reports)
-        return ExitStatus.DONE
-    table = create_table("issuer", "url", "audiences", "subject", "membership", "keys")
-    for report in reports:
-        keys = format_multiline_cell(report.keys or ["fetch failed" if report.fetch_error else "not fetched yet"])
-        audiences = [*report.audiences, *(["(also access tokens)"] if report.accepts_access_tokens else [])]
-        membership = format_multiline_cell(report.membership_claims)
-        subject = "email (also unverified)" if report.accepts_unverified_email else report.subject_claim
-        table.add_row(report.name, report.url, format_multiline_cell(audiences), subject, membership, keys)
-    create_console().print(table)
-    for report in reports:
-        if report.fetch_error:
-            print_lines(f"{report.name}: cannot fetch keys: {report.fetch_error}")
-        print_lines(*[f"{report.name}: skipped {key}" for key in report.skipped_keys])
-    return ExitStatus.DONE
+    problems = [f"{report.name}: cannot fetch keys: {report.fetch_error}" for report in reports if report.fetch_error]
+    problems += [f"{report.name}: skipped {key}" for report in reports for key in report.skipped_keys]
+    table = Table(("issuer", "url", "audiences", "subject", "membership", "keys"), list(map(_build_row, reports)))
+    silence = Remark("warning: the authentication service does not respond, so failed fetches of keys are not shown")
+    return Result(report=reports, lines=[*problems, table], remarks=[silence] if is_any_fetched and not samples else [])
+
+
+def _build_row(report: IssuerReport) -> list[str | list[str]]:
+    keys = report.keys or ["fetch failed" if report.fetch_error else "not fetched yet"]
+    audiences = [*report.audiences, *(["(also access tokens)"] if report.accepts_access_tokens else [])]
+    subject = "email (also unverified)" if report.accepts_unverified_email else report.subject_claim
+    return [report.name, report.url, audiences, subject, report.membership_claims, keys]
 
 
 def _build_report(issuer: issuers.Issuer, account: AccountId, samples: Sequence[Sample]) -> IssuerReport:

@@ -348,10 +348,15 @@ def find_trust_problems(identity: principals.Identity, issuers: Issuers) -> list
 
 def warn_of_misplaced_claims(arn: str, policies: Iterable[str], issuers: Issuers) -> None:
     """Warn if these identity policies, boundaries or session policies depend on a claim of one of these issuers."""
+    for problem in list_misplaced_claims(policies, issuers):
+        print_message(f"warning: {arn}: {problem}")
+
+
+def list_misplaced_claims(policies: Iterable[str], issuers: Issuers) -> Iterator[str]:
+    """Describe each statement of these policies that depends on a claim of one of these issuers."""
     for text in policies:
         if text.startswith("{"):  # a boundary can also be empty, or an ARN
-            for problem in describe_misplaced_claims(parse_policy(text, PolicyKind.IDENTITY), issuers):
-                print_message(f"warning: {arn}: {problem}")
+            yield from describe_misplaced_claims(parse_policy(text, PolicyKind.IDENTITY), issuers)
 
 
 def _list_policies(stored: IdentityStore) -> Iterator[tuple[str, list[PolicyDocument]]]:

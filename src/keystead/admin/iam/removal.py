@@ -78,7 +78,7 @@ def _format_key(key: KeyFacts) -> str:
     return f"{names} ({key.arn})" if names else f"{key.arn}, unless it is deleted"
 
 
-def print_way_to_key(data: Path, stored: IdentityStore, arn: str) -> None:
+def find_way_to_key(data: Path, stored: IdentityStore, arn: str) -> list[str]:
     """Say who can change a key's policy, or else which removed principals the policy names."""
     finder = AdministratorFinder(CallerDirectory(stored, HostClock().now()))
 
@@ -98,7 +98,7 @@ def print_way_to_key(data: Path, stored: IdentityStore, arn: str) -> None:
     search = PolicySearch(advise, arn.rpartition("/")[2])
     search.run(data)
     command = format_command("principal", "reinstate", "user/NAME")
-    print_message(*search.findings or [f"if the key's administrator was removed, bring it back: {command}"])
+    return search.findings or [f"if the key's administrator was removed, bring it back: {command}"]
 
 
 def reinstate_principal(data: Path, name: str, unique_id: str | None, *, as_json: bool) -> int:

@@ -90,7 +90,8 @@ def put_principal(
                 credentials.replace_identities(changed)
                 _print_removals(arn, [line for line in removed if line not in accepted])
                 _explain_remaining_sessions(before, after)
-                warn_of_similar_names(identities, after)
+                for remark in warn_of_similar_names(identities, after):
+                    print_message(remark.text)
                 warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), credentials.current.issuers)
                 return print_identity(principals.find_identity(changed, arn), as_json=as_json)
         # The lock is released while the user answers, so the next iteration checks again that nothing else would be

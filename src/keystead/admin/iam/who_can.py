@@ -1,20 +1,23 @@
 """``keystead access who``: everyone who can use a key, and why."""
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.admin.iam.host_lookup import LookupOptions, open_lookup
 from keystead.admin.iam.principals import read_identity_store
-from keystead.admin.iam.removal import print_way_to_key
-from keystead.client.access.key_facts import fetch_key_facts
+from keystead.admin.iam.removal import find_way_to_key
+from keystead.client.access.key_facts import build_facts_of_prefix, fetch_key_facts
 from keystead.client.access.principal_names import format_permissions, format_principal, join_actions
-from keystead.client.key_labels import warn_of_needed_labels
+from keystead.client.key_labels import describe_needed_labels
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.access.lockout import Labels, find_needed_labels
 from keystead.core.access.permissions import PrincipalAccess, list_key_access
+from keystead.core.access.roles import RoleChains
 from keystead.host.advice import format_command
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.coverage import Coverage, Unread
+from keystead.output.result import Remark, Result
 
 
 class KeyAccessReport(msgspec.Struct, frozen=True):
@@ -28,40 +31,51 @@ class KeyAccessReport(msgspec.Struct, frozen=True):
     """The ARNs of a multi-Region key in its other regions, whose users are not listed."""
     policy_depends_on: Labels
     """The names and tags without which nobody may be able to change the key's policy."""
+    coverage: Coverage
 
 
-def show_key_access(name: str, options: LookupOptions, *, as_json: bool) -> int:
-    """Print who can use a key; return WAITING if the answer is incomplete."""
+def find_key_access(name: str, options: LookupOptions) -> Result:
+    """Return who can use a key. The status is ``WAITING`` if the answer is incomplete."""
     stored = read_identity_store(options.data)
     lookup = open_lookup(options, stored.identities, name)
     prefix = lookup.build_prefix_arn(name)
-    key = fetch_key_facts(lookup, name) if prefix is None else _build_facts_of_prefix(prefix)
-    found = list_key_access(key, CallerDirectory(stored, HostClock().now()))
+    key = fetch_key_facts(lookup, name) if prefix is None else build_facts_of_prefix(prefix)
+    directory = CallerDirectory(stored, HostClock().now())
+    chains = RoleChains(directory)
+    found = [
+        replace(access, assumed_by=chains.list_assumers(access.role)) if access.role else access
+        for access in list_key_access(key, directory)
+    ]
+    coverage = build_coverage(key, "name one key for a complete answer" if prefix else "")
     related = _list_related_keys(key)
-    if as_json:
-        print_json(KeyAccessReport(prefix or key.arn, found, key.unread, related, find_needed_labels(key)))
-    else:
-        for access in found:
-            print_lines(_format_heading(access, key), *(f"  {line}" for line in format_permissions(access, key)))
+    report = KeyAccessReport(prefix or key.arn, found, key.unread, related, find_needed_labels(key), coverage)
+    has_administrator = key.policy and any("kms:PutKeyPolicy" in access.delegates_with for access in found)
+    way_to_key = find_way_to_key(options.data, stored, key.arn) if key.metadata and not has_administrator else []
+    return _build_result(name, key, report, way_to_key)
+
+
+def _build_result(name: str, key: KeyFacts, report: KeyAccessReport, way_to_key: list[str]) -> Result:
+    problems, remarks = [], report.coverage.list_remarks()
+    if key.unread:
+        problems.append("the answer is incomplete")
     if key.metadata is not None and key.metadata.key_state != "Enabled":
-        print_message(f"the key's state is {key.metadata.key_state}, which prevents some of these operations for now")
-    print_message(
-        "not listed: who can assume a listed role, and who can give themselves access through IAM or on the host"
-    )
-    if related:
-        print_message(
-            "warning: other regions have the same key material with their own policies and grants; for their users:",
-            *(format_command("access", "who", arn) for arn in related),
-        )
-    if prefix is None:
-        warn_of_unread_parts(key)
-        warn_of_needed_labels(key)
-        has_administrator = key.policy and any("kms:PutKeyPolicy" in access.delegates_with for access in found)
-        if key.metadata is not None and not has_administrator:
-            print_way_to_key(options.data, stored, key.arn)
-    else:
-        print_message(f"this is the access that all keys named {name} share; name one key for a complete answer")
-    return ExitStatus.WAITING if key.unread else ExitStatus.DONE
+        problems.append(f"the key's state is {key.metadata.key_state}, which prevents some operations for now")
+    if report.related_keys:
+        problems.append("other regions have the same key material")
+        commands = [format_command("access", "who", arn) for arn in report.related_keys]
+        remarks.append(Remark("warning: the related keys have their own policies and grants; see:", commands))
+    for remark in describe_needed_labels(report.policy_depends_on):
+        problems.append("its administrators depend on a name or tag")
+        remarks.append(remark)
+    if way_to_key:
+        problems.append("no administrator was found")
+        remarks.append(Remark(way_to_key[0], way_to_key[1:]))
+    count = sum(bool(access.permissions) for access in report.principals)
+    verdict = f"{count} {'principal has' if count == 1 else 'principals have'} access to {name}"
+    lines = [f"{verdict}, but {', and '.join(problems)}" if problems else verdict]
+    for access in report.principals:
+        lines += [_format_heading(access, key), *(f"  {line}" for line in format_permissions(access, key))]
+    return Result(report=report, lines=lines, remarks=remarks, status=report.coverage.status)
 
 
 def _list_related_keys(key: KeyFacts) -> list[str]:
@@ -71,20 +85,12 @@ def _list_related_keys(key: KeyFacts) -> list[str]:
     return [member.arn for member in members if member and member.arn and member.arn != key.arn]
 
 
-def _build_facts_of_prefix(prefix: str) -> KeyFacts:
-    """Return a key of which only the start of its name is known."""
-    start, _, alias = prefix.rpartition(":")
-    return KeyFacts(arn=f"{start}:key/any", aliases=(alias,), unread=("each key's own policy, grants and names",))
-
-
-def warn_of_unread_parts(key: KeyFacts) -> None:
-    """Say what could not be read, if anything, and how to read it."""
-    if not key.unread:
-        return
-    advice = "add --read-as with a user or role that may read this"
+def build_coverage(key: KeyFacts, advice: str = "") -> Coverage:
+    """Return the parts of a key that could not be read, and how to read them unless ``advice`` says so."""
     if key.metadata is None:
-        advice = "start Keystead, or name a private certificate authority with --ca-bundle"
-    print_message("warning: the answer is incomplete", *(f"could not read {part}" for part in key.unread), advice)
+        advice = advice or "start Keystead, or name a private certificate authority with --ca-bundle"
+    advice = advice or "add --read-as with a user or role that may read this"
+    return Coverage("access to the key", unread=[Unread(f"could not read {part}", advice) for part in key.unread])
 
 
 def _format_heading(access: PrincipalAccess, key: KeyFacts) -> str:

@@ -25,7 +25,6 @@ from keystead.core.identities.iam_steps import IamStep, plan_iam_steps
 from keystead.core.identities.last_used import LastUse
 from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
 from keystead.core.identities.store import IdentityStore
-from keystead.core.keys.kmip import KMIP_POLICY_NAME
 from keystead.host.advice import format_command
 from keystead.host.arguments import parse_time
 from keystead.host.client_options import ConnectionOptions
@@ -79,9 +78,8 @@ class IamStore:
         """Return only the inline policies. They are not read again, because another host may lag by a second."""
         stored = IdentityStore((self._root, replace(identity, managed=())))
         unlisted = ["managed policies"] if self.list_unread("managed policies") else []
-        left_out = [*identity.managed, *unlisted, "any permissions boundary or service control policy"]
-        if KMIP_POLICY_NAME in identity.policy_names:
-            left_out.append("its KMIP certificates, which stay valid")
+        left_out = [*identity.managed, *unlisted, "the roles that it can assume"]
+        left_out.append("any permissions boundary or service control policy")
         return CallerDirectory(stored, HostClock().now()), left_out
 
     def read_usage(self, keys: Iterable[LongTermKey]) -> AccessKeyUsage:

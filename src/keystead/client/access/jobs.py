@@ -1,42 +1,26 @@
 """``keystead access grant``, ``list`` and ``revoke``: who may do which job with which key."""
 
-import json
-import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from functools import partial
 from itertools import filterfalse, permutations, product
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
 from keystead import errors
-from keystead.client.access.access_key_usage import warn_of_keys_in_use
-from keystead.client.access.key_facts import fetch_key_facts
+from keystead.client.access import job_results
+from keystead.client.access.effects import Surroundings, fetch_keys, is_single_key
+from keystead.client.access.job_results import format_access, format_jobs, format_resource
 from keystead.client.access.key_lookup import KeyLookup, fetch_alias_arns, fetch_key_names
-from keystead.client.access.principal_names import (
-    find_principal,
-    format_permissions,
-    format_principal,
-    warn_of_similar_names,
-)
+from keystead.client.access.principal_names import find_principal, format_principal, warn_of_similar_names
 from keystead.client.access.profiles import explain_profile, issue_profile, write_profile
-from keystead.client.access.store import AccessStore, Change, Outcome
-from keystead.core.access.permissions import list_key_access
+from keystead.client.access.store import AccessStore, Change
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, CREATE_JOB, ContextPairs, Scope, is_prefix
-from keystead.core.identities.iam_steps import EMPTY_TRUST_POLICY
 from keystead.core.identities.principals import Identities, Identity
-from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.coverage import Coverage, Unread
-from keystead.output.formatting import create_table, format_command, format_multiline_cell
-from keystead.output.printing import create_console
-
-_SESSIONS_BY_KIND: Final = {
-    "user": "sessions that an operator created for the user, and those of the roles that they assumed",
-    "role": "the role's sessions, which lose only these jobs, and those of the roles that they assumed",
-}
-"""The sessions that do not end with a principal's access keys."""
+from keystead.output.formatting import format_command
+from keystead.output.result import Remark, Result, Table
 
 
 class AccessOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,11 +43,11 @@ class AccessReport(msgspec.Struct, frozen=True):
 
 
 def grant_access(
-    store: AccessStore, name: str, options: AccessOptions, context: ContextPairs, output: Path | None, *, as_json: bool
-) -> int:
+    store: AccessStore, name: str, options: AccessOptions, context: ContextPairs, output: Path | None
+) -> Result:
     """Let a principal do jobs, creating it if needed. A user without an access key also gets a profile."""
     if output is not None and not (options.keys or options.jobs or context):
-        return issue_profile(store, name, output, as_json=as_json)
+        return issue_profile(store, name, output)
     access_jobs.check_context(context, options.jobs)
     identities = store.read_identities(name, "inline policies", "access keys")
     arn = _expand_principal(identities, name)
@@ -79,24 +63,20 @@ def grant_access(
         granted = kept | {scope: jobs for scope, jobs in granted.items() if scope.resource not in kept_resources}
     _refuse_pointless_limits(arn, held, granted, store)
     change = Change(arn=arn, event="grant-access", decide=partial(_add_jobs, granted), may_create=True)
-    profile = None
+    notes = list(warn_of_similar_names(identities, existing))
     if output is None:
         store.apply(change)
+        notes += job_results.explain_credentials(existing, name)
     else:
-        profile = write_profile(store, output, lookup.region, change)
-    if as_json:
-        print_json({"principal": arn, **_build_json("granted", granted), "profile": output and str(output)})
-    print_message(f"granted to {arn}:", *_format_access(granted, {}))
-    _explain_prefixes(granted)
-    _explain_reencrypt_job(granted)
-    if context:
-        print_message(f"other policies and grants can still allow other contexts; see {_format_who_command([])}")
-    warn_of_similar_names(identities, existing)
-    if output and profile:
-        explain_profile(output, profile)
-    else:
-        _explain_credentials(existing, name)
-    return ExitStatus.DONE
+        notes += explain_profile(output, write_profile(store, output, lookup.region, change))
+    around = _read_surroundings(store, change.decide(existing), [scope.resource for scope in granted], lookup.region)
+    identity = principals.find_identity(tuple(around.directory.list_identities(())), arn)
+    return job_results.describe_grant(identity, granted, around, output, notes)
+
+
+def _read_surroundings(store: AccessStore, changed: Identity, resources: Iterable[str], region: str) -> Surroundings:
+    directory, left_out = store.read_callers(changed)
+    return Surroundings(directory, left_out, fetch_keys(store.open_lookup, resources, changed.account, region))
 
 
 def _refuse_pointless_limits(
@@ -108,50 +88,11 @@ def _refuse_pointless_limits(
         if (wide in granted or narrow in granted) and access_jobs.lifts_limit(wide, narrow, access):
             matching, coverage = _match_resources({wide.resource}, [narrow.resource], store)
             if wide.resource in matching or coverage.unread:
-                wider, narrower = _format_access({wide: access[wide], narrow: access[narrow]}, {})
+                wider, narrower = format_access({wide: access[wide], narrow: access[narrow]}, {})
                 raise errors.ForbiddenError(
                     f"nothing was granted, because '{wider}' could lift the limit of '{narrower}'",
                     f"give both the same --context, or revoke the old one; see {format_command('access', 'list', arn)}",
                 )
-
-
-def _build_json(field: str, access: access_jobs.Access) -> dict[str, object]:
-    """Return the jobs by resource under ``field``, and the same jobs with their encryption contexts."""
-    by_resource: dict[str, list[str]] = {}
-    for scope, jobs in access.items():
-        by_resource[scope.resource] = list(dict.fromkeys((*by_resource.get(scope.resource, ()), *jobs)))
-    return {
-        field: by_resource,
-        "contexts": [dict(pairs) for pairs in dict.fromkeys(s.context for s in access) if pairs],
-    }
-
-
-def _explain_prefixes(granted: access_jobs.Access) -> None:
-    if any(is_prefix(scope.resource) for scope in granted):
-        print_message("access follows the name: it begins when a key gets such a name, and ends when the key loses it")
-    if any(CREATE_JOB in jobs for jobs in granted.values()):
-        print_message(
-            "to name a new key, the principal must allow itself kms:CreateAlias in that key's policy",
-            "see docs/how-to/give-access.md#a-key-per-tenant",
-        )
-
-
-def _explain_reencrypt_job(access: access_jobs.Access) -> None:
-    if any("reencrypt" in jobs and "decrypt" not in jobs for jobs in access.values()):
-        print_message(
-            "the job reencrypt can reveal data: the principal can move a ciphertext to a key with which it may decrypt",
-            "that job is for the operation ReEncrypt; re-encrypting files needs the jobs encrypt and decrypt",
-        )
-
-
-def _explain_credentials(identity: Identity, name: str) -> None:
-    if identity.kind == "user":
-        issue = format_command("access", "issue", name)
-        print_message(f"the user's access key stays valid; for another one, run: {issue}")
-    elif not identity.trust or json.loads(identity.trust) == json.loads(EMPTY_TRUST_POLICY):
-        print_message("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
-    if identity.kind == "role" and "/" not in name:
-        print_message(f"warning: {name} is a role, so all who can assume it get this access; a user is user/{name}")
 
 
 def _add_jobs(granted: access_jobs.Access, identity: Identity) -> Identity:
@@ -168,8 +109,8 @@ def _add_jobs(granted: access_jobs.Access, identity: Identity) -> Identity:
     return identity
 
 
-def list_access(store: AccessStore, name: str | None, options: AccessOptions, *, as_json: bool) -> int:
-    """Print the jobs of all principals or of one, for all keys or for some."""
+def list_access(store: AccessStore, name: str | None, options: AccessOptions) -> Result:
+    """Return the jobs of all principals or of one, for all keys or for some."""
     identities = store.read_identities(name)
     chosen = identities if name is None else (find_principal(identities, name),)
     lookup = store.open_lookup(chosen[0].account)
@@ -190,21 +131,18 @@ def list_access(store: AccessStore, name: str | None, options: AccessOptions, *,
     reports = [
         AccessReport(arn, key, names.get(key, ""), jobs, dict(sorted(pairs))) for arn, (key, pairs), jobs in rows
     ]
-    if as_json:
-        print_json(reports)
-    elif reports:
-        _print_table(reports, identities, store, lookup.region)
-    elif not coverage.unread:
-        print_message("keystead access has granted nothing that matches")
-    others = [
-        identity.arn for identity in chosen if identity.kind != "root" and access_jobs.list_other_policies(identity)
-    ]
-    print_message(
-        "not listed: the root user, and what key policies and grants allow",
-        f"for everyone who can use a key, on the host run: {_format_who_command(wanted)}",
-        *(f"{arn} has other policies; on the host, see {format_command('principal', 'show', arn)}" for arn in others),
-    )
-    return coverage.report()
+    remarks = coverage.list_remarks()
+    if not reports and not coverage.unread:
+        remarks.append(Remark("keystead access has granted nothing that matches"))
+    for identity in chosen:
+        if identity.kind != "root" and access_jobs.list_other_policies(identity):
+            show = format_command("principal", "show", identity.arn)
+            remarks.append(Remark(f"{identity.arn} has other policies; on the host, see {show}"))
+    if wanted:
+        who = job_results.format_who_command(wanted)
+        remarks.append(Remark(f"these are only jobs; for everyone who can use a key, on the host run: {who}"))
+    lines = [_build_table(reports, identities, store, lookup.region)] if reports else []
+    return Result(report=reports, lines=lines, remarks=remarks, status=coverage.status)
 
 
 def _match_resources(granted: set[str], wanted: list[str], store: AccessStore) -> tuple[set[str], Coverage]:
@@ -225,31 +163,22 @@ def _match_resources(granted: set[str], wanted: list[str], store: AccessStore) -
     return matching, Coverage("granted access", sorted(aliases), unread)
 
 
-def _print_table(reports: list[AccessReport], identities: Identities, store: AccessStore, region: str) -> None:
+def _build_table(reports: list[AccessReport], identities: Identities, store: AccessStore, region: str) -> Table:
     listed = {report.principal for report in reports}
     unlisted_keys = {identity.arn: identity.keys for identity in identities if identity.arn in listed}
     usage = store.read_usage(key for keys in unlisted_keys.values() for key in keys)
-    table = create_table("principal", "key", "may", "access keys")
+    rows: list[list[str | list[str]]] = []
     for report in reports:
-        key = report.name or _format_resource(report.key, {})
+        key = report.name or format_resource(report.key, {})
         if report.name and (key_region := report.key.split(":")[3]) != region:
             key += f" in {key_region}"
-        table.add_row(
-            format_principal(report.principal, identities[0].account),
-            key,
-            _format_jobs(report.jobs, report.context.items()),
-            format_multiline_cell(map(usage.describe, unlisted_keys.pop(report.principal, ()))),
-        )
-    create_console().print(table)
+        principal = format_principal(report.principal, identities[0].account)
+        access_keys = list(map(usage.describe, unlisted_keys.pop(report.principal, ())))
+        rows.append([principal, key, format_jobs(report.jobs, report.context.items()), access_keys])
+    return Table(("principal", "key", "may", "access keys"), rows)
 
 
-def _format_who_command(keys: list[str]) -> str:
-    return format_command("access", "who", keys[0] if keys else "KEY")
-
-
-def revoke_access(
-    store: AccessStore, name: str, options: AccessOptions, context: ContextPairs, *, as_json: bool
-) -> int:
+def revoke_access(store: AccessStore, name: str, options: AccessOptions, context: ContextPairs) -> Result:
     """Take some jobs away from a principal. If nothing selects some, take all, and a user's credentials."""
     identities = store.read_identities(name)
     identity = find_principal(identities, _expand_principal(identities, name))
@@ -266,93 +195,31 @@ def revoke_access(
         Change(arn=identity.arn, event="revoke-access", decide=remove_jobs, ends_sessions=ends_sessions)
     )
     identity = outcome.before
-    revoked, remaining = _split_access(access_jobs.read_access(identity), wanted, options.jobs, context)
-    deleted = [key.id for key in identity.keys] if revokes_all else []
+    revoked, kept = _split_access(access_jobs.read_access(identity), wanted, options.jobs, context)
     unread = store.list_unread("inline policies")
+    notes = list(warn_of_similar_names(identities, identity))
     if revokes_all:
         unread += store.list_unread("access keys")
-    open_sessions = _SESSIONS_BY_KIND[identity.kind] if revokes_all and not outcome.has_ended_sessions else ""
-    if as_json:
-        report = {"principal": identity.arn, **_build_json("revoked", revoked), "deleted_access_keys": deleted}
-        print_json({**report, "sessions_not_ended": open_sessions, "coverage": Coverage("revoked access", (), unread)})
-    if unread:
-        reasons = [f"{place.what}; {place.next_step}" for place in unread]
-        print_message(f"the revocation is not complete, so {identity.arn} may keep its access", *reasons)
-    revoked_keys = [scope.resource for scope in revoked]
-    names = fetch_key_names(store.open_lookup, (*wanted, *revoked_keys, *(scope.resource for scope in remaining)))
-    if revoked or deleted:
-        lines = (*_format_access(revoked, names), *(f"access key {key}" for key in deleted))
-        print_message(f"revoked from {identity.arn}:", *lines)
-    _explain_sessions(outcome, open_sessions)
-    matched = {*revoked_keys, *(job for jobs in revoked.values() for job in jobs)}
-    unmatched = [option for option in (*wanted, *options.jobs) if option not in matched]
-    if not unread and (unmatched or not (revoked or deleted)):
-        print_message(
-            f"keystead access had granted {identity.arn} nothing for {_format_jobs(unmatched or ['any key'], context)}",
-            f"see {format_command('access', 'list', name)}",
-        )
-    warn_of_keys_in_use(usage, identity.keys if deleted else ())
-    warn_of_similar_names(identities, identity)
-    if remaining or not unread:
-        print_message("these jobs remain:" if remaining else "no jobs remain", *_format_access(remaining, names))
-    _explain_reencrypt_job(remaining)
-    _warn_of_other_access(identity, revoked, remaining)
-    _print_remaining_access(remove_jobs(identity), sorted({*wanted, *revoked_keys} - {ALL_KEYS}), store, names)
-    return ExitStatus.WAITING if unread else ExitStatus.DONE
+        notes += [Remark(text, ["clients that still have it now fail"]) for text in usage.list_warnings(identity.keys)]
+    revocation = job_results.Revocation(
+        keys=wanted,
+        jobs=options.jobs,
+        context=context,
+        outcome=outcome,
+        revoked=revoked,
+        kept=kept,
+        coverage=Coverage("revoked access", (), unread),
+    )
+    resources = sorted({*wanted, *(scope.resource for scope in revoked)})
+    names = fetch_key_names(store.open_lookup, (*resources, *(scope.resource for scope in kept)))
+    around = _read_surroundings(store, remove_jobs(identity), filter(is_single_key, resources), lookup.region)
+    return job_results.describe_revocation(revocation, around, names, notes)
 
 
 def _remove_jobs(keys: list[str], jobs: tuple[str, ...], context: ContextPairs, identity: Identity) -> Identity:
     _, kept = _split_access(access_jobs.read_access(identity), keys, jobs, context)
     identity = access_jobs.replace_access(identity, kept)
     return identity if keys or jobs or context else msgspec.structs.replace(identity, keys=())
-
-
-def _explain_sessions(outcome: Outcome, open_sessions: str) -> None:
-    if outcome.has_ended_sessions:
-        print_message("all sessions of the user are revoked, with those of the roles that it assumed")
-    elif open_sessions:
-        command = format_command("principal", "end-sessions", outcome.before.arn)
-        print_message(f"not ended: {open_sessions}", f"to end them, run on the host: {command}")
-
-
-def _warn_of_other_access(identity: Identity, revoked: access_jobs.Access, remaining: access_jobs.Access) -> None:
-    if "admin" in remaining.get(Scope(ALL_KEYS), ()):
-        print_message("warning: the job admin still lets it use all keys")
-    # The job create may have been revoked earlier, so this applies to every prefix.
-    if any(is_prefix(scope.resource) for scope in revoked):
-        print_message(
-            "warning: it keeps what the keys' own policies allow: it may still destroy keys that it created (ShredKey)",
-            f"to end that, delete its access keys, or remove it: {format_command('principal', 'remove', identity.arn)}",
-        )
-    if others := access_jobs.list_other_policies(identity):
-        print_message(f"warning: these policies remain, and may still allow access: {', '.join(others)}")
-    if identity.certificates and not remaining:
-        command = format_command("kmip", "revoke", identity.arn, "--all")
-        print_message(f"warning: its KMIP certificates stay valid; to revoke them, run: {command}")
-
-
-def _print_remaining_access(identity: Identity, keys: list[str], store: AccessStore, names: Mapping[str, str]) -> None:
-    """Say what all policies and grants still allow on these keys. A failure must not look like a failed revocation."""
-    directory, left_out = store.read_callers(identity)
-    if left_out:
-        print_message(f"not read, so the remaining access may differ: {', '.join(left_out)}")
-    for arn in filterfalse(is_prefix, keys):
-        region, account = arn.split(":")[3:5]
-        try:
-            key = fetch_key_facts(store.open_lookup(account, region), arn)
-        except errors.OperatorError as error:
-            print_message(f"the remaining access to {arn} was not checked: {error.problem}")
-            continue
-        for access in list_key_access(key, directory, only=identity.arn):
-            name = format_principal(access.principal, identity.account)
-            print_message(
-                f"{name} still has access to {_format_resource(arn, names)}:", *format_permissions(access, key)
-            )
-        if key.unread:
-            print_message(f"more access to {arn} may remain", *(f"could not read {part}" for part in key.unread))
-        if key.metadata is None:  # every further key would wait for the same timeout
-            break
-    print_message(f"the policies and grants of other keys were not checked; on the host, see {_format_who_command([])}")
 
 
 def _split_access(
@@ -415,7 +282,6 @@ def _choose_jobs_for_key(
     except errors.UnreachableError:
         if not jobs or CREATE_JOB in jobs or lookup.build_arn(key) != key:
             raise
-        print_message(f"warning: {lookup.url} cannot be reached from here, so {key} was not checked")
         return Scope(key, context), jobs
     arn, usage = metadata["Arn"], metadata["KeyUsage"]
     if context and metadata["KeySpec"] != "SYMMETRIC_DEFAULT":
@@ -432,20 +298,3 @@ def _choose_jobs_for_key(
 def _resolve_key(key: str, lookup: KeyLookup) -> str:
     """Return a key's ARN. An ID or ARN needs no request, so that access to a deleted key can be revoked too."""
     return lookup.build_prefix_arn(key) or lookup.build_arn(key) or lookup.describe(key, may_be_held=True)["Arn"]
-
-
-def _format_access(access: access_jobs.Access, names: Mapping[str, str]) -> Iterable[str]:
-    return (f"{_format_jobs(jobs, pairs)}: {_format_resource(key, names)}" for (key, pairs), jobs in access.items())
-
-
-def _format_jobs(jobs: Iterable[str], context: Iterable[tuple[str, str]]) -> str:
-    pairs = shlex.join(f"{name}={value}" for name, value in sorted(context))
-    return ", ".join(jobs) + (f" with the context {pairs}" if pairs else "")
-
-
-def _format_resource(resource: str, names: Mapping[str, str]) -> str:
-    if is_prefix(resource):
-        return f"keys named {resource.partition(':alias/')[2]} in {resource.split(':')[3]}"
-    if name := names.get(resource):
-        return f"{name} ({resource})"
-    return "all keys" if resource == ALL_KEYS else resource

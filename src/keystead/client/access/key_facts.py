@@ -65,6 +65,12 @@ def fetch_key_facts(lookup: KeyLookup, key: str) -> KeyFacts:
         ) from None
 
 
+def build_facts_of_prefix(prefix: str) -> KeyFacts:
+    """Return a key of which only the start of its name is known."""
+    start, _, alias = prefix.rpartition(":")
+    return KeyFacts(arn=f"{start}:key/any", aliases=(alias,), unread=("each key's own policy, grants and names",))
+
+
 def _find_key(lookup: KeyLookup, key: str) -> dict[str, Any]:
     """Return the key as SearchKeys does, which no key policy restricts; only its metadata if searching is denied."""
     try:

@@ -1,6 +1,6 @@
 """Principals and their permissions in the output of commands."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
@@ -8,7 +8,7 @@ from keystead.core.access.permissions import PrincipalAccess
 from keystead.core.identities.principals import Identities, Identity, find_identity
 from keystead.errors import NotFoundError
 from keystead.host.advice import format_command
-from keystead.host.terminal import print_message
+from keystead.output.result import Remark
 
 _MAX_EXCEPTIONS: Final = 8
 """With more missing actions than this, the allowed ones are listed."""
@@ -32,14 +32,14 @@ def find_principal(identities: Identities, name: str) -> Identity:
         raise NotFoundError(error.problem, advice) from None
 
 
-def warn_of_similar_names(identities: Identities, identity: Identity) -> None:
+def warn_of_similar_names(identities: Identities, identity: Identity) -> Iterator[Remark]:
     """Warn if the name of another user or role in the account differs only in case."""
     account, _, name = identity.name
     for other in identities:
         other_account, _, other_name = other.name
         if other_account == account and other_name != name and other_name.lower() == name.lower():
             names = [format_principal(entry.arn, identities[0].account) for entry in (identity, other)]
-            print_message(f"warning: {names[0]} and {names[1]} are different principals; this changed only {names[0]}")
+            yield Remark(f"warning: {names[0]} and {names[1]} are different principals; this changed only {names[0]}")
 
 
 def format_permissions(access: PrincipalAccess, key: KeyFacts) -> list[str]:
@@ -49,6 +49,9 @@ def format_permissions(access: PrincipalAccess, key: KeyFacts) -> list[str]:
         lines.append(_format_actions(permission.actions, key) + (" (conditional)" if permission.depends_on else ""))
         lines += [f"  allowed by {source}" for source in permission.allowed_by]
         lines += [f"  depends on: {dependency}" for dependency in permission.depends_on]
+    if access.assumed_by:
+        names = [format_principal(name, key.account) if name.startswith("arn:") else name for name in access.assumed_by]
+        lines.append(f"can be assumed by {', '.join(names)}")
     return lines or ["nothing, unlike the other sessions of its role"]
 
 

@@ -1,5 +1,6 @@
 """``keystead access issue`` and ``retire``: replace a user's credentials, and never change its permissions."""
 
+from collections.abc import Iterator
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from functools import partial
@@ -24,14 +25,14 @@ from keystead.core.key_text import normalize_key
 from keystead.host.advice import get_layout
 from keystead.host.clock import HostClock
 from keystead.host.layout import LayoutName
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
 from keystead.host.volumes import is_mounted_under_own_name
 from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command
+from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives.server_certificates import merge_certificates
 
 
-def issue_profile(store: AccessStore, name: str, output: Path | None, *, as_json: bool) -> int:
+def issue_profile(store: AccessStore, name: str, output: Path | None) -> Result:
     """Give an existing user another access key, and write its profile."""
     identities = store.read_identities(name, "access keys")
     user = _find_user(identities, name)
@@ -42,14 +43,13 @@ def issue_profile(store: AccessStore, name: str, output: Path | None, *, as_json
     output = output or Path(f"{user.name[2]}-{datetime.fromtimestamp(now // 1000, UTC).date()}.profile")
     lookup = store.open_lookup(user.account, store.region or _find_region(user))
     profile = write_profile(store, output, lookup.region, Change(arn=user.arn, event="key"))
-    if as_json:
-        print_json({"principal": user.arn, "access_key": profile.access_key_id, "profile": str(output)})
-    print_message(f"{name} has the new access key {profile.access_key_id}; its permissions are unchanged")
-    explain_profile(output, profile, replaces=bool(user.keys))
-    _warn_if_unreachable(lookup)
+    remarks = [Remark(f"{name} has the new access key {profile.access_key_id}; its permissions are unchanged")]
+    remarks += _warn_if_unreachable(lookup)
+    remarks += explain_profile(output, profile, replaces=bool(user.keys))
     if user.keys:
-        print_message(f"once all clients use the new profile, run: {retire}")
-    return ExitStatus.DONE
+        remarks.append(Remark(f"once all clients use the new profile, run: {retire}"))
+    report = {"principal": user.arn, "access_key": profile.access_key_id, "profile": str(output)}
+    return Result(report=report, remarks=remarks)
 
 
 def _find_region(user: Identity) -> str | None:
@@ -58,18 +58,18 @@ def _find_region(user: Identity) -> str | None:
     return regions.pop() if len(regions) == 1 else None
 
 
-def _warn_if_unreachable(lookup: KeyLookup) -> None:
+def _warn_if_unreachable(lookup: KeyLookup) -> Iterator[Remark]:
     """Try the profile's address, region and certificates, but not its access key, which would then count as used."""
     try:
         lookup.client.get_caller_identity()
     except errors.OperatorError as error:
-        print_message(
+        yield Remark(
             f"warning: could not check the profile's address and region: {error.problem}",
-            "a private certificate authority needs --ca-bundle; try the profile before you retire the old access key",
+            ["a private certificate authority needs --ca-bundle; try the profile before you retire the old access key"],
         )
 
 
-def retire_access_key(store: AccessStore, name: str, *, confirmed: bool, as_json: bool) -> int:
+def retire_access_key(store: AccessStore, name: str, dialog: Dialog, *, confirmed: bool) -> Result:
     """Delete the access key that a user's other one replaces. On a terminal, ask first if clients may fail."""
     user = _find_user(store.read_identities(name, "access keys"), name)
     old, new = _order_access_keys(user, name)
@@ -82,8 +82,8 @@ def retire_access_key(store: AccessStore, name: str, *, confirmed: bool, as_json
             f"warning: no use of the new access key {new.id} is recorded, so clients may still use {old.id}"
         )
     for warning in warnings:
-        print_message(warning)
-    if warnings and not confirmed and confirm(f"Delete {old.id}?") is False:
+        dialog.report_progress(warning)
+    if warnings and not confirmed and dialog.confirm(f"Delete {old.id}?") is False:
         raise errors.ForbiddenError(f"{old.id} was not deleted", "repeat this once all clients use the new profile")
 
     def keep_new_key(current: Identity) -> Identity:
@@ -92,10 +92,10 @@ def retire_access_key(store: AccessStore, name: str, *, confirmed: bool, as_json
         return _remove_access_key(old.id, current)
 
     store.apply(Change(arn=user.arn, event="revoke", decide=keep_new_key))
-    if as_json:
-        print_json({"principal": user.arn, "retired": old.id, "kept": new.id})
-    print_message(f"deleted {usage.describe(old)}", f"kept {usage.describe(new)}")
-    return ExitStatus.DONE
+    return Result(
+        report={"principal": user.arn, "retired": old.id, "kept": new.id},
+        remarks=[Remark(f"deleted {usage.describe(old)}", [f"kept {usage.describe(new)}"])],
+    )
 
 
 def _order_access_keys(user: Identity, name: str) -> tuple[LongTermKey, LongTermKey]:
@@ -161,24 +161,26 @@ def read_certificates(ca_bundle: str) -> bytes:
     return certificates
 
 
-def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> None:
+def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> Iterator[Remark]:
     """Say how to use a new profile. ``replaces`` means that clients have an older one with the same name."""
     options = ("--force",) if replaces else ()
-    print_message(
+    yield Remark(
         f"wrote {path}, which contains a secret access key: pass it on privately",
-        f"for an application: {format_switch_command(profile, path)}",
-        f"on another computer: {format_command('access', 'import', path.name, *options)}",
+        [
+            f"for an application: {format_switch_command(profile, path)}",
+            f"on another computer: {format_command('access', 'import', path.name, *options)}",
+        ],
     )
-    warn_of_installed_access_key(profile)
+    yield from warn_of_installed_access_key(profile)
     is_in_container = get_layout().name is LayoutName.COMPOSE
     if is_in_container and profile.certificates and not is_mounted_under_own_name(path):
-        print_message(
+        yield Remark(
             f"warning: {path.absolute()} is a path in this container, so on the host you must import the profile",
-            f"for profiles that applications read directly, begin with: {get_layout().format_program(['access'])}",
+            [f"for profiles that applications read directly, begin with: {get_layout().format_program(['access'])}"],
         )
     if urlsplit(url := profile.endpoint).hostname in {"localhost", "127.0.0.1", "::1"}:
         page = "containers.md#serve-other-computers" if is_in_container else "tls.md"
-        print_message(f"{url} can be reached only from this host; for other computers, see docs/how-to/{page}")
+        yield Remark(f"{url} can be reached only from this host; for other computers, see docs/how-to/{page}")
 
 
 def _is_revoked_profile(store: AccessStore, path: Path, new: Profile) -> bool:

@@ -51,7 +51,7 @@ class AccessStore(Protocol):
         """Return where reading these parts has been denied."""
 
     def read_callers(self, identity: Identity) -> tuple[CallerDirectory, list[str]]:
-        """Return the policies of a principal that was just changed, and the names of those that are left out."""
+        """Return the policies of a principal that was just changed, and of the roles, with what is left out."""
 
     def read_usage(self, keys: Iterable[LongTermKey]) -> AccessKeyUsage:
         """Return the last uses of at least these access keys."""

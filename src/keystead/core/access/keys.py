@@ -5,11 +5,12 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.access.callers import NamedPolicy
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.policy.compiled import compile_policy
 from keystead.core.policy.condition_keys import ConditionValue, group_by_condition_key
-from keystead.core.policy.document import parse_policy
+from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
 from keystead.core.policy.grants import Grant
 from keystead.core.policy.key_policy import build_default_policy
@@ -62,6 +63,12 @@ class KeyFacts(msgspec.Struct, frozen=True, kw_only=True):
     def assumed_policy(self) -> str:
         """The key policy, or the default policy if it could not be read."""
         return self.policy or build_default_policy(self.account)
+
+    @property
+    def named_policy(self) -> NamedPolicy:
+        """The assumed policy, under a name that says whether it was read."""
+        name = "key policy" if self.policy else "assumed default key policy"
+        return NamedPolicy(name, PolicyKind.KEY, self.assumed_policy)
 
     def list_signers(self) -> tuple[str, ...]:
         """Return the values of ``keystead:SignedWith``, one of which each use or change of the key needs."""

@@ -1,7 +1,7 @@
 """Lists who can do what with a key. The list may include a conditional caller in vain, but leaves none out."""
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Final
 
@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from keystead.core.access.bounds import BoundedPolicy, decide, describe_open_tests, is_allowed, strip_name
 from keystead.core.access.callers import Caller, CallerDirectory, NamedPolicy
 from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
+from keystead.core.identities.principals import Identity
 from keystead.core.policy.compiled import CompiledPolicy
-from keystead.core.policy.decision import Allow
+from keystead.core.policy.condition_keys import ConditionValue
+from keystead.core.policy.decision import Allow, ImplicitDeny
 from keystead.core.policy.document import PolicyKind
 from keystead.core.policy.equivalents import get_aws_equivalent
 from keystead.core.policy.grants import Grant, NewGrant, match_grantee
@@ -49,16 +51,22 @@ class PrincipalAccess(msgspec.Struct, frozen=True):
     delegates_with: list[str]
     """The actions with which it can give access to others."""
     permissions: list[Permission]
+    role: str = ""
+    """The ARN of the role, if this is one or one of its sessions."""
+    assumed_by: Sequence[str] = ()
+    """For a role, the principals and identity providers that may assume it, also through other roles."""
 
 
-def list_key_access(key: KeyFacts, directory: CallerDirectory, only: str | None = None) -> list[PrincipalAccess]:
-    """Return everyone who may do anything with a key, or ``only`` the identity with that ARN and its sessions."""
+def list_key_access(
+    key: KeyFacts, directory: CallerDirectory, only: Collection[str] | None = None
+) -> list[PrincipalAccess]:
+    """Return everyone who may do anything with a key, or ``only`` the identities with these ARNs and their sessions."""
     named = find_policy_principals(key.assumed_policy)
     named = named.union(*(parse_grant_principal(grant.grantee).identities for grant in key.grants or ()))
-    for_roles, for_users = _Analyzer(key, KNOWN_OF_ROLES), _Analyzer(key, KNOWN_OF_USERS)
+    for_roles, for_users = _Analyzer(key, KNOWN_OF_ROLES, {}), _Analyzer(key, KNOWN_OF_USERS, {})
     found = []
     for identity in directory.list_identities(named):
-        if only not in {None, identity.arn}:
+        if only is not None and identity.arn not in only:
             continue
         analyzer = for_roles if identity.kind == "role" else for_users
         by_arn = {arn: analyzer.list_permissions(caller) for arn, caller in directory.list_callers(identity, named)}
@@ -67,32 +75,49 @@ def list_key_access(key: KeyFacts, directory: CallerDirectory, only: str | None 
             if permissions or by_arn[identity.arn]:
                 actions = {action for permission in permissions for action in permission.actions}
                 delegating = [action for action in DELEGATING_ACTIONS if action in actions]
-                found.append(PrincipalAccess(arn, identity.account != key.account, delegating, permissions))
+                role = identity.arn if identity.kind == "role" else ""
+                found.append(PrincipalAccess(arn, identity.account != key.account, delegating, permissions, role))
     return found
+
+
+def judge_actions(
+    key: KeyFacts, directory: CallerDirectory, identity: Identity, given: Mapping[str, ConditionValue]
+) -> dict[str, Permission | str]:
+    """Return the permission for each action that a key supports, or why it is denied. ``given`` are request values."""
+    analyzer = _Analyzer(key, KNOWN_OF_ROLES if identity.kind == "role" else KNOWN_OF_USERS, given)
+    _, caller = next(directory.list_callers(identity, ()))
+    return dict(analyzer.judge_actions(caller))
 
 
 class _Analyzer:
     """Evaluates one key for callers of whom the same condition keys are known."""
 
-    def __init__(self, key: KeyFacts, known_of_callers: frozenset[str]) -> None:
+    def __init__(self, key: KeyFacts, known_of_callers: frozenset[str], given: Mapping[str, ConditionValue]) -> None:
         self._key = key
-        self._key_conditions = key.build_conditions()
+        self._key_conditions = {**key.build_conditions(), **given}
         self._has_signers = bool(key.list_signers())
         self._known = known_of_callers | self._key_conditions.keys()
         self._bound = cache(self._bound_policy)
-        name = "key policy" if key.policy else "assumed default key policy"
-        self._key_policy = NamedPolicy(name, PolicyKind.KEY, key.assumed_policy)
+        self._key_policy = key.named_policy
 
     def _bound_policy(self, policy: NamedPolicy, *known_of_action: str) -> BoundedPolicy:
         known = self._known.union(known_of_action)
-        return BoundedPolicy(policy, lambda name: strip_name(name) in known)
+        return BoundedPolicy(policy, lambda name: name in known or strip_name(name) in known)
 
     def list_permissions(self, caller: Caller) -> list[Permission]:
         """Return the caller's actions, grouped by their reasons."""
+        groups: dict[tuple[tuple[str, ...], tuple[str, ...]], list[str]] = {}
+        for action, verdict in self.judge_actions(caller):
+            if isinstance(verdict, Permission):
+                groups.setdefault((verdict.allowed_by, verdict.depends_on), []).append(action)
+        return [Permission(actions, *reasons) for reasons, actions in groups.items()]
+
+    def judge_actions(self, caller: Caller) -> Iterator[tuple[str, Permission | str]]:
+        """Yield each action that the key supports, with the caller's permission or the reason for its denial."""
         key, principal = self._key, caller.principal
         grants = [grant for grant in key.grants or () if match_grantee(grant, principal)]
         shared_context = {**caller.context, **self._key_conditions, **get_principal_conditions(principal)}
-        groups: dict[tuple[tuple[str, ...], tuple[str, ...]], list[str]] = {}
+        unconstrained = [replace(grant, constraint=None) for grant in grants]
         for action in OPERATIONS_BY_ACTION:
             if key.find_obstacle(action, principal.account):
                 continue
@@ -106,10 +131,18 @@ class _Analyzer:
                 principal=principal, action=action, resource=key.arn, resource_account=key.account, context=context
             )
             best_request = replace(request, context=best_context, new_grant=SMALLEST_GRANT)
-            if sources := tuple(self._list_sources(best_request, key_policy, attached, grants)):
+            decision = decide(best_request, key_policy.best, [policy.best for policy in attached], unconstrained)
+            if isinstance(decision, Allow):
+                sources = tuple(self._list_sources(best_request, key_policy, attached, unconstrained))
                 dependencies = tuple(self._list_dependencies(request, key_policy, attached, grants))
-                groups.setdefault((sources, dependencies), []).append(action)
-        return [Permission(actions, *reasons) for reasons, actions in groups.items()]
+                yield action, Permission([action], sources, dependencies)
+            elif isinstance(decision, ImplicitDeny):
+                kind = "key policy or grant" if decision.missing is PolicyKind.KEY else decision.missing.value
+                yield action, f"no {kind} allows it"
+            else:
+                matches = [entry for policy in (key_policy, *attached) for entry in policy.find_matches(best_request)]
+                denials = [entry.label for entry in matches if not entry.is_allow and not entry.open_tests]
+                yield action, f"denied by {' and '.join(denials) or 'a policy'}"
 
     def _list_sources(
         self,
@@ -120,14 +153,11 @@ class _Analyzer:
     ) -> Iterator[str]:
         """Yield every statement and grant that allows the request in the best case, because each must be revoked."""
         best = [policy.best for policy in attached]
-        unconstrained = [replace(grant, constraint=None) for grant in grants]
-        if not is_allowed(decide(request, key_policy.best, best, unconstrained)):
-            return
         decisions = {
             entry.label: decide(request, CompiledPolicy(PolicyKind.KEY, (entry.compiled,)), best)
             for entry in key_policy.find_matches(request)
         }
-        for grant in unconstrained:
+        for grant in grants:
             decisions[_format_grant(grant)] = decide(request, CompiledPolicy(PolicyKind.KEY, ()), best, (grant,))
         allowing = {label: decision for label, decision in decisions.items() if isinstance(decision, Allow)}
         yield from allowing

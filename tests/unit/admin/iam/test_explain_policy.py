@@ -77,7 +77,7 @@ def test_the_last_line_is_the_verdict(
     names = {"identity", "grants"}
     assert _explain(files, *(str(files / text) if text in names else text for text in options)) == status
     lines = capsys.readouterr().out.splitlines()
-    assert lines[-1] == verdict
+    assert lines[0] == verdict
     assert any('"NoSecrets"' in line for line in lines)
 
 
@@ -247,3 +247,36 @@ def test_a_policy_under_test_replaces_the_stored_one(files, capsys, option, who)
     assert _explain(files, "--data", str(files), who=who) == ExitStatus.DONE
     assert _explain(files, "--data", str(files), option, str(files / "next"), who=who) == ExitStatus.REFUSED
     assert f"{option} replaces the" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("option", "tested"),
+    [
+        ("--condition stage=prod", "aws:SourceIp"),
+        ("--condition login.example:sub=ada", "aws:SourceIp"),
+        ("--condition kms:EncryptionContext:stage=prod", "kms:EncryptionContextKeys"),
+        ("--condition aws:ViaAWSService=true", "aws:ViaAWSService"),
+        ("--condition aws:username=bob", "aws:username"),
+        ("--condition kms:ViaService=s3.us-east-1.amazonaws.com", "aws:ViaAWSService"),
+        ("--condition aws:CurrentTime=2030-01-01T00:00:00Z", "aws:EpochTime"),
+        ("--region eu-west-1", "aws:RequestedRegion"),
+        ("--read-as bob", "aws:SourceIp"),
+        ("--encryption-context a=b --action kms:Sign", "aws:SourceIp"),
+    ],
+)
+def test_the_verdict_names_an_option_that_it_does_not_reflect(files, capsys, option, tested):
+    denial = DENY_SECRETS_STATEMENT | {"Condition": {"StringEquals": {tested: "other"}}}
+    allowance = ALLOW_ACCOUNT_STATEMENT | {"Principal": {"AWS": USER}}
+    (files / "key").write_text(json.dumps({"Statement": [allowance, denial]}))
+    assert _explain(files, *option.split()) == ExitStatus.DONE
+    printed = capsys.readouterr()
+    name = option.partition("=")[0] if option.startswith("--condition") else option.split()[0]
+    assert printed.out.splitlines()[0] == f"allowed, but this does not fully reflect {name}"
+    assert f"warning: {name}: " in printed.err
+
+
+def test_options_that_are_applied_get_no_warning(files, capsys):
+    options = ("--condition", "aws:username=alice", "--encryption-context", "level=free", "--region", "us-east-1")
+    assert _explain(files, "--identity-policy", str(files / "identity"), *options) == ExitStatus.DONE
+    printed = capsys.readouterr()
+    assert (printed.out.splitlines()[0], printed.err) == ("allowed", "")

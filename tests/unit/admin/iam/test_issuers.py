@@ -7,8 +7,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from keystead.admin.iam import issuers
 from keystead.cli.app import run_cli
+from keystead.core.common_metrics import Sample
+from keystead.core.identities.issuers import parse_key_set
 from keystead.core.identities.store import IdentityStore
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
@@ -281,3 +285,17 @@ def test_a_claim_outside_a_trust_policy_gets_a_warning(shell: Shell, tmp_path: P
         assert warning in shell.run_principal(command, "role/shop", option, str(file))[2]
     status, printed, _ = shell.run_principal("check")
     assert (status, warning in printed) == (ExitStatus.WAITING, True)
+
+
+def test_a_fetch_is_promised_only_for_an_issuer_without_keys(shell: Shell, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(issuers, "_read_authentication_metrics", lambda _: [Sample("running", (), 1.0)])
+    put = ("put", "login.example", "--audience", "keys")
+    assert "within seconds" in shell.run(*put)[2]
+    store = CredentialStore(HostDisk(tmp_path / "authentication"), SystemRandomness())
+    fetched = replace(store.current.issuers[0], keys=parse_key_set(shell.keys.read_bytes(), print))
+    store.save_new_version(replace(store.current, issuers=(fetched,)))
+    told = shell.run(*put)[2]
+    assert "within seconds" not in told
+    assert "the stored ones stay valid" in told
+    assert run_cli(shlex.split(told.partition("after: keystead ")[2].splitlines()[0])) == ExitStatus.DONE
+    assert "within seconds" in shell.run(*put)[2]

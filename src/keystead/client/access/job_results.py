@@ -1,0 +1,242 @@
+"""Turns what ``keystead access grant`` and ``revoke`` have done and found into their results."""
+
+import json
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.client.access.effects import (
+    RemainingAccess,
+    Surroundings,
+    find_obstacles,
+    find_remaining_access,
+    is_single_key,
+)
+from keystead.client.access.principal_names import format_permissions, format_principal
+from keystead.client.access.store import Outcome
+from keystead.core.access.keys import KeyFacts
+from keystead.core.identities import access_jobs
+from keystead.core.identities.access_jobs import ALL_KEYS, CREATE_JOB, Access, ContextPairs, Scope, is_prefix
+from keystead.core.identities.iam_steps import EMPTY_TRUST_POLICY
+from keystead.core.identities.principals import Identity
+from keystead.core.keys.kmip import KMIP_POLICY_NAME
+from keystead.host.advice import format_command
+from keystead.output.coverage import Coverage
+from keystead.output.result import Remark, Result
+
+_SESSIONS_BY_KIND: Final = {
+    "user": "sessions that an operator created for the user, and those of the roles that they assumed",
+    "role": "the role's sessions, which lose only these jobs, and those of the roles that they assumed",
+}
+"""The sessions that do not end with a principal's access keys."""
+
+
+class Revocation(msgspec.Struct, frozen=True, kw_only=True):
+    """What was asked of ``keystead access revoke``, and what it did."""
+
+    keys: Sequence[str]
+    jobs: Sequence[str]
+    context: ContextPairs
+    outcome: Outcome
+    revoked: Access
+    kept: Access
+    coverage: Coverage
+    """The jobs and access keys that could not be read, and so were not revoked."""
+
+    @property
+    def is_total(self) -> bool:
+        """Whether no option has selected some of the jobs."""
+        return not (self.keys or self.jobs or self.context)
+
+
+def describe_grant(
+    identity: Identity, granted: Access, around: Surroundings, profile: Path | None, notes: Iterable[Remark]
+) -> Result:
+    """Say what was granted, and whether it works."""
+    obstacles, unknown = list(find_obstacles(identity, granted, around)), around.list_unknown()
+    remarks = []
+    if obstacles:
+        outlook = "will not" if any(obstacle.is_certain for obstacle in obstacles) else "may not"
+        problems = [f"{obstacle.problem} ({format_resource(obstacle.key, {})})" for obstacle in obstacles]
+        remarks.append(Remark(f"warning: the jobs are stored, but {outlook} work as granted:", problems))
+    remarks.append(Remark(f"granted to {identity.arn}:", format_access(granted, {})))
+    if unknown:
+        remarks.append(Remark("whether the jobs work was not fully checked:", unknown))
+    if any(CREATE_JOB in jobs for jobs in granted.values()):
+        advice = "to name a new key, the principal must allow itself kms:CreateAlias in that key's policy"
+        remarks.append(Remark(advice, ["see docs/how-to/give-access.md#a-key-per-tenant"]))
+    report = {"principal": identity.arn, **_build_json("granted", granted), "profile": profile and str(profile)}
+    return Result(
+        report={**report, "obstacles": obstacles, "unknown": unknown},
+        remarks=[*remarks, *_explain_reencrypt_job(granted), *notes],
+    )
+
+
+def explain_credentials(identity: Identity, name: str) -> Iterator[Remark]:
+    """Say how a principal that got no new profile signs in."""
+    if identity.kind == "user":
+        issue = format_command("access", "issue", name)
+        yield Remark(f"the user's access key stays valid; for another one, run: {issue}")
+    elif not identity.trust or json.loads(identity.trust) == json.loads(EMPTY_TRUST_POLICY):
+        yield Remark("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
+    if identity.kind == "role" and "/" not in name:
+        yield Remark(f"warning: {name} is a role, so all who can assume it get this access; a user is user/{name}")
+
+
+def describe_revocation(
+    revocation: Revocation, around: Surroundings, names: Mapping[str, str], notes: Iterable[Remark]
+) -> Result:
+    """Say what was revoked, and what access remains. ``names`` has the names of keys."""
+    identity, coverage = revocation.outcome.before, revocation.coverage
+    deleted = [key.id for key in identity.keys] if revocation.is_total else []
+    remaining = find_remaining_access(identity, around)
+    warnings = list(_warn_of_other_access(revocation, remaining.roles, around))
+    caveat = _summarize_remaining(revocation.outcome, remaining, has_warnings=bool(warnings))
+    remarks = list(_describe_revoked(revocation, deleted, names, caveat))
+    if revocation.kept:
+        remarks.append(Remark("these jobs remain:", format_access(revocation.kept, names)))
+    elif not (coverage.unread or caveat):
+        remarks.append(Remark("no jobs remain"))
+    remarks += _describe_remaining(identity, remaining, around.keys, names)
+    open_sessions = ""
+    if revocation.outcome.has_ended_sessions:
+        remarks.append(Remark("all sessions of the user are revoked, with those of the roles that it assumed"))
+    elif revocation.is_total:
+        open_sessions = _SESSIONS_BY_KIND[identity.kind]
+        command = format_command("principal", "end-sessions", identity.arn)
+        remarks.append(Remark(f"not ended: {open_sessions}", [f"to end them, run on the host: {command}"]))
+    report = {"principal": identity.arn, **_build_json("revoked", revocation.revoked), "deleted_access_keys": deleted}
+    return Result(
+        report={**report, "sessions_not_ended": open_sessions, "coverage": coverage, "remaining_access": remaining},
+        remarks=[*remarks, *warnings, *_explain_reencrypt_job(revocation.kept), *notes],
+        status=coverage.status,
+    )
+
+
+def _summarize_remaining(outcome: Outcome, remaining: RemainingAccess, *, has_warnings: bool) -> str:
+    """Return the end of the verdict; empty if no access remains."""
+    identity = outcome.before
+    if not (remaining.by_key or remaining.unknown or has_warnings):
+        return ""
+    if outcome.has_ended_sessions and not identity.certificates:
+        return ", but new credentials could bring some access back"
+    roles = {access.role for found in remaining.by_key.values() for access in found} - {"", identity.arn}
+    if roles:
+        return f", but it still has access through {_join_principals(roles, identity)}"
+    return ", but some access remains" if remaining.by_key else ", but other access may remain"
+
+
+def _describe_remaining(
+    identity: Identity, remaining: RemainingAccess, keys: Mapping[str, KeyFacts], names: Mapping[str, str]
+) -> Iterator[Remark]:
+    for arn, found in remaining.by_key.items():
+        for access in found:
+            who = format_principal(access.principal, identity.account)
+            if access.role in remaining.roles:
+                who += ", which it can assume,"
+            yield Remark(
+                f"{who} still has access to {format_resource(arn, names)}:", format_permissions(access, keys[arn])
+            )
+    if remaining.unknown:
+        advice = f"on the host, see {format_who_command(list(keys))}"
+        yield Remark("the remaining access was not fully checked:", [*remaining.unknown, advice])
+
+
+def _describe_revoked(
+    revocation: Revocation, deleted: Sequence[str], names: Mapping[str, str], caveat: str
+) -> Iterator[Remark]:
+    arn, revoked, unread = revocation.outcome.before.arn, revocation.revoked, revocation.coverage.unread
+    if unread:
+        reasons = [f"{place.what}; {place.next_step}" for place in unread]
+        yield Remark(f"the revocation is not complete, so {arn} may keep its access", reasons)
+    if revoked or deleted:
+        lines = [*format_access(revoked, names), *(f"access key {key}" for key in deleted)]
+        yield Remark(f"revoked from {arn}{caveat}:", lines)
+    matched = {name for scope, jobs in revoked.items() for name in (scope.resource, *jobs)}
+    unmatched = [option for option in (*revocation.keys, *revocation.jobs) if option not in matched]
+    if not unread and (unmatched or not (revoked or deleted)):
+        selection = format_jobs(unmatched or ["any key"], revocation.context)
+        yield Remark(
+            f"keystead access had granted {arn} nothing for {selection}{'' if revoked or deleted else caveat}",
+            [f"see {format_command('access', 'list', arn)}"],
+        )
+
+
+def _warn_of_other_access(revocation: Revocation, roles: Sequence[str], around: Surroundings) -> Iterator[Remark]:
+    """Yield the ways to keys that the evaluation of single keys does not show."""
+    identity, resources = revocation.outcome.before, [scope.resource for scope in revocation.revoked]
+    if "admin" in revocation.kept.get(Scope(ALL_KEYS), ()):
+        yield Remark("warning: the job admin still lets it use all keys")
+    # The job create may have been revoked earlier, so this applies to every prefix.
+    if any(map(is_prefix, resources)):
+        remove = format_command("principal", "remove", identity.arn)
+        yield Remark(
+            "warning: it keeps what the keys' own policies allow: it may still destroy keys that it created (ShredKey)",
+            [f"to end that, delete its access keys, or remove it: {remove}"],
+        )
+    is_about_single_keys = revocation.keys and all(map(is_single_key, (*revocation.keys, *resources)))
+    if not is_about_single_keys or around.list_unknown():
+        if others := access_jobs.list_other_policies(identity):
+            yield Remark(f"warning: these policies remain, and may still allow access: {', '.join(others)}")
+        if roles:
+            yield Remark(f"warning: it can still assume {_join_principals(roles, identity)}, which may allow access")
+    # IAM shows no certificates, only the policy that comes with them.
+    may_have_certificates = around.left_out and KMIP_POLICY_NAME in identity.policy_names
+    if (identity.certificates or may_have_certificates) and not revocation.kept:
+        command = format_command("kmip", "revoke", identity.arn, "--all")
+        yield Remark(f"warning: its KMIP certificates stay valid; to revoke them, run on the host: {command}")
+    if revocation.is_total and (identity.certificates or not revocation.outcome.has_ended_sessions):
+        yield Remark(
+            f"the policies and grants of other keys were not checked; on the host, see {format_who_command([])}"
+        )
+
+
+def _explain_reencrypt_job(access: Access) -> Iterator[Remark]:
+    if any("reencrypt" in jobs and "decrypt" not in jobs for jobs in access.values()):
+        yield Remark(
+            "the job reencrypt can reveal data: the principal can move a ciphertext to a key with which it may decrypt",
+            ["that job is for the operation ReEncrypt; re-encrypting files needs the jobs encrypt and decrypt"],
+        )
+
+
+def _build_json(field: str, access: Access) -> dict[str, object]:
+    """Return the jobs by resource under ``field``, and the same jobs with their encryption contexts."""
+    by_resource: dict[str, list[str]] = {}
+    for scope, jobs in access.items():
+        by_resource[scope.resource] = list(dict.fromkeys((*by_resource.get(scope.resource, ()), *jobs)))
+    return {
+        field: by_resource,
+        "contexts": [dict(pairs) for pairs in dict.fromkeys(s.context for s in access) if pairs],
+    }
+
+
+def _join_principals(arns: Iterable[str], beside: Identity) -> str:
+    return ", ".join(format_principal(arn, beside.account) for arn in sorted(arns))
+
+
+def format_who_command(keys: Sequence[str]) -> str:
+    """Return the command that lists everyone who can use the first of these keys, or any key."""
+    return format_command("access", "who", keys[0] if keys else "KEY")
+
+
+def format_access(access: Access, names: Mapping[str, str]) -> list[str]:
+    """Return a line for each scope."""
+    return [f"{format_jobs(jobs, pairs)}: {format_resource(key, names)}" for (key, pairs), jobs in access.items()]
+
+
+def format_jobs(jobs: Iterable[str], context: Iterable[tuple[str, str]]) -> str:
+    """Return jobs with their encryption context."""
+    pairs = shlex.join(f"{name}={value}" for name, value in sorted(context))
+    return ", ".join(jobs) + (f" with the context {pairs}" if pairs else "")
+
+
+def format_resource(resource: str, names: Mapping[str, str]) -> str:
+    """Return the keys of a scope in words."""
+    if is_prefix(resource):
+        return f"keys named {resource.partition(':alias/')[2]} in {resource.split(':')[3]}"
+    if name := names.get(resource):
+        return f"{name} ({resource})"
+    return "all keys" if resource == ALL_KEYS else resource

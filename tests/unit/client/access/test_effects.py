@@ -1,0 +1,156 @@
+"""``access grant`` and ``revoke`` say what the principal can do afterwards."""
+
+import json
+
+import msgspec
+import pytest
+
+from keystead.client.access.effects import Surroundings, fetch_keys
+from keystead.client.access.job_results import Revocation, describe_grant, describe_revocation
+from keystead.client.access.store import Outcome
+from keystead.core.access.callers import CallerDirectory
+from keystead.core.access.keys import KeyFacts
+from keystead.core.access.roles import RoleChains
+from keystead.core.identities.access_jobs import Scope, replace_access
+from keystead.core.identities.principals import AccessKey, Identity
+from keystead.core.identities.store import IdentityStore
+from keystead.core.policy.grants import Grant
+from keystead.core.protocols.aws_json.shapes import KeyMetadata
+from keystead.errors import NotFoundError
+from keystead.output.coverage import Coverage
+
+ACCOUNT = "111122223333"
+KEY = f"arn:aws:kms:us-east-1:{ACCOUNT}:key/1234abcd-12ab-34cd-56ef-1234567890ab"
+ROOT = Identity(f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT)
+USER = Identity(f"arn:aws:iam::{ACCOUNT}:user/ada", "AIDA0123456789ABCDEFG")
+DECRYPT = {Scope(KEY): ["decrypt"]}
+replace = msgspec.structs.replace
+
+
+def statement(effect, action, **more):
+    return {"Effect": effect, "Action": action, "Resource": "*", **more}
+
+
+def policy(*statements):
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def build_role(name, trusted, *statements, account=ACCOUNT, **more):
+    trust = policy({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": trusted}, **more})
+    policies = (policy(*statements),) if statements else ()
+    return Identity(f"arn:aws:iam::{account}:role/{name}", f"AROA{name.upper():0>17}", policies, trust=trust)
+
+
+def build_key(*statements, state="Enabled", grants=()):
+    described = {"KeyId": "1", "KeyUsage": "ENCRYPT_DECRYPT", "KeySpec": "SYMMETRIC_DEFAULT", "KeyState": state}
+    text = policy(statement("Allow", "kms:*", Principal={"AWS": ACCOUNT}), *statements)
+    return KeyFacts(arn=KEY, metadata=msgspec.convert(described, KeyMetadata), policy=text, grants=grants, tags={})
+
+
+def surround(key, *identities, root=ROOT):
+    return Surroundings(CallerDirectory(IdentityStore((root, *identities)), 0), [], {KEY: key})
+
+
+def list_lines(result):
+    return [line for remark in result.remarks for line in (remark.text, *remark.details)]
+
+
+def grant(key, user=USER, jobs=DECRYPT, root=ROOT):
+    user = replace_access(user, jobs)
+    return list_lines(describe_grant(user, jobs, surround(key, user, root=root), None, ()))
+
+
+def revoke(key, *roles, user=USER, keys=(KEY,)):
+    revocation = Revocation(
+        keys=keys,
+        jobs=() if keys else ("decrypt",),
+        context=frozenset(),
+        outcome=Outcome(user, AccessKey("", b"")),
+        revoked=DECRYPT,
+        kept={},
+        coverage=Coverage(""),
+    )
+    return list_lines(describe_revocation(revocation, surround(key, user, *roles), {}, ()))
+
+
+@pytest.mark.parametrize("context", [frozenset(), frozenset({("Tenant", "acme")})])
+def test_a_grant_that_works_has_no_remark(context):
+    verdict, _ = grant(build_key(), jobs={Scope(KEY, context): ["decrypt"]})
+    assert verdict == f"granted to {USER.arn}:"
+
+
+ONLY_SIGNING = policy(statement("Allow", "kms:Sign"))
+WITHOUT_MFA = {"BoolIfExists": {"aws:MultiFactorAuthPresent": "false"}}
+
+
+@pytest.mark.parametrize(
+    ("key", "others", "outlook", "cause"),
+    [
+        (
+            build_key(statement("Deny", "kms:Decrypt", Principal="*")),
+            {},
+            "will not",
+            "denied by key policy, statement 2",
+        ),
+        (build_key(), {"user": replace(USER, boundary=ONLY_SIGNING)}, "will not", "no permissions boundary"),
+        (build_key(), {"root": replace(ROOT, policies=(ONLY_SIGNING,))}, "will not", "no service control policy"),
+        (build_key(state="Disabled"), {}, "will not", "state is Disabled"),
+        (build_key(statement("Deny", "kms:*", Principal="*", Condition=WITHOUT_MFA)), {}, "may not", "MultiFactor"),
+        (
+            build_key(grants=(Grant(id="g", grantee=USER.arn, operations=frozenset({"Decrypt"})),)),
+            {"jobs": {Scope(KEY, frozenset({("tenant", "acme")})): ["decrypt"]}},
+            "may not",
+            "other contexts, by grant g",
+        ),
+    ],
+)
+def test_a_grant_begins_with_its_obstacle(key, others, outlook, cause):
+    verdict, problem, *_ = grant(key, **others)
+    assert f"{outlook} work" in verdict
+    assert cause in problem
+
+
+def test_a_key_that_cannot_be_read_is_unknown():
+    def refuse(*_):
+        raise NotFoundError("no such account", "")
+
+    key = fetch_keys(refuse, [KEY], ACCOUNT, "us-east-1")[KEY]
+    assert "not fully checked" in grant(key)[2]
+    assert "other access may remain" in revoke(key)[0]
+
+
+def test_no_jobs_remain_if_no_role_that_it_can_assume_has_access():
+    harmless = build_role("harmless", USER.unique_id)
+    needs_permission = build_role("closed", ACCOUNT, statement("Allow", "kms:*"))
+    assert revoke(build_key(), harmless, needs_permission)[2:] == ["no jobs remain"]
+
+
+def test_a_chain_of_roles_into_another_account_is_followed():
+    first = build_role("first", USER.unique_id, statement("Allow", "sts:AssumeRole"), Condition=WITHOUT_MFA)
+    last = build_role("last", ACCOUNT, statement("Allow", "kms:Decrypt"), account="444455556666")
+    key = build_key(statement("Allow", "kms:Decrypt", Principal={"AWS": "444455556666"}))
+    lines = revoke(key, first, last)
+    assert lines[0].endswith("but it still has access through role/last of account 444455556666:")
+    assert "no jobs remain" not in lines
+    assert RoleChains(surround(key, USER, first, last).directory).list_assumers(last.arn) == [first.arn, USER.arn]
+
+
+def test_a_role_that_the_user_is_denied_is_no_way_to_the_key():
+    user = replace(USER, policies=(policy(statement("Deny", "sts:*")),))
+    role = build_role("app", USER.unique_id, statement("Allow", "kms:*"))
+    assert revoke(build_key(), role, user=user)[2:] == ["no jobs remain"]
+
+
+def test_a_key_policy_that_names_the_user_is_in_the_verdict():
+    lines = revoke(build_key(statement("Allow", "kms:Decrypt", Principal={"AWS": USER.arn})))
+    assert lines[0].endswith("but some access remains:")
+
+
+def test_roles_are_named_if_the_revocation_is_about_all_keys():
+    assert "can still assume role/app" in revoke(build_key(), build_role("app", USER.unique_id), keys=())[-1]
+
+
+def test_an_identity_provider_is_among_those_who_can_assume_a_role():
+    provider = {"Federated": f"arn:aws:iam::{ACCOUNT}:oidc-provider/login.example"}
+    role = build_role("app", "", Principal=provider, Action="sts:AssumeRoleWithWebIdentity")
+    assert RoleChains(surround(build_key(), USER, role).directory).list_assumers(role.arn) == ["login.example"]
