@@ -69,11 +69,11 @@ def test_a_slow_service_is_not_reported_as_stopped(tmp_path: Path, listening: st
     assert (report.healthy, report.problems[0].what) == (False, expected)
 
 
-def test_health_does_not_report_a_slow_service_as_stopped(capsys: pytest.CaptureFixture[str]) -> None:
+def test_health_does_not_report_a_slow_service_as_stopped() -> None:
     configure("events")
     with listen_silently("events.sock"):
-        health.show_health(Path("events.toml"), live=True, newest_domain=False, as_json=False)
-    assert capsys.readouterr().out.startswith("running, but does not answer in time")
+        result = health.probe_service(Path("events.toml"), live=True, newest_domain=False)
+    assert result.lines[0].startswith("running, but does not answer in time")
 
 
 def test_only_modules_of_this_host_count_as_running() -> None:
