@@ -42,11 +42,15 @@ class Replica(NamedTuple):
         return position is not None and self.flushed is not None and self.flushed >= position
 
 
-def describe_lag(replica: Replica, database_user: str) -> str:
-    """Say why a replica may lack changes, and what cures that."""
+def describe_lag(replica: Replica, database_user: str, *, is_builtin: bool) -> str:
+    """Say why a replica may lack changes, and what cures that. ``is_builtin`` refers to the database."""
     if replica.state == "backup":
         return f"{replica.name} is still taking a base backup"
-    if replica.state == "inactive":
+    if replica.state == "inactive" and is_builtin:
+        # Patroni restores a member's slot until its member_slots_ttl has passed.
+        cause = "is the replication slot of a host whose database is absent"
+        cure = "start that host; if it was removed, wait: the slot ends by itself 30 minutes after the host left"
+    elif replica.state == "inactive":
         cause = "is a replication slot that nothing reads"
         removal = f"SELECT pg_drop_replication_slot('{replica.name}')"
         cure = f"start its standby or archiver, or if that will not return, run in PostgreSQL: {removal}"

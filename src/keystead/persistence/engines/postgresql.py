@@ -54,6 +54,8 @@ DEAD_CONNECTION_SECONDS: Final = 30
 """A connection ends if the server's host acknowledges nothing for this long, even in a statement without a timeout."""
 INITIAL_RETRY_DELAY_SECONDS: Final = 0.01
 MAX_RETRY_DELAY_SECONDS: Final = 0.5
+_BUILTIN_SERVER_LIST_FILE: Final = Path("/var/lib/keystead/database-servers/addresses")
+"""As in ``host.builtin_database``, which this layer cannot import. A test compares them."""
 _ENGINE_NAME: Final = "postgresql"
 _UPGRADE_LOCK_ID: Final = 0x6B657973
 """Number of the advisory lock that serializes upgrades."""
@@ -150,7 +152,8 @@ class PostgresqlDatabase(database.Database):
             ((user,),) = await self.fetch("SELECT quote_ident(current_user)")
         except RepositoryUnavailable as error:
             return [describe_failed_query(error)]
-        return [describe_lag(replica, user) for replica in lagging]
+        is_builtin = find_server_list_file(self._url) == _BUILTIN_SERVER_LIST_FILE
+        return [describe_lag(replica, user, is_builtin=is_builtin) for replica in lagging]
 
     async def _wait_for_replicas(self) -> list[Replica]:
         position = None
