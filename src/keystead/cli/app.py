@@ -3,9 +3,9 @@
 This package declares only arguments and help texts; ``keystead.admin`` implements the commands.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Annotated, Final, cast
+from typing import Annotated, Any, Final, cast
 
 import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
@@ -54,8 +54,27 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.exit_status import EXIT_STATUSES
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message, stream_lines
 
+
+class _RootGroup(TyperGroup):
+    """The program itself, whose help has to fit on a screen."""
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:  # noqa: ANN401, ARG002 - as typer declares it
+        """Print one line for each command and option, without the frames that typer draws."""
+        lines = ["Usage: keystead [OPTIONS] COMMAND [ARGS]...", self.help or ""]
+        for heading, summaries in HELP_PANELS.items():
+            lines.append(f"{heading}:")
+            lines += [f"  {name:<14}{summary}" for name, summary in summaries.items()]
+        lines.append("Options:")
+        for option in self.get_params(ctx):
+            usage = f"{', '.join(option.opts)} {option.metavar or ''}"
+            summary = (cast("TyperOption", option).help or "").partition(",")[0].removesuffix(".")
+            lines.append(f"  {usage:<22}{summary}")
+        print_lines(*lines)
+
+
 app = typer.Typer(
     name="keystead",
+    cls=_RootGroup,
     help="A self-hosted key management service that implements the AWS KMS protocol.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
@@ -277,20 +296,59 @@ COMMAND_GROUPS: Final = (
     kmip,
 )
 """The modules that define command groups."""
-HELP_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
-    "For people who use keys": (
-        *("key", "encrypt", "decrypt", "reencrypt", "inspect", "sign", "verify"),
-        *("console", "env", "login", "signer", "client-model"),
-    ),
-    "For administrators of accounts": ("access", "principal", "policy", "audit", "usage", "objects", "kmip"),
-    "For operators of hosts": (
-        *("up", "status", "init", "join", "host", "backup", "restore", "take-over", "upgrade", "repository"),
-        *("serve", "health"),
-    ),
-    "For operators of the domain": ("domain", "operator", "module", "identify", "rotation", "shred", "recovery"),
-    "About this program": ("help", "version"),
+HELP_PANELS: Final[Mapping[str, Mapping[str, str]]] = {
+    "For people who use keys": {
+        "key": "Create, import, list, rotate, suspend, delete and shred keys",
+        "encrypt": "Encrypt a file or pipe",
+        "decrypt": "Decrypt a file or pipe",
+        "reencrypt": "Encrypt files again in place, with new data keys",
+        "inspect": "Show the keys and context of encrypted files",
+        "sign": "Sign a file or pipe",
+        "verify": "Verify the signature of a file or pipe",
+        "console": "Serve a local web console",
+        "env": "Print the environment variables for AWS clients",
+        "login": "Sign in with your identity provider",
+        "signer": "Create an access key whose secret stays on this machine",
+        "client-model": "Add Keystead's extra operations to boto3 and the AWS CLI",
+    },
+    "For administrators of accounts": {
+        "access": "Let applications and people use keys",
+        "principal": "Manage accounts, users, roles and their credentials",
+        "policy": "Evaluate policies and grants",
+        "audit": "Show and verify the audit trails",
+        "usage": "Count requests by hour, account, key and operation",
+        "objects": "Rewrap or decrypt stored objects, and check an object store",
+        "kmip": "Manage KMIP clients, their certificates and named keys",
+    },
+    "For operators of hosts": {
+        "up": "Run all of Keystead on this host",
+        "status": "Show whether keys can be used, and what needs attention",
+        "init": "Set up the first production host",
+        "join": "Set up an additional host",
+        "host": "Add hosts to the domain, and change this host",
+        "backup": "Set up, take, list and test backups",
+        "restore": "Restore a backup",
+        "take-over": "Make restored or moved data the original",
+        "upgrade": "Upgrade without downtime, or roll an upgrade back",
+        "repository": "Move the key database, recover changes, or confirm the clock",
+        "serve": "Run one service in the foreground",
+        "health": "Check one service",
+    },
+    "For operators of the domain": {
+        "domain": "Inspect and change the cryptographic domain",
+        "operator": "Review and sign domain change requests",
+        "module": "Add and remove security modules",
+        "identify": "Print a security module's fingerprint",
+        "rotation": "Rotate domain keys without downtime",
+        "shred": "Make erasures final, and verify their receipts",
+        "recovery": "Create and use an offline recovery member",
+    },
+    "About this program": {
+        "help": "Show the help of a command, or a page of the manual",
+        "version": "Print the version of this program",
+    },
 }
-"""The headings of ``keystead --help`` with their commands, in order."""
+"""The headings of ``keystead --help`` with their commands, in order. A summary fits into 80 columns."""
 HELP_PANELS_BY_GROUP: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     "backup": {
         "Automatic backups (recommended)": ("setup", "drill", "now", "list", "fetch", "recipient"),
@@ -331,7 +389,7 @@ def _group_options(command: TyperCommand) -> None:
                 option.rich_help_panel = panel
 
 
-def _arrange_help(root: TyperGroup, panels: Mapping[str, tuple[str, ...]]) -> None:
+def _arrange_help(root: TyperGroup, panels: Mapping[str, Iterable[str]]) -> None:
     """Sort the commands under their headings."""
     for panel, names in panels.items():
         for name in filter(root.commands.__contains__, names):

@@ -261,6 +261,17 @@ def test_the_help_lists_each_command_under_the_people_who_need_it(capsys: pytest
     assert positions[0] < printed.index(" encrypt ") < positions[1]
 
 
+@pytest.mark.parametrize("arguments", [["--help"], []])
+def test_the_help_fits_on_a_screen_with_one_line_for_each_command(arguments, capsys):
+    run_cli(arguments)
+    lines = capsys.readouterr().out.rstrip().splitlines()
+    assert len(lines) <= 55
+    assert max(map(len, lines)) <= 80
+    listed = [line.split()[0] for line in lines if line.startswith("  ")]
+    assert sorted(name for name in listed if not name.startswith("-")) == sorted(build_cli().commands)
+    assert {"--version", "--namespace", "--context"} < set(listed)
+
+
 def test_the_help_for_backups_begins_with_the_recommended_way(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_cli(["backup", "--help"]) == ExitStatus.DONE
     assert "keystead backup setup" in capsys.readouterr().out.partition("Options")[0]
