@@ -73,6 +73,8 @@ def show(  # noqa: PLR0913, options of a command
     A terminal shows current names and the access key. Pipes and files get ARNs.
 
     A change of a key shows NotStored: if the database refused it, and MaybeStored: if storing it was not confirmed.
+
+    Successful IAM and STS reads, and S3 requests that use no key, are not in audit trails.
     """
     from keystead.admin.audit.trails import AuditFilterOptions, show_audit_records
 
@@ -120,6 +122,8 @@ def verify(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Verify that no audit record was changed, removed or inserted, and in which period. Exits with 1 if one was.
+
+    Other hosts and regions have their own trails. Without --head, a lost end can go unnoticed.
 
     To give an auditor a copy to verify, see docs/how-to/audit-trail.md#copy-the-audit-files-yourself.
     """

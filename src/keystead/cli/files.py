@@ -113,7 +113,11 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
-    """Encrypt files again in place, with new data keys. By default, they keep their keys, context and permissions."""
+    """Encrypt files again in place, with new data keys. By default, they keep their keys, context and permissions.
+
+    The files then need the newest material of their keys, which a restore of an earlier backup loses. After a key was
+    created or rotated, first make sure that Keystead has been backed up.
+    """
     from keystead.client.reencryption import Changes, reencrypt_files
     from keystead.client.windows import expand_wildcards
 
@@ -150,7 +154,10 @@ def inspect(
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
-    """Show the keys, key versions and context of encrypted files without decrypting them. Needs no credentials."""
+    """Show the keys, key versions and context of encrypted files without decrypting them. Needs no credentials.
+
+    Only decrypting a file verifies these values.
+    """
     from keystead.client.file_headers import inspect_files, list_outdated_files
     from keystead.client.windows import expand_wildcards
 

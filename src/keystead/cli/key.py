@@ -320,7 +320,11 @@ def allow_action_in_key_policy(
 def shred(
     key: KeyArgument, *, yes: YesOption = False, connection: ConnectionOptions, as_json: JsonOption = False
 ) -> None:
-    """Destroy a key at once and permanently. All data that is encrypted under it is lost. Asks for confirmation."""
+    """Destroy a key at once and permanently. All data that is encrypted under it is lost. Asks for confirmation.
+
+    Old backups can restore the key until the operators drop the domain key, and those with root secrets even
+    afterwards. See docs/how-to/shred-a-key.md.
+    """
     from keystead.client.key_changes import shred_key
 
     raise typer.Exit(shred_key(connection, key, confirmed=yes, as_json=as_json))

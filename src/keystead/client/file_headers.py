@@ -182,7 +182,6 @@ def _print_headers(connection: ConnectionOptions, headers: Mapping[str, messages
                 "context": [f"{name}={value}" for name, value in header.context.items()],
             }
         )
-    print_message("only decrypting a file verifies these values")
 
 
 def _format_version(version: int | None, newest: int | None) -> str:

@@ -231,12 +231,9 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
         warning = f"Nobody can undo this, and {describe_loss_of_data(client, key_id)}."
         _require_confirmation(f"Shred {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
         client.request("Keystead.ShredKey", KeyId=key_id)
-    detail = (
-        "old backups can restore it until the operators drop the domain key, and those with root secrets even "
-        "afterwards; see docs/how-to/shred-a-key.md"
-    )
-    receipt = f"it is now known only as {key_id}; for the receipt, run on the host: {format_command('shred', 'finish')}"
-    return print_result(key_id, "shredded", f"{key} is shredded", detail, receipt, as_json=as_json)
+    finish = format_command("shred", "finish")
+    step = f"it is now known only as {key_id}; to make that final and get the receipt, run on the host: {finish}"
+    return print_result(key_id, "shredded", f"{key} is shredded", step, as_json=as_json)
 
 
 def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:

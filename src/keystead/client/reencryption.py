@@ -76,10 +76,6 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
     services = _connect_services(connection, changes)
     if services.source is not None:
         changes = msgspec.structs.replace(changes, keys=_resolve_keys(services.destination, changes.keys))
-    terminal.print_message(
-        "the files will need the newest material of their keys, which a restore of an earlier backup loses",
-        "if a key was created or rotated since Keystead's last backup, have a backup taken now",
-    )
     for number, name in enumerate(names, 1):
         position = f"[{number}/{len(names)}] {name}"
         try:
@@ -114,7 +110,8 @@ def _connect_services(connection: ConnectionOptions, changes: Changes) -> _Servi
     else:
         destination = create_client(connection, user_agent="keystead")
     terminal.print_message(
-        f"moving from {source.endpoint} in {source.region} to {destination.endpoint} in {destination.region}"
+        f"moving from {source.endpoint} in {source.region} to {destination.endpoint} in {destination.region}",
+        "the old service will no longer open the files; if the new key is in no backup yet, have a backup taken now",
     )
     return _Services(destination, source)
 

@@ -10,7 +10,6 @@ from keystead.output.formatting import format_time
 
 _MAX_SIGNING_DELAY_MS: Final = 60_000
 """Running writers sign every ten seconds. Records that stay unsigned for longer leave a hole in the period."""
-_LIMITS_LINE: Final = "  other hosts and regions have their own trails; without --head, a lost end can go unnoticed"
 
 
 class Conclusion(msgspec.Struct, frozen=True):
@@ -30,7 +29,7 @@ class Conclusion(msgspec.Struct, frozen=True):
         period = f"{self.since} to {self.until}" if self.since else "none"
         claim = f"verdict: {self.verdict}; the trails above are unchanged in this period"
         exceptions = [f"  except that {exception}" for exception in self.exceptions]
-        return [f"period: {period}", claim, *exceptions, _LIMITS_LINE]
+        return [f"period: {period}", claim, *exceptions]
 
 
 def conclude(trails: Sequence[StoredTrail], unread_writers: Sequence[str]) -> Conclusion:

@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from datetime import date
 from functools import partial
 from heapq import merge
 from itertools import chain, product, takewhile
@@ -76,6 +77,7 @@ _TRAIL_PATTERNS: Final = (
     f"{service_names.AUTHENTICATION_SERVICE}/{schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*",
 )
 """Where a data directory has its trails."""
+_DATE_PATTERN: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _ACCESS_KEY_PATTERN: Final = re.compile("A[KS]IA[A-Z0-9]{16}")
 _PLAIN_WORDING_BY_PATTERN: Final = {
     r"cut off: .* use (\d+)": r"truncated: the identity store refers to record \1, which is missing",
@@ -412,8 +414,7 @@ class AuditSearch:
         """
         require_intact_trails(self._trails)
         self._explain_missing_records(archive)
-        if data is not None and not self._filter.access_keys:  # that search names what it has covered
-            self._name_other_places(data, archive)
+        _name_other_places(data, archive, "searched")
         shortened = [trail for trail in self._trails if trail.lacks_older_files]
         certain = [trail for trail in shortened if self._lacks_start_of_period(trail)]
         notes = self._describe_older_records([trail for trail in shortened if trail not in certain], archive)
@@ -444,13 +445,6 @@ class AuditSearch:
         whole = [other for other in self._trails if other.writer == trail.writer and not other.lacks_older_files]
         return not any(0 < other.first_time <= trail.first_time for other in whole)
 
-    def _name_other_places(self, data: Path, archive: str) -> None:
-        for region, directory in _find_other_regions(data).items():
-            terminal.print_message(f"this host's trails of {region} were not searched; use --data {directory}")
-        link = data_directory.find_shared_services_directory(data) / service_names.HOST_LINK_SERVICE
-        if os.path.lexists(link) and not archive and not is_cluster_selected():
-            terminal.print_message("other hosts' trails were not searched; run this there too, or add --archive")
-
     def _explain_missing_records(self, archive: str) -> None:
         """Say if nothing matched or files were missing, so that silence is not taken for "nobody"."""
         if archive:
@@ -465,7 +459,6 @@ class AuditSearch:
                 f"no record matches in the audit trails of {names}",
                 f"the period searched, in UTC, is from {start} to {end}",
                 *(f"{option} matches none of the records that were searched" for option in self._unmatched_options),
-                "check the spelling of the filters; other hosts and regions have their own audit trails",
             )
 
     def _format_writers(self, trails: Sequence[StoredTrail]) -> str:
@@ -494,11 +487,7 @@ class AuditSearch:
                 f"events name their access key since {format_time(self._first_time)}, the oldest that was searched"
             )
         if self._has_matches:
-            terminal.print_message(
-                f"searched the audit trails of {self._format_writers(self._trails)}",
-                "other hosts have their own: search there, or in an --archive that they write to",
-            )
-        terminal.print_message("successful IAM and STS reads, and S3 requests that use no key, are not in audit trails")
+            terminal.print_message(f"searched the audit trails of {self._format_writers(self._trails)}")
         for created in self._created_access_keys:
             terminal.print_message(f"warning: these requests created the access key {created}; search for it too")
 
@@ -507,6 +496,17 @@ class AuditSearch:
         for prefix, meaning in _MEANING_BY_CODE_PREFIX.items():
             if prefix in self._code_prefixes:
                 terminal.print_message(f"{prefix} {meaning}")
+
+
+def _name_other_places(data: Path | None, archive: str, action: str) -> None:
+    """Name the trails that exist, but that a command has not read. ``data`` is None if it has read copies."""
+    if data is None:
+        return
+    for region, directory in _find_other_regions(data).items():
+        terminal.print_message(f"this host's trails of {region} were not {action}; use --data {directory}")
+    link = data_directory.find_shared_services_directory(data) / service_names.HOST_LINK_SERVICE
+    if os.path.lexists(link) and not archive and not is_cluster_selected():
+        terminal.print_message(f"other hosts' trails were not {action}; run this there too, or add --archive")
 
 
 def verify_trails(
@@ -562,6 +562,8 @@ def verify_trails(
         _print_reports(trails, absent, conclusion, as_json=as_json)
         if not has_documents:
             _warn_of_unchecked_signers(source)
+    is_installation = not directories and _is_initialized_data_directory(source.data)
+    _name_other_places(source.data if is_installation else None, archive, "verified")
     return terminal.ExitStatus.DONE
 
 
@@ -683,6 +685,18 @@ def _report_empty_archive(trails: Sequence[StoredTrail], archive: str) -> None:
     terminal.print_message(f"warning: {problem}, so only the local files were read", advice)
 
 
+def _may_be_meant_as_last_day(since: str, until: str) -> bool:
+    """Return whether ``until`` is a date, and the period is not obviously one day or whole months before it."""
+    if not _DATE_PATTERN.fullmatch(until):
+        return False
+    try:
+        start, end = date.fromisoformat(since), date.fromisoformat(until)
+    except ValueError:
+        return True
+    is_whole_months = start < end and start.day == end.day == 1
+    return not (is_whole_months or (end - start).days == 1)
+
+
 def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
     """Convert the command-line options to a filter; raises UsageError."""
     arn = parse_arn(options.key)
@@ -702,7 +716,7 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
             "the value of --access-key is not the ID of an access key",
             "use the 20 capital letters and digits that begin with AKIA or ASIA, not the secret",
         )
-    if re.fullmatch(r"\d{4}-\d\d-\d\d", options.until):
+    if _may_be_meant_as_last_day(options.since, options.until):
         advice = f"to include that day, use --until {options.until}T23:59:59.999"
         terminal.print_message(f"warning: the period ends when {options.until} begins", advice)
     return AuditFilter(

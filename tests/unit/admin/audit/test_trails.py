@@ -122,6 +122,20 @@ def test_a_date_as_the_end_of_a_period_warns_that_its_day_is_left_out(command, d
     assert "that day" not in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(
+    ("since", "until", "warns"),
+    [
+        ("2027-01-30", "2027-01-31", False),
+        ("2027-01-01", "2027-04-01", False),
+        ("2027-01-01", "2027-01-31", True),
+        ("2027-01-01", "2027-01-01", True),
+    ],
+)
+def test_one_day_or_whole_months_need_no_warning_about_the_last_day(since, until, warns, data: Path, capsys) -> None:
+    run_cli(["audit", "show", "--since", since, "--until", until, "--data", str(data)])
+    assert ("to include that day" in capsys.readouterr().err) == warns
+
+
 def test_audit_records_of_all_modules_are_shown_in_order(shell: Shell) -> None:
     """Each line has time, operation, principal, keys, result and request id."""
     assert shell.list_shown_requests() == [1, 2, 3, 4, 5, 6]
@@ -702,6 +716,14 @@ def test_a_search_that_reaches_back_to_archived_files_is_incomplete(data, archiv
 def test_a_restored_trail_does_not_make_up_for_pruned_files(shell, archive):
     (archive / make_module_identity("module-1").id.hex() / format_audit_file_name(1)).unlink()
     assert "pruned" in shell("show", "--since", "2001-01-01", "--archive", str(archive), ending=ExitStatus.WAITING)
+
+
+def test_a_verification_names_other_hosts_only_if_there_are_any(data, capsys):
+    assert run_cli(["audit", "verify", "--data", str(data)]) == ExitStatus.DONE
+    assert "other hosts" not in "".join(capsys.readouterr())
+    (data / "link").mkdir()
+    assert run_cli(["audit", "verify", "--data", str(data)]) == ExitStatus.DONE
+    assert "other hosts' trails were not verified" in capsys.readouterr().err
 
 
 @SEARCHES
