@@ -51,23 +51,22 @@ def finish(  # noqa: PLR0913, options of a command
     """
     from keystead.admin.cluster.kubectl import get_selected_cluster
     from keystead.admin.domain.approval import Approval
-    from keystead.admin.erasure import command
+    from keystead.admin.erasure import command, drop
     from keystead.admin.provision.admission import remote_erasure
+    from keystead.output.printing import TerminalDialog, print_result
 
     approval = Approval(
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
     )
     host = choose_host(data, via, ssh, remote_command)
-    call = command.RemoteCall(wait=not no_wait, retired_keys=retired_keys)
+    options = drop.Options(wait=not no_wait, retired_keys=retired_keys, is_confirmed=yes)
     if cluster := get_selected_cluster():
-        raise typer.Exit(remote_erasure.finish_erasures_in_pod(cluster, approval, output, call, as_json=as_json))
-    if isinstance(host, Path):
-        raise typer.Exit(
-            command.finish_erasures(
-                host, approval, output, wait=not no_wait, retired_keys=retired_keys, as_json=as_json
-            )
-        )
-    raise typer.Exit(remote_erasure.finish_erasures(host, approval, output, call, as_json=as_json))
+        result = remote_erasure.finish_erasures_in_pod(cluster, approval, output, options, TerminalDialog())
+    elif isinstance(host, Path):
+        result = command.finish_erasures(host, approval, output, options, TerminalDialog())
+    else:
+        result = remote_erasure.finish_erasures(host, approval, output, options, TerminalDialog())
+    raise typer.Exit(print_result(result, as_json=as_json))
 
 
 @app.command("receipt")

@@ -29,7 +29,7 @@ def delete_key(options: ConnectionOptions, key: str, days: int, *, confirmed: bo
         key_id,
         "deletion scheduled",
         f"{key} cannot be used any more, and will be deleted {when}",
-        f"{loss}; to undo this: {format_command('key', 'undelete', key_id)}",
+        f"{loss}; to cancel the deletion: {format_command('key', 'undelete', key_id)}",
         as_json=as_json,
     )
 

@@ -34,6 +34,8 @@ LOG_DIRECTORY: Final = Path("logs")
 DOMAIN_DIRECTORY: Final = Path("domain")
 PRUNED_TOKENS_DIRECTORY: Final = "pruned-tokens"
 """In the coordinator's directory. Nothing reads it, and backups leave it out."""
+KEPT_RECEIPTS_DIRECTORY: Final = "kept-receipts"
+"""In the coordinator's directory. Backups leave out these copies of complete receipts, which would inflate each one."""
 RECOVERY_COPY_DIRECTORY: Final = Path("before-recovery")
 """Holds the copies of the database that ``keystead repository recover`` saves."""
 GROWTH_DIRECTORY: Final = Path("run/growing")

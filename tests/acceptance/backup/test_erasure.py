@@ -15,13 +15,16 @@ import pytest
 from keystead.admin.domain import shred_receipts
 from keystead.admin.domain.approval import Approval
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.erasure import command, drop, receipt_stores
+from keystead.admin.erasure import drop, receipt_stores
+from keystead.admin.provision.admission.erasure_calls import continue_for_remote_operator
 from keystead.admin.provision.admission.remote_erasure import _follow_erasures
 from keystead.admin.provision.setup.join_hosts import read_public_documents
 from keystead.cli.app import run_cli
 from keystead.errors import OperatorError
+from keystead.host import terminal
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog, print_result
 from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import modify_repository, run_keystead_command, running_keystead
@@ -158,6 +161,46 @@ def test_one_command_leads_to_receipts_and_to_a_backup_of_the_other_keys(host):
     host.run("shred finish", ExitStatus.REFUSED)
 
 
+def list_pending(host):
+    return [erasure["key"] for erasure in json.loads(host.run("status --json"))["erasures"]["pending"]]
+
+
+def test_one_key_takes_twelve_lines_and_stays_final_when_a_module_is_lost(host, monkeypatch):
+    host.set_up_backups()
+    with monkeypatch.context() as patch:
+        printing = Mock(wraps=print_result)
+        patch.setattr("keystead.output.printing.print_result", printing)
+        (verdict,) = host.run("shred finish --yes").splitlines()
+    assert verdict.startswith("tenant  SHRED_COMPLETE")
+    first_remark = printing.call_args.args[0].remarks[0].text
+    remarks = host.messages[host.messages.rindex(f"keystead: {first_remark}") :]
+    assert len([verdict, *remarks.splitlines()]) <= 12, remarks
+    backups = json.loads(host.run("backup list --json"))
+    holding = [backup["file"] for backup in backups if host.tenant in backup["recoverable_keys"]]
+    assert holding
+    assert all(file in remarks for file in holding)
+
+    host.change("remove-module --lost module-2")
+    assert list_pending(host) == []
+    assert "tenant  SHRED_COMPLETE" in host.run("shred finish --output elsewhere")
+
+    data, output = host.service.data, host.folder / "receipts"
+    kept = data / "coordinator/kept-receipts" / host.tenant
+    kept.write_bytes(kept.read_bytes()[:-1])
+    assert list_pending(host) == [host.tenant]
+    assert "tenant  SHRED_PENDING" in host.run("shred finish --output unproved", ExitStatus.WAITING)
+    host.run("shred finish")
+    assert list_pending(host) == []
+
+    kept.unlink()  # as on another host, or after a restore
+    assert list_pending(host) == [host.tenant]
+    fetch = partial(read_domain, DomainDocumentLocation(data=data))
+    advance = partial(continue_for_remote_operator, data)
+    options = drop.Options(wait=True, retired_keys=False)
+    assert not _follow_erasures(advance, fetch, fetch(), Approval(), output, options, TerminalDialog()).waiting_for
+    assert list_pending(host) == []
+
+
 def test_a_remote_operator_gets_receipts_in_batches_and_verifies_each_once(host, monkeypatch):
     host.set_up_backups()
     host.run("key create other")
@@ -170,14 +213,14 @@ def test_a_remote_operator_gets_receipts_in_batches_and_verifies_each_once(host,
     monkeypatch.setattr(receipt_stores, "_MAX_BATCH_BYTES", 1)
 
     def advance(call):
-        result = command.continue_for_remote_operator(data, call)
+        result = continue_for_remote_operator(data, call)
         batch_sizes.append(len(result.contents))
         return result
 
     for _ in range(2):
         verify.reset_mock()
-        call = command.RemoteCall(wait=True, retired_keys=False)
-        assert not _follow_erasures(advance, fetch, fetch(), approval, output, call).waiting_for
+        options = drop.Options(wait=True, retired_keys=False)
+        assert not _follow_erasures(advance, fetch, fetch(), approval, output, options, TerminalDialog()).waiting_for
         assert {file.stem for file in output.iterdir()} == keys
         assert verify.call_count == len(keys)
     assert [size for size in batch_sizes if size] == [1, 1]
@@ -198,7 +241,7 @@ def test_retired_keys_are_dropped_without_an_erasure_after_one_question(host, mo
         host.run("shred finish --retired-keys --yes", ExitStatus.FAILED)
     assert len(host.operator.state.retired_key_ids) == 2
 
-    monkeypatch.setattr(drop, "confirm", Mock(side_effect=[True]))
+    monkeypatch.setattr(terminal, "confirm", Mock(side_effect=[True]))
     host.run("shred finish --retired-keys")
     assert "left to drop in us-east-1: 1" in host.messages
     assert len(host.operator.state.domain_keys) == 1
@@ -224,18 +267,18 @@ def test_a_remote_series_of_drops_repeats_no_question_survey_or_download(host, m
         domain = host.operator.state.domain.hex()
         return read_domain(DomainDocumentLocation(data=data, directory=copies[-1], domain=domain))
 
-    advance = partial(command.continue_for_remote_operator, data)
+    advance = partial(continue_for_remote_operator, data)
     approval = Approval(keys=(data / "operator/operator_key",))
-    call = command.RemoteCall(wait=True, retired_keys=True)
-    report = _follow_erasures(advance, fetch, fetch(), approval, host.folder / "receipts", call)
+    options = drop.Options(wait=True, retired_keys=True)
+    report = _follow_erasures(advance, fetch, fetch(), approval, host.folder / "receipts", options, TerminalDialog())
     assert ([receipt.status for receipt in report.receipts], report.waiting_for) == (["SHRED_COMPLETE"], [])
     assert (len(host.operator.state.dropped), survey.call_count, len(copies)) == (4, 1, 3)
 
 
 def test_the_question_follows_the_keys_the_secrets_and_the_backups(ready, monkeypatch):
-    terminal = io.StringIO("no\n")
-    terminal.isatty = lambda: True
-    monkeypatch.setattr(sys, "stdin", terminal)
+    keyboard = io.StringIO("no\n")
+    keyboard.isatty = lambda: True
+    monkeypatch.setattr(sys, "stdin", keyboard)
     ready.require_no_drop("", ExitStatus.REFUSED, "Type yes")
     shown = ready.messages.partition("Type yes")[0]
     assert all(text in shown for text in (f"tenant ({ready.tenant})", "root-slot", ".age, until 20"))
@@ -263,7 +306,7 @@ def test_a_rollback_during_the_question_stops_the_drop(ready, monkeypatch):
         modify_repository(ready.service.data, ("INSERT INTO rolled_back_keys (key_id) VALUES (?)", (ready.kept,)))
         return True
 
-    monkeypatch.setattr(drop, "confirm", roll_back)
+    monkeypatch.setattr(terminal, "confirm", roll_back)
     ready.require_no_drop("", ExitStatus.REFUSED, ready.kept)
     modify_repository(ready.service.data, ("DELETE FROM rolled_back_keys", ()))
 
@@ -296,9 +339,11 @@ def test_the_receipt_of_a_key_that_has_material_again_is_not_passed_over(host):
     host.run("shred finish", ExitStatus.WAITING)
     assert step in host.messages
     fetch = partial(read_domain, DomainDocumentLocation(data=data))
-    advance = partial(command.continue_for_remote_operator, data)
-    call = command.RemoteCall(wait=True, retired_keys=False)
-    (remote_step,) = _follow_erasures(advance, fetch, fetch(), Approval(), output, call).waiting_for
+    advance = partial(continue_for_remote_operator, data)
+    options = drop.Options(wait=True, retired_keys=False)
+    (remote_step,) = _follow_erasures(
+        advance, fetch, fetch(), Approval(), output, options, TerminalDialog()
+    ).waiting_for
     assert step in remote_step
 
     outdated.unlink()
@@ -314,7 +359,7 @@ def test_the_command_stops_for_a_backup_and_a_quorum_and_then_continues(host):
     (host.folder / "TARGET").mkdir()
     host.follow_advice()
     host.require_no_drop("--yes", ExitStatus.WAITING, "a quorum must sign")
-    host.change(f"--sign-with ada {host.messages.rpartition('keystead domain request ')[2]}")
+    host.change(f"--sign-with ada {host.messages.rpartition('keystead domain request ')[2].splitlines()[0]}")
     assert "tenant  SHRED_COMPLETE" in host.run("shred finish")
     assert "erasures" not in host.run("status")
 
@@ -442,9 +487,11 @@ def require_new_receipt_for_second_replica(host, key, data):
     assert step in host.messages
     assert "is of a later replica" in host.run(f"shred verify {output}/{key}.receipt")
     fetch = partial(read_domain, DomainDocumentLocation(data=data))
-    advance = partial(command.continue_for_remote_operator, data)
-    call = command.RemoteCall(wait=True, retired_keys=False)
-    (remote_step,) = _follow_erasures(advance, fetch, fetch(), Approval(), output, call).waiting_for
+    advance = partial(continue_for_remote_operator, data)
+    options = drop.Options(wait=True, retired_keys=False)
+    (remote_step,) = _follow_erasures(
+        advance, fetch, fetch(), Approval(), output, options, TerminalDialog()
+    ).waiting_for
     assert step in remote_step
 
     (output / f"{key}.receipt").rename(host.folder / "earlier.receipt")

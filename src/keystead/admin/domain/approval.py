@@ -20,6 +20,7 @@ from keystead.errors import ForbiddenError, SignatureError, UsageError
 from keystead.host.advice import format_remote_command
 from keystead.host.system import HostClock
 from keystead.host.terminal import confirm, print_message
+from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.openssh import read_signer_public_key, verify_sshsig
 
@@ -34,13 +35,18 @@ class SignaturesMissingError(Exception):
         super().__init__(request)
         self.request = request
 
-    def print_next_steps(self) -> None:
+    def describe_next_steps(self) -> Remark:
         """Say how to get the other signatures, and how to continue."""
         command = format_remote_command("operator", "sign", self.request, "--key", "FILE")
-        print_message(
+        return Remark(
             f"written: {self.request}; next, other operators run: {command}",
-            f"then repeat this command here, with --signature {self.request}.sig for each of them",
+            [f"then repeat this command here, with --signature {self.request}.sig for each of them"],
         )
+
+    def print_next_steps(self) -> None:
+        """Print those steps."""
+        steps = self.describe_next_steps()
+        print_message(steps.text, *steps.details)
 
 
 class Approval(msgspec.Struct, frozen=True, kw_only=True):

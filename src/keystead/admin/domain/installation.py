@@ -27,6 +27,8 @@ from keystead.errors import (
 )
 from keystead.host import service_names, system, terminal
 from keystead.host.advice import format_command
+from keystead.output.printing import print_result
+from keystead.output.result import Remark, Result
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork
@@ -78,6 +80,22 @@ def install_approved_request(
     timeout_seconds: float | None = None,
 ) -> int:
     """Install an approved request and print the result. Changes the working directory; raises TimeoutError."""
+    status = print_result(apply_approved_request(data, approved, key, module, timeout_seconds), as_json=as_json)
+    change = change_request.CODEC.decode(approved.request).change
+    warn_of_remaining_tls_keys(change, Path.cwd())
+    if isinstance(change, change_request.RemoveOperator):
+        warn_of_other_regions(Path.cwd(), "the operator was removed from only one region")
+    return status
+
+
+def apply_approved_request(
+    data: Path,
+    approved: change_request.ApprovedRequest,
+    key: OperatorKey,
+    module: str | None = None,
+    timeout_seconds: float | None = None,
+) -> Result:
+    """Install an approved request. Changes the working directory; raises OperatorError and TimeoutError."""
     change = change_request.CODEC.decode(approved.request).change
     _require_own_root_secrets(data, change)
     if host_removal.does_change_remove_lost_modules(change):
@@ -88,6 +106,7 @@ def install_approved_request(
     encoded = change_request.APPROVED_REQUEST_CODEC.encode(approved)
     report: dict[str, object]
     details: list[str] = []
+    remarks: list[Remark] = []
     try:
         if isinstance(change, change_request.DiscardDamagedKeys):
             asyncio.run(coordinator_client.remove_damaged_key_data(network, coordinator, encoded))
@@ -110,24 +129,18 @@ def install_approved_request(
             version = asyncio.run(asyncio.wait_for(installing, timeout_seconds)).version
             report = {"installed": version}
             line = f"version {version} is installed at every member"
-            _warn_of_offline_members()
+            remarks = _describe_offline_members()
     except (PeerUnavailable, Refusal) as error:
         raise _build_installation_error(change, error) from None
-    if as_json:
-        terminal.print_json(report)
-    else:
-        terminal.print_lines(line, *details)
-    warn_of_remaining_tls_keys(change, Path.cwd())
-    if isinstance(change, change_request.RemoveOperator):
-        warn_of_other_regions(Path.cwd(), "the operator was removed from only one region")
-    return terminal.ExitStatus.DONE
+    return Result(report=report, lines=[line, *details], remarks=remarks)
 
 
-def _warn_of_offline_members() -> None:
+def _describe_offline_members() -> list[Remark]:
     with suppress(OperatorError):  # the change is installed, whatever this host can read
         members = documents.read_domain(documents.DomainDocumentLocation(data=Path())).state.members
         if offline := ", ".join(member.name for member in members if member.role is state.MemberRole.RECOVERY):
-            terminal.print_message(f"offline members are not included, and catch up at their next use: {offline}")
+            return [Remark(f"offline members are not included, and catch up at their next use: {offline}")]
+    return []
 
 
 def _build_installation_error(change: change_request.DomainChange, cause: PeerUnavailable | Refusal) -> OperatorError:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from contextlib import chdir
+from contextlib import chdir, suppress
 from pathlib import Path
 
 import msgspec
@@ -20,7 +20,11 @@ from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
-from keystead.host.data_directory import locate_repository, read_host_installations
+from keystead.host.data_directory import KEPT_RECEIPTS_DIRECTORY, locate_repository, read_host_installations
+from keystead.host.safe_paths import read_regular_file
+from keystead.host.service_names import COORDINATOR_SERVICE
+from keystead.host.service_user import act_as_owner
+from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId, is_key_id
 from keystead.output.formatting import format_command, style_text
@@ -65,7 +69,8 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
         body, signatures = sign_receipt(domain.state, operator, key_id)
     except errors.NotShredded as refusal:
         raise _explain_refusal(refusal) from None
-    files.write_output(target, receipts.encode_receipt(body, signatures))
+    encoded = receipts.encode_receipt(body, signatures)
+    files.write_output(target, encoded)
     if as_json:
         print_json({"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)})
     print_message(f"signed by {len(signatures)} members: {target}")
@@ -76,6 +81,8 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
             f"{', '.join(report.outstanding)}",
             f"next: record that their keys are destroyed, and create a new receipt; {OUTSTANDING_KEYS_ADVICE}",
         )
+    else:
+        keep_receipt(key_id, encoded)
     return ExitStatus.DONE
 
 
@@ -90,6 +97,43 @@ def sign_receipt(
     signature = operator.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
     request = SignReceipt(record.head, record.tokens, derive_operator_id(operator.public_key), signature)
     return _combine_responses(_collect_signatures(state, request, LocalServicesClient(Path())))
+
+
+def keep_receipt(key_id: KeyId, encoded: bytes) -> None:
+    """Keep a copy of a complete receipt in the working directory, if this user may.
+
+    Without the copy, the erasure is at worst listed as pending again, until ``keystead shred finish`` supplies one.
+    """
+    coordinator = Path(COORDINATOR_SERVICE)
+    with suppress(OSError), act_as_owner(coordinator):
+        HostDisk(coordinator / KEPT_RECEIPTS_DIRECTORY).write(key_id, encoded)
+
+
+def read_kept_receipt(key_id: KeyId, tokens: frozenset[bytes], domain: DomainDirectory) -> bytes | None:
+    """Return the working directory's copy, if it proves the destruction of the key tokens with these digests."""
+    try:
+        encoded = read_regular_file(Path(COORDINATOR_SERVICE, KEPT_RECEIPTS_DIRECTORY, key_id))
+    except (OSError, errors.OperatorError):
+        return None
+    return encoded if proves_erasure(encoded, key_id, tokens, domain) else None
+
+
+def proves_erasure(encoded: bytes, key_id: KeyId, tokens: frozenset[bytes], domain: DomainDirectory) -> bool:
+    """Return whether a receipt outweighs the modules' answer that an erasure is pending.
+
+    A module that is removed right after a drop counts as holding the dropped domain key again. Only its signature on
+    a receipt shows that it had replaced its sealing key.
+    """
+    try:
+        body = verify_against_domain(encoded, domain)
+    except errors.Refusal:
+        return False
+    # A replica that was created again has the same ID, but other tokens.
+    covers_key = body.key_id == key_id and tokens <= {material.token for material in body.materials}
+    signers = {signature.member for signature in receipts.RECEIPT_CODEC.decode(encoded).signatures}
+    # The old disks of former members could have signed anything (L43).
+    has_current_signer = not signers.isdisjoint(domain.state.active_member_ids)
+    return covers_key and has_current_signer and not body.sealing_keys_that_may_still_exist
 
 
 def verify_receipt(

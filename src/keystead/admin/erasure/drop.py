@@ -1,10 +1,11 @@
 """Takes one domain key rotation through its backup and its drop. The working directory must be the data directory."""
 
 import asyncio
+import sys
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import chdir
+from contextlib import chdir, redirect_stdout
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -18,6 +19,7 @@ from keystead.admin.domain import changes, documents, installation, rotation
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.erasure import copies
+from keystead.admin.erasure.outcome import Outcome
 from keystead.admin.erasure.steps import Step, choose_step, describe_wait, find_spared_keys, is_quorum_for_drop
 from keystead.admin.erasure.survey import Erasure, find_erasures
 from keystead.admin.repository.lost_changes import check_for_lost_changes
@@ -30,8 +32,8 @@ from keystead.core.domain.state import DomainState
 from keystead.core.protocols.coordination import RotationAction, RotationStatus
 from keystead.host.advice import complete_commands, format_command
 from keystead.host.data_directory import locate_repository
-from keystead.host.terminal import confirm, print_message
 from keystead.identifiers import DomainKeyId, KeyId
+from keystead.output.result import Dialog, Remark
 from keystead.persistence.database import Database
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
@@ -54,21 +56,35 @@ class PlannedDrop(msgspec.Struct, frozen=True):
     later_keys: Sequence[DomainKeyId]
 
 
-class Options(msgspec.Struct, frozen=True):
+class Options(msgspec.Struct, frozen=True, kw_only=True):
     """How ``keystead shred finish`` may act."""
+
+    wait: bool
+    retired_keys: bool
+    """Whether to drop retired domain keys even if no erasure needs that."""
+    is_confirmed: bool = False
+    """Whether the operator has agreed to the drop in advance."""
+
+
+class Run(msgspec.Struct, frozen=True):
+    """The command's work in one region."""
 
     data: Path
     """An absolute path."""
     region: str
     operator: OperatorKey
     """Begins rotations and asks for receipts, for which the coordinator's key is enough."""
-    approve: Callable[[DomainDirectory, PlannedDrop], change_request.ApprovedRequest | None]
+    approve: Callable[["Run", DomainDirectory, PlannedDrop], change_request.ApprovedRequest | None]
     """Returns None if the drop lacks a quorum."""
-    wait: bool
-    retired_keys: bool
-    """Whether to drop retired domain keys even if no erasure needs that."""
+    options: Options
+    dialog: Dialog
     key_error: errors.OperatorError | None = None
     """Why the operator's key cannot sign a drop. A run that needs no drop still succeeds."""
+    outcome: Outcome = msgspec.field(default_factory=Outcome)
+
+    def note(self, text: str, *details: str) -> None:
+        """Add a remark to the result."""
+        self.outcome.remarks.append(Remark(text, details))
 
 
 def read_state() -> DomainState:
@@ -100,14 +116,14 @@ def query_database(query: Callable[[Database], Awaitable[T]]) -> T:
         raise errors.UnreachableError(f"cannot list the erasures: {error}", f"run {format_command('status')}") from None
 
 
-def rotate_and_drop(options: Options, erasures: Sequence[Erasure]) -> str:
+def rotate_and_drop(run: Run, erasures: Sequence[Erasure]) -> str:
     """Begin or continue a rotation. Return what must happen before its drop; empty once that is done."""
-    if options.key_error:
-        raise options.key_error
-    if copy_mark.has_originals_root_secrets(options.data):
-        reason = copy_mark.describe_copy(options.data)
+    if run.key_error:
+        raise run.key_error
+    if copy_mark.has_originals_root_secrets(run.data):
+        reason = copy_mark.describe_copy(run.data)
         return f"{reason}, so a drop would destroy the original's root secrets; {copy_mark.advise_taking_over()}"
-    _require_no_lost_changes(options.data)
+    _require_no_lost_changes(run.data)
     status = rotation.read_rotation_status()
     step = choose_step(status)
     present = {entry.id for entry in read_state().domain_keys}
@@ -116,19 +132,19 @@ def rotate_and_drop(options: Options, erasures: Sequence[Erasure]) -> str:
     has_beneficiary = not erasures or any(erasure.awaited.isdisjoint(newer) for erasure in erasures)
     is_useful = has_beneficiary and not present.isdisjoint(status.old)
     if step is Step.BEGIN or (status.stage == "retired" and step is not Step.RESUME and not is_useful):
-        rotation.send_rotation_action(options.operator, RotationAction.BEGIN)
-        print_message(f"began a domain key rotation in {options.region}")
+        rotation.send_rotation_action(run.operator, RotationAction.BEGIN)
+        run.dialog.report_progress(f"began a domain key rotation in {run.region}")
         step = Step.WAIT
     if step is not Step.DROP:
-        _announce_wait(options.region)
-    return _wait_until_droppable(options) or _drop_old_keys(options)
+        _announce_wait(run)
+    return _wait_until_droppable(run) or _drop_old_keys(run)
 
 
-def _announce_wait(region: str) -> None:
+def _announce_wait(run: Run) -> None:
     period = format_duration(read_state().parameters.retirement_ms)
     change = format_command("domain", "request", "change-parameters", "--retirement", "DURATION")
-    print_message(
-        f"the drop in {region} waits until the old domain keys have been retired for {period}",
+    run.dialog.report_progress(
+        f"the drop in {run.region} waits until the old domain keys have been retired for {period}",
         "you can interrupt this command: the rotation continues, and you can run the same command to resume",
         f"a quorum sets that period: {change}",
     )
@@ -140,20 +156,20 @@ def _require_no_lost_changes(data: Path) -> None:
         raise errors.ForbiddenError(f"no domain key was dropped: {problems[0].what}", problems[0].next_step)
 
 
-def _wait_until_droppable(options: Options) -> str:
+def _wait_until_droppable(run: Run) -> str:
     polls: Counter[tuple[Step, str]] = Counter()
     while (step := choose_step(status := rotation.read_rotation_status())) is not Step.DROP:
         earlier = polls[step, status.stage]
         polls[step, status.stage] += 1
-        advice = _describe_step(step, status, options.data)
+        advice = _describe_step(step, status, run.data)
         is_stopped_by_operator = step in {Step.BEGIN, Step.RESUME}
-        if is_stopped_by_operator or (step is Step.WAIT and not options.wait):
+        if is_stopped_by_operator or (step is Step.WAIT and not run.options.wait):
             return advice
         if step is Step.WAIT:
             if earlier % _POLLS_BETWEEN_MESSAGES == 0:
-                print_message(advice)
+                run.dialog.report_progress(advice)
         elif step is Step.BACK_UP and not earlier:
-            if not _back_up(options.data):
+            if not _back_up(run):
                 return advice
         elif earlier >= _MAX_POLLS_WITHOUT_PROGRESS:
             return advice
@@ -171,15 +187,16 @@ def _describe_step(step: Step, status: RotationStatus, data: Path) -> str:
     return complete_commands(describe_wait(status))
 
 
-def _back_up(data: Path) -> bool:
+def _back_up(run: Run) -> bool:
     """Take a tested backup, if this host has automatic backups; raises OperatorError."""
-    if read_policy(data) is None:
+    if read_policy(run.data) is None:
         return False
-    take_backup_now(data, as_json=False)
+    with redirect_stdout(sys.stderr):  # noqa: TID251 - the result of the backup is progress here
+        take_backup_now(run.data, as_json=False)
     return True
 
 
-def _drop_old_keys(options: Options) -> str:
+def _drop_old_keys(run: Run) -> str:
     status, state = rotation.read_rotation_status(), read_state()
     erasures = query_database(find_erasures).erasures
     droppable = state.retired_key_ids.difference(find_spared_keys(erasures))
@@ -187,27 +204,29 @@ def _drop_old_keys(options: Options) -> str:
     if not old:  # a quorum has just dropped them
         return ""
     _require_only_erasures(old, erasures)
-    _print_consequences(options, status, old, erasures)
-    obstacle = drop_keys(options, old)
-    if read_state().dropped != state.dropped:
-        back_up_new_secrets(options.data)
+    _show_consequences(run, status, old, erasures)
+    obstacle = drop_keys(run, old)
+    if run.outcome.last_drop_version > state.version:
+        back_up_new_secrets(run)
     return obstacle
 
 
-def drop_keys(options: Options, keys: Sequence[DomainKeyId]) -> str:
+def drop_keys(run: Run, keys: Sequence[DomainKeyId]) -> str:
     """Drop domain keys whose consequences the operator has seen. Return what must happen first; empty when done."""
     for number, key in enumerate(keys, 1):
         # An automatic rotation may begin in the middle of a long series.
-        if number > 1 and (obstacle := _wait_until_droppable(options)):
+        if number > 1 and (obstacle := _wait_until_droppable(run)):
             return obstacle
-        domain = documents.read_domain(documents.DomainDocumentLocation(data=options.data))
-        approved = options.approve(domain, PlannedDrop(_build_drop(options, domain.state, key), keys[number:]))
+        domain = documents.read_domain(documents.DomainDocumentLocation(data=run.data))
+        approved = run.approve(run, domain, PlannedDrop(_build_drop(run, domain.state, key), keys[number:]))
         if approved is None:
             return f"a quorum must sign the drop: {format_command('domain', 'request', 'drop-domain-key', key.hex())}"
-        _require_no_lost_changes(options.data)
-        installation.install_approved_request(options.data, approved, options.operator, None, as_json=False)
-        _wait_for_documents(domain.state.version + 1)
-        print_message(f"domain keys left to drop in {options.region}: {len(keys) - number}")
+        _require_no_lost_changes(run.data)
+        run.outcome.remarks += installation.apply_approved_request(run.data, approved, run.operator).remarks
+        run.outcome.last_drop_version = domain.state.version + 1
+        run.note(*copies.describe_replaced_secrets(domain.state))
+        _wait_for_documents(run.outcome.last_drop_version)
+        run.dialog.report_progress(f"domain keys left to drop in {run.region}: {len(keys) - number}")
     return ""
 
 
@@ -219,27 +238,28 @@ def _wait_for_documents(version: int) -> None:
         time.sleep(_POLL_INTERVAL_SECONDS)
 
 
-def back_up_new_secrets(data: Path) -> None:
+def back_up_new_secrets(run: Run) -> None:
     """Take the backup that must follow a series of drops, or ask for it."""
-    if not _back_up(data):
-        print_message(f"take a backup with the new root secrets now: {format_backup_command(data)}")
+    if not _back_up(run):
+        run.note(f"take a backup with the new root secrets now: {format_backup_command(run.data)}")
 
 
-def _print_consequences(
-    options: Options, status: RotationStatus, old: Sequence[DomainKeyId], erasures: Sequence[Erasure]
+def _show_consequences(
+    run: Run, status: RotationStatus, old: Sequence[DomainKeyId], erasures: Sequence[Erasure]
 ) -> None:
-    state = read_state()
     doomed = [erasure.describe() for erasure in erasures if not erasure.domain_keys.isdisjoint(old)]
-    print_message(f"domain keys to drop: {len(old)}, each with its own signed request")
-    print_message(
-        f"after the drop, the active modules of {options.region} can no longer recover these keys:",
-        *doomed or ["(no shredded or deleted key depends on these domain keys)"],
+    run.dialog.report_progress(
+        f"domain keys to drop: {len(old)}; afterwards, the active modules of {run.region} can no longer recover:",
+        *doomed,
+        "older copies of expired or deleted key material, and of suspended keys",
     )
-    print_message("this also applies to older copies of expired or deleted key material, and of suspended keys")
-    print_message(*copies.describe_replaced_secrets(state))
-    print_remaining_copies(options.data, state.version + 1)
+    if not run.options.is_confirmed:  # the result says both again, so they matter here only for the answer
+        state = read_state()
+        _, warning = find_remaining_copies(run.data, state.version + 1)
+        run.dialog.report_progress(*copies.describe_replaced_secrets(state))
+        run.dialog.report_progress(warning.text, *warning.details)
     if refusals := sum(count.refusals for count in status.counts if count.domain_key in old):
-        print_message(f"warning: {refusals} requests have needed the old domain key since its retirement")
+        run.dialog.report_progress(f"warning: {refusals} requests have needed the old domain key since its retirement")
 
 
 def _require_only_erasures(old: Sequence[DomainKeyId], erasures: Sequence[Erasure]) -> None:
@@ -257,19 +277,19 @@ def _require_only_erasures(old: Sequence[DomainKeyId], erasures: Sequence[Erasur
         )
 
 
-def _build_drop(options: Options, state: DomainState, key: bytes) -> change_request.DropDomainKey:
+def _build_drop(run: Run, state: DomainState, key: bytes) -> change_request.DropDomainKey:
     try:
-        return changes.build_change_to_drop_domain_key(state, LocalServicesClient(options.data), key.hex(), ())
+        return changes.build_change_to_drop_domain_key(state, LocalServicesClient(run.data), key.hex(), ())
     except (errors.Refusal, errors.PeerUnavailable) as error:
         command = format_command("domain", "request", "drop-domain-key", key.hex())
         raise errors.UnreachableError(f"cannot drop the domain key: {error}", f"try again, or use {command}") from None
 
 
 def approve_on_host(
-    approval: Approval, directory: Path, region: str, confirmed: set[bytes], domain: DomainDirectory, plan: PlannedDrop
+    approval: Approval, directory: Path, confirmed: set[bytes], run: Run, domain: DomainDirectory, plan: PlannedDrop
 ) -> change_request.ApprovedRequest | None:
     """Ask once for a series of drops, and sign the next. ``directory`` is where the operator has run the command."""
-    if not (approval.yes or plan.change.key in confirmed or confirm(QUESTION)):
+    if not (approval.yes or plan.change.key in confirmed or run.dialog.confirm(QUESTION)):
         if not any(is_quorum_for_drop(domain.state, operator.id) for operator in domain.state.operators):
             return None
         raise errors.ForbiddenError(
@@ -278,15 +298,15 @@ def approve_on_host(
     confirmed.update(plan.later_keys)
     try:
         with chdir(directory):
-            return approval.approve(domain, plan.change, f"{region}-")
+            return approval.approve(domain, plan.change, f"{run.region}-")
     except SignaturesMissingError as missing:
-        missing.print_next_steps()
+        run.outcome.remarks.append(missing.describe_next_steps())
         return None
 
 
-def print_remaining_copies(data: Path, drop_version: int) -> list[copies.RetainedBackup]:
-    """Name the backups that outlast a drop, and return those that this host has recorded."""
+def find_remaining_copies(data: Path, drop_version: int) -> tuple[list[copies.RetainedBackup], Remark]:
+    """Return the backups of this host that outlast a drop, and a warning that names all such copies."""
     drills = query_database(partial(read_drill_facts, data))
     backups = copies.read_retained_backups(data, drop_version, drills)
-    print_message(*copies.describe_backups(backups, data, read_state(), drills))
-    return backups
+    heading, *lines = copies.describe_backups(backups, data, read_state(), drills)
+    return backups, Remark(heading, lines)

@@ -9,7 +9,6 @@ import msgspec
 from keystead import errors
 from keystead.admin.domain import documents, files, shred_receipts
 from keystead.client.output_file import PUBLIC_FILE_MODE, create_output_file
-from keystead.core.keys.receipt import RECEIPT_CODEC, decode_receipt_body
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
 _MAX_BATCH_BYTES: Final = 16 * 1024 * 1024
@@ -30,9 +29,9 @@ class ReceiptDirectory:
         file = self._locate(key)
         return file.exists() and has_complete_receipt(file, self._domain)
 
-    def find_destroyed_tokens(self, key: str) -> set[bytes]:
-        """Return the digests of the key tokens in the key's complete receipt."""
-        return read_destroyed_tokens(self._locate(key))
+    def fetch_receipt(self, key: str) -> bytes:
+        """Return the receipt from an earlier run."""
+        return files.read_document(self._locate(key))
 
     def list_filed_keys(self) -> set[str]:
         """Return the keys that have a file, even one that no longer verifies, as after a restore."""
@@ -63,7 +62,8 @@ class ReceiptBatch(msgspec.Struct):
 
     known: set[str]
     filed: set[str] = set()
-    destroyed_tokens: dict[str, set[bytes]] = {}
+    supplied: dict[str, bytes] = {}
+    wanted: set[str] = set()
     contents: dict[str, bytes] = {}
     is_full: bool = False
 
@@ -71,9 +71,10 @@ class ReceiptBatch(msgspec.Struct):
         """Whether the operator has the key's receipt."""
         return key in self.known
 
-    def find_destroyed_tokens(self, key: str) -> set[bytes] | None:
-        """Return the digests of the key tokens in the operator's receipt; None if they were not sent."""
-        return self.destroyed_tokens.get(key)
+    def fetch_receipt(self, key: str) -> bytes | None:
+        """Return the operator's receipt; None if the next call has to bring it."""
+        self.wanted.add(key)
+        return self.supplied.get(key)
 
     def list_filed_keys(self) -> set[str]:
         """Return the keys that have a file on the operator's computer."""
@@ -87,12 +88,6 @@ class ReceiptBatch(msgspec.Struct):
 
 
 ReceiptStore: TypeAlias = ReceiptDirectory | ReceiptBatch
-
-
-def read_destroyed_tokens(file: Path) -> set[bytes]:
-    """Return the digests of the key tokens in a receipt that is already verified."""
-    body = decode_receipt_body(RECEIPT_CODEC.decode(files.read_document(file)).body)
-    return {material.token for material in body.materials}
 
 
 def has_complete_receipt(file: Path, domain: DomainDirectory) -> bool:

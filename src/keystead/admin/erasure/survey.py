@@ -11,6 +11,7 @@ import msgspec
 
 from keystead import errors
 from keystead.admin.domain.peers import LocalServicesClient
+from keystead.admin.domain.shred_receipts import read_kept_receipt
 from keystead.admin.repository import endings
 from keystead.core.domain.state import DomainState, DroppedDomainKey
 from keystead.core.keys.receipt import judge_key_record
@@ -22,6 +23,7 @@ from keystead.host.system import HostClock
 from keystead.identifiers import DomainKeyId, KeyId, is_key_id
 from keystead.output.formatting import format_time
 from keystead.persistence.database import Database
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.keys import ended_keys, held_keys
 from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
@@ -61,6 +63,10 @@ class Erasure(msgspec.Struct, frozen=True):
         """Whether the domain still has one of the awaited keys."""
         return any(entry.id in self.awaited for entry in state.domain_keys)
 
+    def find_proof(self, domain: DomainDirectory) -> bytes | None:
+        """Return this host's copy of a receipt, if that proves the erasure complete."""
+        return None if self.needs_drop(domain.state) else read_kept_receipt(self.key, self.tokens, domain)
+
     def describe(self) -> str:
         """Name the key for people."""
         name = f"{', '.join(self.names)} ({self.key})" if self.names else self.key
@@ -92,8 +98,9 @@ def _list_destroyed_domain_keys(state: DomainState) -> list[DroppedDomainKey]:
     return [key for key in state.dropped if key.dropped_version <= oldest_holder]
 
 
-async def find_pending_erasures(database: Database, state: DomainState) -> Survey:
-    """Return the erasures that a module calls pending, as far as a short search finds them; raises RepositoryError."""
+async def find_pending_erasures(database: Database, domain: DomainDirectory) -> Survey:
+    """Return the erasures that are not final, as far as a short search finds them; raises RepositoryError."""
+    state = domain.state
     active = {key.id for key in state.domain_keys} - state.retired_key_ids
     tokens = await ended_keys.list_tokens_left_behind(database, active)
     settled = find_settled_domain_keys(state)
@@ -107,7 +114,7 @@ async def find_pending_erasures(database: Database, state: DomainState) -> Surve
             survey = await find_erasures(database, complete, [*doubtful, *probably_complete], is_short=True)
     except (errors.Refusal, errors.PeerUnavailable, TimeoutError):
         survey = Survey(unidentified=await ended_keys.count_ended_keys(database) - len(complete))
-    pending = [erasure for erasure in survey.erasures if not erasure.is_complete]
+    pending = [erasure for erasure in survey.erasures if not (erasure.is_complete or erasure.find_proof(domain))]
     probably_complete -= {erasure.key for erasure in survey.erasures}
     return Survey(pending, survey.unidentified, min(len(probably_complete), survey.unidentified))
 

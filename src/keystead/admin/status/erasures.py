@@ -64,7 +64,7 @@ async def _check_region(repository: str) -> ErasuresReport | None:
 async def _build_report(database: Database) -> ErasuresReport:
     if await ended_keys.count_ended_keys(database) <= 0:
         return ErasuresReport([], 0)
-    survey = await find_pending_erasures(database, read_domain(DomainDocumentLocation(data=Path())).state)
+    survey = await find_pending_erasures(database, read_domain(DomainDocumentLocation(data=Path())))
     pending = [PendingErasure(erasure.key, erasure.describe()) for erasure in survey.erasures]
     return ErasuresReport(pending, survey.unidentified, survey.probably_complete)
 

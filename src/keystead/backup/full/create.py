@@ -37,6 +37,7 @@ from keystead.host.config import production, schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
+    KEPT_RECEIPTS_DIRECTORY,
     LOG_DIRECTORY,
     LOST_AND_FOUND_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
@@ -487,7 +488,7 @@ def _read_files(directory: Path) -> dict[Path, bytes]:
     files = {}
     with suppress(FileNotFoundError):
         for parent, subdirectories, names, directory_fd in os.fwalk(directory):
-            subdirectories[:] = set(subdirectories) - {PRUNED_TOKENS_DIRECTORY}
+            subdirectories[:] = set(subdirectories) - {PRUNED_TOKENS_DIRECTORY, KEPT_RECEIPTS_DIRECTORY}
             for path in filter(_is_included_file, (Path(parent, name) for name in sorted(names))):
                 with suppress(FileNotFoundError):  # the caller reads again, and so notices any other change
                     files[path.relative_to(directory)] = read_regular_file(path, directory_fd)

@@ -18,12 +18,18 @@ from tests.simulators.modules import FrontEnd
 from tests.simulators.shredded_key import POLICY
 
 
+def start_run():
+    return drop.Run(Path(), "us-east-1", Mock(), Mock(), drop.Options(wait=False, retired_keys=False), Mock())
+
+
 def test_unreadable_records_lead_to_the_losses_of_their_region(monkeypatch):
-    monkeypatch.setattr(drop, "query_database", lambda _: Survey(unidentified=1))
+    monkeypatch.setattr(drop, "query_database", Mock(side_effect=[Survey(unidentified=1), []]))
     monkeypatch.setattr(command, "_write_receipts", lambda *_: [])
     monkeypatch.setattr(drop, "read_state", lambda: Mock(retired_key_ids=frozenset()))
+    run = start_run()
     with select_region(Path("second")):
-        (step,) = command._advance_erasures(Mock(retired_keys=False), ReceiptBatch(set())).waiting_for  # noqa: SLF001
+        command.finish_region(run, ReceiptBatch(set()))
+    (step,) = run.outcome.waiting_for
     assert step.endswith("keystead repository losses --data second")
 
 
@@ -32,8 +38,9 @@ def write_receipts(domain, monkeypatch, sign):
     monkeypatch.setattr(documents, "read_domain", lambda _: domain.read_directory())
     monkeypatch.setattr(shred_receipts, "sign_receipt", sign)
     erasure = Erasure(KeyId("key"), (), frozenset(), frozenset(), is_complete=True, reversible_until="")
-    report = command.FinishReport()
-    return report, command._write_receipts(Mock(), [erasure], ReceiptBatch(set()), report)  # noqa: SLF001
+    monkeypatch.setattr(shred_receipts, "keep_receipt", Mock())
+    run = start_run()
+    return run.outcome, command._write_receipts(run, [erasure], ReceiptBatch(set()))  # noqa: SLF001
 
 
 @pytest.mark.parametrize(

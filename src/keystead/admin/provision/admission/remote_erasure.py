@@ -4,33 +4,36 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Final
 
 from msgspec.structs import replace
 
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.mirror import open_mirror
 from keystead.admin.cluster.pod_directory import call_at, open_pod_directory
-from keystead.admin.domain import shred_receipts
+from keystead.admin.domain import files, shred_receipts
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.erasure import command, drop
-from keystead.admin.erasure.receipt_stores import has_complete_receipt, read_destroyed_tokens
+from keystead.admin.erasure import drop
+from keystead.admin.erasure.outcome import Outcome, WrittenReceipt, build_result, report_if_interrupted
+from keystead.admin.erasure.receipt_stores import has_complete_receipt
 from keystead.admin.provision.admission import steps
+from keystead.admin.provision.admission.erasure_calls import RemoteCall, RemoteResult, continue_for_remote_operator
 from keystead.admin.provision.admission.remote_domain import RemoteDomain
 from keystead.admin.provision.admission.remote_host import RemoteHost
 from keystead.client.output_file import PUBLIC_FILE_MODE, create_output_file
 from keystead.core.domain.change_preview import format_short_id
 from keystead.errors import ForbiddenError, Refusal
 from keystead.host.service_names import COORDINATOR_SERVICE
-from keystead.host.terminal import print_message
 from keystead.identifiers import DomainKeyId, is_key_id
+from keystead.output.result import Dialog, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
+_MAX_SUPPLIED_RECEIPTS_PER_CALL: Final = 200
 
-def finish_erasures(
-    via: RemoteHost, approval: Approval, output: Path, call: command.RemoteCall, *, as_json: bool
-) -> int:
-    """Take a host's erasures to receipts in ``output``; return WAITING if one is not final. Raises OperatorError."""
+
+def finish_erasures(via: RemoteHost, approval: Approval, output: Path, options: drop.Options, dialog: Dialog) -> Result:
+    """Take a host's erasures to receipts in ``output``; raises OperatorError."""
     approval.check_files()
     with TemporaryDirectory() as scratch:
         domain = RemoteDomain(via, approval, Path(scratch))
@@ -39,17 +42,17 @@ def finish_erasures(
             domain.refresh()
             return domain.documents
 
-        def advance(call: command.RemoteCall) -> command.RemoteResult:
-            result: command.RemoteResult = via.call(steps.FinishErasures(call), command.RemoteResult)
+        def advance(call: RemoteCall) -> RemoteResult:
+            result: RemoteResult = via.call(steps.FinishErasures(call), RemoteResult)
             return result
 
-        total = _follow_erasures(advance, fetch_domain, domain.documents, approval, output, call)
-    return _print_result(total, via.destination, output, as_json=as_json)
+        total = _follow_erasures(advance, fetch_domain, domain.documents, approval, output, options, dialog)
+    return build_result(total, via.destination, output)
 
 
 def finish_erasures_in_pod(
-    cluster: Cluster, approval: Approval, output: Path, call: command.RemoteCall, *, as_json: bool
-) -> int:
+    cluster: Cluster, approval: Approval, output: Path, options: drop.Options, dialog: Dialog
+) -> Result:
     """Do the same through the coordinator's pod."""
     approval.check_files()
     with open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE)) as data, ExitStack() as mirrors:
@@ -58,53 +61,60 @@ def finish_erasures_in_pod(
             mirrors.close()
             return read_domain(DomainDocumentLocation(data=mirrors.enter_context(open_mirror(cluster))))
 
-        def advance(call: command.RemoteCall) -> command.RemoteResult:
-            return call_at(data, command.continue_for_remote_operator, call)
+        def advance(call: RemoteCall) -> RemoteResult:
+            return call_at(data, continue_for_remote_operator, call)
 
-        total = _follow_erasures(advance, fetch_domain, fetch_domain(), approval, output, call)
-    return _print_result(total, cluster.namespace, output, as_json=as_json)
+        total = _follow_erasures(advance, fetch_domain, fetch_domain(), approval, output, options, dialog)
+    return build_result(total, cluster.namespace, output)
 
 
 def _follow_erasures(
-    advance: Callable[[command.RemoteCall], command.RemoteResult],
+    advance: Callable[[RemoteCall], RemoteResult],
     fetch_domain: Callable[[], DomainDirectory],
     domain: DomainDirectory,
     approval: Approval,
     output: Path,
-    call: command.RemoteCall,
-) -> command.FinishReport:
-    call.known = _find_keys_with_complete_receipts(output, domain)
-    filed = {file.stem for file in output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}")}
-    call.filed = {key for key in filed if not key.startswith("mrk-")}  # such a receipt may be from another region
-    replicas = {key: output / f"{key}{shred_receipts.RECEIPT_SUFFIX}" for key in call.known - call.filed}
-    call.destroyed_tokens = {key: read_destroyed_tokens(file) for key, file in replicas.items()}
-    total = command.FinishReport()
-    while True:
-        result = advance(call)
-        domain = _append_token(domain, result) or fetch_domain()
-        call.approved = None
-        call.known.update(result.contents)
-        total.receipts = [receipt for receipt in total.receipts if receipt.key not in result.contents]
-        total.receipts += [_save_receipt(domain, receipt, result, output) for receipt in result.report.receipts]
-        total.backups += [backup for backup in result.report.backups if backup not in total.backups]
-        total.waiting_for += [step for step in result.report.waiting_for if step not in total.waiting_for]
-        if result.has_more:
-            continue
-        if result.wanted_drop is None:
-            break
-        call.confirmed = _confirm_drops(approval, domain, result.wanted_drop, call.confirmed)
-        try:
-            call.approved = approval.approve(domain, result.wanted_drop.change)
-        except SignaturesMissingError as missing:
-            missing.print_next_steps()
-            break
-        # The drop can complete pending receipts, and changes what is left to do.
-        call.known -= {receipt.key for receipt in total.receipts if receipt.status != "SHRED_COMPLETE"}
-        total.backups, total.waiting_for = [], []
-    return total
+    options: drop.Options,
+    dialog: Dialog,
+) -> Outcome:
+    stems = {file.stem for file in output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}")}
+    filed = {key for key in stems if not key.startswith("mrk-")}  # such a receipt may be from another region
+    call = RemoteCall(options, _find_keys_with_complete_receipts(output, domain), filed)
+    unsupplied = set(call.known)
+    total = Outcome()
+    with report_if_interrupted(total, dialog):
+        while True:
+            result = advance(call)
+            domain = _append_token(domain, result) or fetch_domain()
+            call.approved = None
+            call.known.update(result.contents)
+            total.receipts = [receipt for receipt in total.receipts if receipt.key not in result.contents]
+            saved = [_save_receipt(domain, receipt, result, output) for receipt in result.outcome.receipts]
+            total.add(replace(result.outcome, receipts=saved))
+            wanted = sorted(result.wanted_receipts & unsupplied)[:_MAX_SUPPLIED_RECEIPTS_PER_CALL]
+            unsupplied.difference_update(wanted)
+            call.supplied_receipts = {key: files.read_document(_locate_receipt(output, key)) for key in wanted}
+            if result.has_more or (wanted and result.wanted_drop is None):
+                continue
+            if result.wanted_drop is None:
+                return total
+            call.confirmed = _confirm_drops(approval, domain, result.wanted_drop, call.confirmed, dialog)
+            try:
+                call.approved = approval.approve(domain, result.wanted_drop.change)
+            except SignaturesMissingError as missing:
+                total.remarks.append(missing.describe_next_steps())
+                return total
+            # The drop can complete pending receipts, and changes what is left to do.
+            call.known -= {receipt.key for receipt in total.receipts if receipt.status != "SHRED_COMPLETE"}
+            total.backups, total.waiting_for, total.unfinished = [], [], []
+            unsupplied = set(call.known)
 
 
-def _append_token(domain: DomainDirectory, result: command.RemoteResult) -> DomainDirectory | None:
+def _locate_receipt(output: Path, key: str) -> Path:
+    return output / f"{key}{shred_receipts.RECEIPT_SUFFIX}"
+
+
+def _append_token(domain: DomainDirectory, result: RemoteResult) -> DomainDirectory | None:
     """Return the domain after the host's newest token; None unless that verifies as the next version."""
     if result.newest_token is not None:
         with suppress(Refusal):
@@ -115,22 +125,20 @@ def _append_token(domain: DomainDirectory, result: command.RemoteResult) -> Doma
 
 
 def _confirm_drops(
-    approval: Approval, domain: DomainDirectory, plan: drop.PlannedDrop, confirmed: Sequence[DomainKeyId]
+    approval: Approval,
+    domain: DomainDirectory,
+    plan: drop.PlannedDrop,
+    confirmed: Sequence[DomainKeyId],
+    dialog: Dialog,
 ) -> list[DomainKeyId]:
     """Return the domain keys to drop, after asking unless an earlier answer covers them; raises ForbiddenError."""
     keys = [DomainKeyId(plan.change.key), *plan.later_keys]
     # The host has chosen this change. It must not use an earlier answer to drop other keys, or to remove members.
     if plan.change.parked or not set(keys).issubset(confirmed):
         if plan.later_keys:
-            print_message(f"the question covers these domain keys: {', '.join(map(format_short_id, keys))}")
+            dialog.report_progress(f"the question covers these domain keys: {', '.join(map(format_short_id, keys))}")
         approval.confirm_change(domain, plan.change, drop.QUESTION)
     return keys
-
-
-def _print_result(total: command.FinishReport, place: str, output: Path, *, as_json: bool) -> int:
-    if not as_json:
-        command.print_receipts(total)
-    return command.print_outcome(total, place, output, as_json=as_json)
 
 
 def _find_keys_with_complete_receipts(output: Path, domain: DomainDirectory) -> set[str]:
@@ -143,10 +151,10 @@ def _find_keys_with_complete_receipts(output: Path, domain: DomainDirectory) -> 
 
 
 def _save_receipt(
-    domain: DomainDirectory, receipt: command.WrittenReceipt, result: command.RemoteResult, output: Path
-) -> command.WrittenReceipt:
+    domain: DomainDirectory, receipt: WrittenReceipt, result: RemoteResult, output: Path
+) -> WrittenReceipt:
     # A compromised host must not write elsewhere on the operator's computer, nor replace a complete receipt.
-    file = output / f"{receipt.key}{shred_receipts.RECEIPT_SUFFIX}"
+    file = _locate_receipt(output, receipt.key)
     if not is_key_id(receipt.key) or has_complete_receipt(file, domain):
         raise ForbiddenError(f"the host tried to write {file}", "find out whether it is compromised")
     output.mkdir(parents=True, exist_ok=True)

@@ -22,8 +22,7 @@ from keystead.admin.backup.settings.setup import BACKUP_TIMEOUT_SECONDS
 from keystead.admin.common import systemd_units
 from keystead.admin.common.health import query_health
 from keystead.admin.domain import installation, rotation, signing
-from keystead.admin.erasure import command as erasure
-from keystead.admin.provision.admission import host_keys, sealed_settings
+from keystead.admin.provision.admission import erasure_calls, host_keys, sealed_settings
 from keystead.admin.provision.admission.ssh import COMMAND_TIMEOUT_SECONDS
 from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.database import database_servers
@@ -147,12 +146,12 @@ class FinishErasures(_Step, frozen=True):
     """Continue ``keystead shred finish`` up to the next drop that is not approved."""
 
     timeout_seconds: ClassVar[float | None] = None  # a quorum chooses the retirement period
-    call: erasure.RemoteCall
+    call: erasure_calls.RemoteCall
 
-    def run(self, root: Path) -> erasure.RemoteResult:
+    def run(self, root: Path) -> erasure_calls.RemoteResult:
         """Run the step."""
         state = prepend_root_directory(root, production.STATE_DIRECTORY)
-        return erasure.continue_for_remote_operator(state, self.call)
+        return erasure_calls.continue_for_remote_operator(state, self.call)
 
 
 class Install(_Step, frozen=True):

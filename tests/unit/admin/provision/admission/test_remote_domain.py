@@ -3,13 +3,16 @@
 import pytest
 
 from keystead.admin.domain.approval import Approval
-from keystead.admin.erasure import command
+from keystead.admin.erasure.drop import Options
+from keystead.admin.erasure.outcome import Outcome, WrittenReceipt
 from keystead.admin.provision.admission import remote_erasure, steps
+from keystead.admin.provision.admission.erasure_calls import RemoteResult
 from keystead.admin.provision.admission.remote_domain import RemoteDomain
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.installation import AcceptedDomainToken, TokenInstallationStage
 from keystead.errors import ForbiddenError
 from keystead.host.system import HostDisk
+from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.domain_directory import DomainTokenFiles
 from tests.simulators.modules import ModuleDomain
 
@@ -47,15 +50,15 @@ def test_a_removal_follows_a_change_that_all_members_have_promised(tmp_path):
 
 def test_a_receipt_is_written_only_under_a_key_id(tmp_path):
     host = Host(tmp_path / "host")
-    receipt = command.WrittenReceipt("../planted", [], "", "SHRED_COMPLETE", 1)
-    host.answers[steps.FinishErasures] = command.RemoteResult(command.FinishReport([receipt]))
+    receipt = WrittenReceipt("../planted", [], "", "SHRED_COMPLETE", 1)
+    host.answers[steps.FinishErasures] = RemoteResult(Outcome([receipt]))
     (tmp_path / "key").touch()
     with pytest.raises(ForbiddenError, match="tried to write"):
         remote_erasure.finish_erasures(
             host,
             Approval(keys=(tmp_path / "key",)),
             tmp_path / "out",
-            command.RemoteCall(wait=False, retired_keys=False),
-            as_json=True,
+            Options(wait=False, retired_keys=False),
+            TerminalDialog(),
         )
     assert not list(tmp_path.glob("planted*"))
