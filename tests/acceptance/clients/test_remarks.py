@@ -33,7 +33,8 @@ RESULT_LINES_ON_STDERR = {
     "domain request --output change.request change-parameters --retirement 2h": 4,
     "operator show change.request": 0,
     "operator sign change.request --key keystead-data/operator/operator_key": 1,
-    "key delete signing --days 7": 1,
+    "key create unused": 0,
+    "key delete unused --days 7": 1,
     "key allow orders shred": 1,
     "key shred orders --yes": 1,
     "rotation begin": 0,
@@ -53,4 +54,4 @@ def test_everyday_commands_print_at_most_two_lines_of_remarks(tmp_path, capfd):
             messages = capfd.readouterr().err.splitlines()
             if status or len(messages) > result_lines + MAX_REMARK_LINES:
                 wordy[command] = (status, messages)
-    assert not wordy
+    assert not wordy, str(wordy)
