@@ -148,7 +148,8 @@ def _report_settings(before: issuers.Issuer, requested: issuers.Issuer, after: i
         yield Remark(f"kept --subject-claim {after.subject}")
     if changes := list(_list_changed_settings(before, after)):
         yield Remark(f"changed the settings of {after.name}; repeat every option that should stay:", changes)
-    if changes or not set(before.keys) <= set(after.keys):
+    has_lost_keys = not after.is_fetched and not set(before.keys) <= set(after.keys)
+    if changes or has_lost_keys:
         command = format_command("principal", "end-sessions", f"{after.name}|")
         yield Remark(f"sessions from the former keys and settings stay valid; to revoke them, run: {command}")
 

@@ -297,5 +297,6 @@ def test_a_fetch_is_promised_only_for_an_issuer_without_keys(shell: Shell, tmp_p
     told = shell.run(*put)[2]
     assert "within seconds" not in told
     assert "the stored ones stay valid" in told
+    assert "former keys" not in told
     assert run_cli(shlex.split(told.partition("after: keystead ")[2].splitlines()[0])) == ExitStatus.DONE
     assert "within seconds" in shell.run(*put)[2]
