@@ -207,10 +207,14 @@ def show_host_status(
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Show the modules, the domain version and the number of keys. Exits with 0 if keys can be used."""
-    from keystead.admin.status.host_status import show_status
+    """Show whether keys can be used, and what needs attention.
 
-    raise typer.Exit(show_status(data, check=check, as_json=as_json))
+    Exits with 0 if keys can be used. The backups that it shows never contain the audit trails.
+    """
+    from keystead.admin.status.host_status import check_status
+    from keystead.output.printing import print_result
+
+    raise typer.Exit(print_result(check_status(data, check=check), as_json=as_json))
 
 
 @app.command("health")

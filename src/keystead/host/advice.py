@@ -153,7 +153,10 @@ def format_remote_command(*words: object) -> str:
 
 
 def complete_commands(text: str) -> str:
-    """Add the selected installation to the commands in a message of a service or the core, which cannot know it."""
+    """Add the selected installation to the commands in a message of a service or the core, which cannot know it.
+
+    Use this only for text that arrives whole, as from a socket or a state file. Other advice uses ``format_command``.
+    """
     return _QUOTED_COMMAND_PATTERN.sub(lambda match: format_command(*match[1].split()), text)
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from keystead.host import terminal
 from keystead.host.exit_status import ExitStatus
 from keystead.output.formatting import create_table, format_multiline_cell, style_text
-from keystead.output.result import Result, Table
+from keystead.output.result import Highlight, Result, Table
 
 if TYPE_CHECKING:
     from keystead.output.rich_console import PlainConsole
@@ -36,9 +36,12 @@ def print_result(result: Result, *, as_json: bool = False) -> ExitStatus:
     return result.status
 
 
-def _print_line(line: str | Table) -> None:
+def _print_line(line: str | Highlight | Table) -> None:
     if isinstance(line, str):
         terminal.print_lines(line)
+        return
+    if isinstance(line, Highlight):
+        create_console().print(line.text, style="yellow")
         return
     table = create_table(*line.headings)
     for row in line.rows:

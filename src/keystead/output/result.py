@@ -15,6 +15,12 @@ class Remark(msgspec.Struct, frozen=True):
     details: Sequence[str] = ()
 
 
+class Highlight(msgspec.Struct, frozen=True):
+    """A line for standard output that a terminal shows in colour."""
+
+    text: str
+
+
 class Table(msgspec.Struct, frozen=True):
     """Rows of text, for standard output."""
 
@@ -28,7 +34,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
     report: object = None
     """What ``--json`` prints instead of ``lines``."""
-    lines: Sequence[str | Table] = ()
+    lines: Sequence[str | Highlight | Table] = ()
     """For standard output, beginning with the verdict."""
     remarks: Sequence[Remark] = ()
     status: ExitStatus = ExitStatus.DONE

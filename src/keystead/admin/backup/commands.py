@@ -41,7 +41,6 @@ from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host import service_names
-from keystead.host.advice import complete_commands
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
@@ -418,8 +417,10 @@ def _print_replay_report(changes: ReplayReport) -> None:
 
 def warn_about_retired_domain_keys(manifest: Manifest, state: DomainState) -> None:
     """If the backup has keys under a retired (no longer usable) domain key, print how to make them usable again."""
-    for problem, next_step in report_unreadable_keys([bytes.fromhex(key) for key in manifest.domain_keys], state):
-        print_message(f"{problem}; to use them, once keystead runs: {complete_commands(next_step)}")
+    for problem, next_step in report_unreadable_keys(
+        list(map(bytes.fromhex, manifest.domain_keys)), state, format_command
+    ):
+        print_message(f"{problem}; to use them, once keystead runs: {next_step}")
 
 
 def _describe_root_secrets(state: DomainState, ways_back: Sequence[WayBack]) -> None:

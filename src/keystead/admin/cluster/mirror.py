@@ -138,7 +138,7 @@ def open_mirror(cluster: Cluster) -> Iterator[Path]:
 def serve_mirror(pipe: Pipe, data: Path) -> None:
     """Be the pod's end of a mirror, until the operator's command ends."""
     documents = read_documents(data / DOMAIN_DIRECTORY)
-    is_copy = bool(copy_mark.describe_copy(data))
+    is_copy = copy_mark.is_known_copy(data)
     pipe.send(PublicFiles(require_installation(data), service_names.read_module_list(data), documents, is_copy))
     with chdir(data):
         _Relay(pipe).receive_messages(_Open | _Chunk)

@@ -24,6 +24,8 @@ class Finding(msgspec.Struct, frozen=True):
     """A command to run, or something to check."""
     separator: str = ""
     """Only for a released line of ``warnings`` or ``failed_checks`` that has unusual punctuation."""
+    subject: str = ""
+    """The host, service or failure code that it is about, if its cause depends on that (``admin.status.causes``)."""
 
     @property
     def is_among_warnings(self) -> bool:

@@ -259,7 +259,8 @@ def build_plan(
     directory.check_new_regions(regions)
     if installation is not None and options.has_bounded_history is not None:
         _warn_about_unapplied_history_option(directory, options)
-    if installation is not None and installation.repository and (reason := copy_mark.describe_copy(directory.path)):
+    if installation is not None and installation.repository and copy_mark.is_known_copy(directory.path):
+        reason = copy_mark.describe_copy(directory.path)
         print_message(
             f"warning: {reason}. If the original uses the same database, whatever you change here changes its keys",
             "for a test, stop this copy, and restore a backup instead",

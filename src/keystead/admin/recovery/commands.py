@@ -275,12 +275,14 @@ def _read_domain_of_original(source: DomainDocumentLocation, *, yes: bool) -> Do
     """Return the domain for a renewal; raises ForbiddenError if its documents are in a copy of the installation."""
     domain = read_domain(source)
     data = source.data if source.directory is None else source.directory.resolve().parent
-    if reason := copy_mark.describe_copy(data):
+    standing = copy_mark.read_standing(data)
+    if standing is copy_mark.Standing.COPY:
+        reason = copy_mark.describe_copy(data)
         raise ForbiddenError(
             f"{reason}, and a recovery member that is renewed here can no longer recover the original",
             f"renew the member at the original; {copy_mark.advise_taking_over()}",
         )
-    if copy_mark.is_hidden(data):  # on a production host, every user can read the documents, but not the mark
+    if standing is copy_mark.Standing.HIDDEN:  # on a production host, every user can read only the documents
         following.confirm_or_refuse(
             f"this user may not see whether {data} is a restored copy. A recovery member that is renewed in a copy "
             "can no longer recover the original",
@@ -386,8 +388,8 @@ def _check_member_can_recover(member: RecoveryMember, domain: DomainDirectory, d
     recovery = member.find_own_recovery()
     if recovery is not None and following.has_recovery(domain, recovery):
         return
-    reason = copy_mark.describe_copy(data)
-    if reason and not is_at_restored_version(data):
+    if copy_mark.is_known_copy(data) and not is_at_restored_version(data):
+        reason = copy_mark.describe_copy(data)
         following.confirm_or_refuse(
             f"{reason}, and its domain may have changed since. Once the medium follows such "
             "changes, it can NEVER AGAIN recover the original. For a rehearsal, restore a backup, and do not start it",

@@ -67,7 +67,7 @@ class ClockReport(msgspec.Struct, frozen=True):
 def suggest_next_step(report: ClockReport, data: Path) -> str:
     """Return the operator's choices for the region with this directory."""
     confirmation = format_command("repository", "confirm-clock", data=data)
-    repair = "if the clock is wrong, correct it" if report.gaps else "make the backup target reachable"
+    repair = "if the clock is wrong, correct it" if report.gaps else "get the continuous backup to work"
     if not report.held_count:
         effect = "let that time count for retention" if report.gaps else "confirm that the host was not reverted"
         return f"{repair}. Otherwise {effect}: {confirmation}"

@@ -152,11 +152,12 @@ def _find_pod_problems(request: StatusRequest) -> Iterator[Finding]:
             advice = request.cluster.format_command("logs", pod.name, "--all-containers") + restart
             if pod.role in _ROLES_WITH_FIRST_FILES:
                 advice += f"; if its volume is new: {format_command('host', 'admit', '--key', 'FILE')}"
-            yield Finding("pod-failing", Severity.PROBLEM, f"in {pod.name}, {complete_commands(reasons)}", advice)
+            what = f"in {pod.name}, {complete_commands(reasons)}"
+            yield Finding("pod-failing", Severity.PROBLEM, what, advice, subject=pod.role)
         elif not pod.is_ready or not found.reports:
             what = "does not answer" if pod.is_ready else "is not ready"
             step = request.cluster.format_command("describe", "pod", pod.name) + restart
-            yield Finding("pod-not-ready", Severity.PROBLEM, f"{pod.name} {what}", step)
+            yield Finding("pod-not-ready", Severity.PROBLEM, f"{pod.name} {what}", step, subject=pod.role)
     for service in sorted(request.servers.keys() - {pod.role for pod, _ in request.pods}):
         step = request.cluster.format_command("describe", "deployments")
         yield Finding("pod-missing", Severity.PROBLEM, f"the {service} service has no pod", step)

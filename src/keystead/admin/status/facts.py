@@ -1,10 +1,10 @@
 """Collects what ``keystead status`` needs from the services, the database and the files of a host."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import chdir, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
@@ -79,6 +79,8 @@ from keystead.transport.unix import (
     make_worker_address,
 )
 
+T = TypeVar("T")
+
 _QUERIED_SERVICES: Final = (
     service_names.FRONT_END_SERVICE,
     service_names.AUTHENTICATION_SERVICE,
@@ -127,6 +129,11 @@ class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
     def is_serving(self) -> bool:
         """Whether the front end can use keys, which it can for a while without a database primary."""
         return bool(self.components) and all(works for name, works in self.components.items() if name != "primary")
+
+    @property
+    def disconnected_hosts(self) -> list[str]:
+        """The names of the other hosts that this one does not reach."""
+        return [host.name for host in self.hosts if not host.connected]
 
     def get_report(self, service: str) -> MonitoringReport | None:
         """Return the report of a service's first process."""
@@ -186,7 +193,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     disconnected_services: list[str] = []
     """The names of the modules and other services on hosts that are not connected."""
     further_regions: list[str] = []
-    is_further_region: bool = False
+    main_data: Path | None = None
+    """The directory of the first region, if this is a further one."""
     module_count: int = 0
     emergency_mode_until: str = ""
     has_units: bool = False
@@ -217,6 +225,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
     backup_command = choose_backup_command(data)
     verify_command = format_command("audit", "verify", data=data)
     recovery_key_warnings = list(coverage.find_recovery_key_warnings(data))
+    main_data = data_directory.find_shared_services_directory(data)
     with chdir(data):  # the addresses of sockets are relative
         directory = Path.cwd()
         services = await (_query_services(endpoint, verify_command) if pods is None else _add_coordinator(pods))
@@ -248,9 +257,9 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             history_size=None if state is None else measure_directory(data_directory.DOMAIN_DIRECTORY, state),
             domain_error=domain_error,
             recovery_members=[] if state is None else _list_recovery_members(services.domain),
-            disconnected_services=[] if state is None else _list_disconnected_services(services.hosts),
+            disconnected_services=[] if state is None else _list_disconnected_services(services.disconnected_hosts),
             further_regions=list(data_directory.DataDirectory(directory).list_additional_regions()),
-            is_further_region=data_directory.find_shared_services_directory(directory) != directory,
+            main_data=None if main_data == data else main_data,
             module_count=len(service_names.read_module_list(directory)),
             emergency_mode_until=_read_emergency_mode_expiry(repository),
             has_units=service_checks.is_systemd_host(),
@@ -288,9 +297,9 @@ async def _read_ending_keys() -> dict[str, Endings]:
 
 
 async def _add_coordinator(services: ServiceFacts) -> ServiceFacts:
-    domain = await _query_domain_status()
-    rotation = None if domain is None else await _query_rotation_status()
-    levels = await query_format_levels()
+    domain = await query_coordinator(fetch_status)
+    rotation = None if domain is None else await query_coordinator(fetch_rotation_status)
+    levels = await query_coordinator(fetch_format_levels)
     return msgspec.structs.replace(services, domain=domain, rotation=rotation, format_levels=levels)
 
 
@@ -300,7 +309,6 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
     if endpoint.isolation == SHARED_USER_ISOLATION and not any(map(is_listening, sockets)):
         # This installation is stopped, so whatever answers on its port is another one.
         return ServiceFacts(volumes=await _query_volumes({}))
-    domain = await _query_domain_status()
     components = await _query_components(endpoint, endpoint.url, service_names.FRONT_END_SERVICE)
     reports = await asyncio.gather(*map(_query_processes, queried))
     processes = dict(zip(queried, reports, strict=True))
@@ -308,15 +316,14 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
     connected = read_values(first[service_names.HOST_LINK_SERVICE], metrics.HOST_CONNECTED_METRIC.name)
     hosts = [HostReport(name, bool(value)) for name, value in connected.items()]
     url = urlsplit(endpoint.url)
-    slow = _find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
-    return ServiceFacts(
+    services = await _add_coordinator(ServiceFacts())
+    slow = _find_slow_processes(services.domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
+    return msgspec.structs.replace(
+        services,
         components=components,
         identity_components=await _query_components(endpoint, endpoint.identity, service_names.IDENTITY_SERVICE),
         processes=processes,
         hosts=hosts,
-        domain=domain,
-        rotation=None if domain is None else await _query_rotation_status(),
-        format_levels=await query_format_levels(),
         slow=slow,
         process_ids=service_checks.find_module_processes() if slow else {},
         silent=[name for name in first if first[name] is None and _should_report(name)],
@@ -402,24 +409,10 @@ async def _count_unarchived_files(archiver: MonitoringReport | None) -> dict[str
     return lagging
 
 
-async def _query_domain_status() -> DomainStatus | None:
+async def query_coordinator(fetch: Callable[[UnixNetwork, str], Awaitable[T]]) -> T | None:
+    """Ask the coordinator of the working directory; None if it does not answer, or is too old to."""
     try:
-        return await fetch_status(UnixNetwork(), _COORDINATOR_ADDRESS)
-    except PeerUnavailable:
-        return None
-
-
-async def _query_rotation_status() -> RotationStatus | None:
-    try:
-        return await fetch_rotation_status(UnixNetwork(), _COORDINATOR_ADDRESS)
-    except (PeerUnavailable, Refusal):
-        return None
-
-
-async def query_format_levels() -> FormatLevelStatus | None:
-    """Ask the coordinator of the working directory about the format levels."""
-    try:
-        return await fetch_format_levels(UnixNetwork(), _COORDINATOR_ADDRESS)
+        return await fetch(UnixNetwork(), _COORDINATOR_ADDRESS)
     except (PeerUnavailable, Refusal):
         return None
 
@@ -453,9 +446,8 @@ def _list_recovery_members(status: DomainStatus | None) -> list[str]:
     return [member.name for member in domain.state.members if member.id in once_offline - running]
 
 
-def _list_disconnected_services(hosts: list[HostReport]) -> list[str]:
+def _list_disconnected_services(disconnected: list[str]) -> list[str]:
     """Ask the domain's history, because the modules of a host that has grown are not named after it."""
-    disconnected = [host.name for host in hosts if not host.connected]
     if not disconnected:
         return []
     domain = read_domain(DomainDocumentLocation(data=Path()))

@@ -1,36 +1,36 @@
-"""``keystead status``: collects the facts of a host, judges them, and prints the result."""
+"""``keystead status``: collects the facts of a host, and judges them."""
 
 import asyncio
 from pathlib import Path
 
 from keystead.admin.backup.restore.start_advice import format_start_command, has_waiting_restore
 from keystead.admin.cluster.kubectl import get_selected_cluster
-from keystead.admin.status import judging, printing
+from keystead.admin.status import judging, text
 from keystead.admin.status.cluster_status import fetch_status
 from keystead.admin.status.facts import HostFacts, collect_facts
 from keystead.admin.status.report import StatusReport
 from keystead.errors import NotFoundError
-from keystead.host import data_directory, terminal
+from keystead.host import data_directory
 from keystead.host.config import production
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
+from keystead.host.exit_status import ExitStatus
+from keystead.host.system import HostClock
+from keystead.output.result import Result
 
 
-def show_status(data: Path, *, check: bool = False, as_json: bool) -> int:
-    """Print the status of a data directory; raises OperatorError if Keystead has never been started there.
-
-    Returns UNREACHABLE if keys cannot be used, FAILED if ``check`` finds any other problem, and else DONE.
-    """
+def check_status(data: Path, *, check: bool = False) -> Result:
+    """Return the status of a data directory; raises OperatorError if Keystead has never been started there."""
     cluster = get_selected_cluster()
     report = _examine_host(data, check=check) if cluster is None else fetch_status(cluster, check=check)
-    if as_json:
-        terminal.print_json(report)
-    elif report.failed_checks is not None:
-        printing.print_check(report.failed_checks)
-    else:
-        printing.print_status(report, data)
-    if not report.healthy:
-        return terminal.ExitStatus.UNREACHABLE
-    return terminal.ExitStatus.FAILED if report.failed_checks else terminal.ExitStatus.DONE
+    return build_result(report, data, HostClock().now())
+
+
+def build_result(report: StatusReport, data: Path, now: int) -> Result:
+    """Return the text and the exit status that follow from a report."""
+    failures = report.failed_checks
+    lines = text.describe_status(report, data, now) if failures is None else text.describe_check(report, failures)
+    status = ExitStatus.FAILED if failures else ExitStatus.DONE
+    return Result(report=report, lines=list(lines), status=status if report.healthy else ExitStatus.UNREACHABLE)
 
 
 def _examine_host(data: Path, *, check: bool) -> StatusReport:

@@ -1,6 +1,6 @@
 """Decides from the facts of a host what is wrong with it, and whether ``keystead status --check`` fails."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -14,15 +14,22 @@ from keystead.admin.kmip import status as kmip_status
 from keystead.admin.provision.database import database_servers
 from keystead.admin.provision.database.database_servers import ServerReport
 from keystead.admin.repository import clock
-from keystead.admin.status import domain_history, next_steps, service_warnings, volumes
+from keystead.admin.status import causes, domain_history, next_steps, service_warnings, volumes
 from keystead.admin.status.event_reach import find_start_of_events
 from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
-from keystead.admin.status.report import DomainReport, FindingReport, MissingItem, ModuleReport, StatusReport
+from keystead.admin.status.report import (
+    CauseReport,
+    DomainReport,
+    FindingReport,
+    MissingItem,
+    ModuleReport,
+    StatusReport,
+)
 from keystead.backup.state import copy_mark
 from keystead.core.domain.change_preview import describe_state_risks
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.host import builtin_database, service_names
-from keystead.host.advice import format_command, get_layout
+from keystead.host.advice import format_command, format_remote_command, get_layout
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.persistence.engines.engine import format_display_name, is_postgresql_url
 
@@ -33,6 +40,7 @@ def build_report(facts: HostFacts) -> StatusReport:
     domain = services.domain
     are_other_keys_usable = services.is_serving and len(database.key_problems) == 1
     findings = list_findings(facts)
+    summaries = _summarize_findings(findings, facts)
     return StatusReport(
         healthy=_is_healthy(facts),
         serving=services.is_serving,
@@ -45,8 +53,8 @@ def build_report(facts: HostFacts) -> StatusReport:
         modules=[] if domain is None else [_build_module_report(module, domain) for module in domain.modules],
         keys=database.keys,
         layout=get_layout().name,
-        findings=list(map(_summarize_finding, findings)),
-        problems=[_summarize_finding(finding) for finding in findings if finding.severity is Severity.PROBLEM],
+        findings=summaries,
+        problems=[finding for finding in summaries if finding.severity is Severity.PROBLEM],
         warnings=[finding.format_line() for finding in findings if finding.is_among_warnings],
         identity=endpoint.identity,
         hosts=services.hosts,
@@ -68,6 +76,7 @@ def build_report(facts: HostFacts) -> StatusReport:
         automatic_rotation=facts.schedule,
         events_since=find_start_of_events(services.list_reports(service_names.EVENT_READER_SERVICE)),
         volumes=services.volumes,
+        backup_gap=_describe_backup_gap(facts),
     )
 
 
@@ -76,7 +85,7 @@ def build_checked_report(facts: HostFacts, failing_regions: Iterable[Path] = ())
     findings = [*list_findings(facts), *_find_check_failures(facts, failing_regions)]
     failures = [] if _is_healthy(facts) else ["some or all keys cannot be used"]
     failures += [finding.format_line() for finding in findings if finding.severity is not Severity.NOTE]
-    return replace(build_report(facts), findings=list(map(_summarize_finding, findings)), failed_checks=failures)
+    return replace(build_report(facts), findings=_summarize_findings(findings, facts), failed_checks=failures)
 
 
 def list_failed_checks(facts: HostFacts) -> list[str]:
@@ -87,6 +96,7 @@ def list_failed_checks(facts: HostFacts) -> list[str]:
 def list_findings(facts: HostFacts) -> list[Finding]:
     """Return each finding once, although several processes may report it, with the most urgent first."""
     found = [*_find_problems(facts), *_find_faults(facts), *facts.missing, *_find_recommendations(facts)]
+    found += _find_hidden_causes(facts, {finding.code: finding for finding in found})
     found += facts.database.replication_findings
     found += _find_drill_findings(facts)
     if facts.domain_state and facts.history_size:
@@ -95,8 +105,13 @@ def list_findings(facts: HostFacts) -> list[Finding]:
     return sorted(dict.fromkeys(found), key=lambda finding: list(Severity).index(finding.severity))
 
 
-def _summarize_finding(finding: Finding) -> FindingReport:
-    return FindingReport(finding.what, finding.next_step, finding.code, finding.severity)
+def _summarize_findings(findings: list[Finding], facts: HostFacts) -> list[FindingReport]:
+    summaries = []
+    for finding in findings:
+        root = causes.find_root_cause(finding, findings, facts.services.disconnected_hosts)
+        cause = None if root is None else CauseReport(root.code, root.what)
+        summaries.append(FindingReport(finding.what, finding.next_step, finding.code, finding.severity, cause))
+    return summaries
 
 
 def _find_check_failures(facts: HostFacts, failing_regions: Iterable[Path]) -> Iterator[Finding]:
@@ -105,7 +120,7 @@ def _find_check_failures(facts: HostFacts, failing_regions: Iterable[Path]) -> I
         what = f"the keys and backups could not be checked: {facts.database.error}"
         step = "check that the database works, and that this user may read it"
         yield Finding("database-not-checked", Severity.MISSING, what, step)
-    elif gap := _describe_backup_gap(facts):
+    if gap := _describe_backup_gap(facts):
         yield Finding("no-current-backup", Severity.MISSING, gap, facts.backups.next_step)
     if facts.services.is_serving:
         yield from service_warnings.find_blind_spots(facts)
@@ -142,8 +157,9 @@ def _find_drill_findings(facts: HostFacts) -> Iterator[Finding]:
 
 
 def _describe_backup_gap(facts: HostFacts) -> str | None:
-    """Return why the backups do not protect the present keys, unless the problems already say so."""
-    if facts.backups.problems or any(found.code in RIVAL_WARNING_CODES for found in facts.backups.warnings):
+    """Return why the backups do not protect the present keys, unless other findings already say so."""
+    has_rival = any(found.code in RIVAL_WARNING_CODES for found in facts.backups.warnings)
+    if facts.database.error is not None or facts.backups.problems or has_rival:
         return None
     if facts.backups.automatic is not None:
         state = automatic_status.describe_restorability(facts.backups.automatic, facts.backups.continuous)
@@ -162,7 +178,6 @@ def _find_problems(facts: HostFacts) -> Iterator[Finding]:
     components = dict(services.components)
     if facts.emergency_mode_until and components:
         components["primary"] = False
-    disconnected = [host.name for host in services.hosts if not host.connected]
     yield from volumes.find_space_problems(services.volumes)
     if any(volume.is_full and volume.name != volumes.ARCHIVE_VOLUME_NAME for volume in services.volumes):
         components.pop("modules", None)  # they answer, but cannot write their audit trails
@@ -176,7 +191,7 @@ def _find_problems(facts: HostFacts) -> Iterator[Finding]:
     reported += [member for member in services.slow if member.endswith(without_hsm)]
     restart = partial(next_steps.advise_module_restart, process_ids=services.process_ids, state=facts.domain_state)
     problems = next_steps.find_problems(
-        components, services.domain, facts.data, disconnected, services.slow, reported, restart=restart
+        components, services.domain, facts.data, services.disconnected_hosts, services.slow, reported, restart=restart
     )
     # Emergency mode has a finding of its own, which replaces that of the missing primary.
     yield from (found for found in problems if not (facts.emergency_mode_until and found.code == "database-no-primary"))
@@ -192,6 +207,25 @@ def _find_problems(facts: HostFacts) -> Iterator[Finding]:
         yield Finding("keys-held", Severity.PROBLEM, facts.clock.describe(), step)
     yield from next_steps.find_rotation_problems(services.rotation, facts.data)
     yield from facts.backups.problems
+
+
+def _find_hidden_causes(facts: HostFacts, found: Mapping[str, Finding]) -> Iterator[Finding]:
+    """Yield the causes that no service reports, because only several facts together show them."""
+    services = facts.services
+    if len(services.disconnected_hosts) == len(services.hosts) > 1 and "host-disconnected" in found:
+        step = f"check this host's network, and run {format_remote_command('status')} on another host; "
+        step += f"only if the others are down: {found['host-disconnected'].next_step}"
+        if "database-primary-unreachable" in found:
+            step += f"; to go on decrypting until they are back: {format_command('host', 'emergency', 'on')}"
+        yield Finding("host-cut-off", Severity.PROBLEM, "this host reaches no other host, so it may be cut off", step)
+    # All regions share one front end, whose health check does not say which of them fails.
+    has_other_regions = facts.further_regions or facts.main_data
+    has_module = services.domain is not None and any(module.reachable for module in services.domain.modules)
+    works_here = has_module and facts.database.error is None and not facts.database.key_problems
+    if has_other_regions and works_here and found.keys() & {"no-module", "database-unreadable"}:
+        what = "the shared front end is not ready, although this region's modules and database answer"
+        step = f"find the failing region: {format_command('status', '--check', data=facts.main_data or facts.data)}"
+        yield Finding("other-region-failing", Severity.PROBLEM, what, step)
 
 
 def _find_faults(facts: HostFacts) -> Iterator[Finding]:
@@ -223,7 +257,8 @@ def _find_recommendations(facts: HostFacts) -> Iterator[Finding]:
             yield Finding(risk.code, Severity.NOTE, risk.what, risk.next_step, separator="; ")
     if facts.clock and not facts.clock.held_count and facts.clock.is_noteworthy:
         step = clock.suggest_next_step(facts.clock, facts.data)
-        yield Finding("clock-unconfirmed", Severity.NOTE, facts.clock.describe(), step)
+        subject = "time" if facts.clock.gaps else "backup"
+        yield Finding("clock-unconfirmed", Severity.NOTE, facts.clock.describe(), step, subject=subject)
     yield from database_servers.find_warnings(_list_database_servers(facts))
     if facts.has_waiting_restore:
         what = f"the data in {facts.data / INSTALL_STAGING_DIRECTORY} is not in use, because this host already has keys"

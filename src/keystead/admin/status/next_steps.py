@@ -175,8 +175,8 @@ def find_rotation_problems(rotation: RotationStatus | None, data: Path) -> Itera
 
 def find_unreadable_keys(used_domain_keys: Collection[bytes], state: DomainState) -> Iterator[Finding]:
     """Yield a problem for each domain key that stored keys need, but that is retired or dropped."""
-    for what, step in report_unreadable_keys(used_domain_keys, state):
-        yield Finding("domain-key-unusable", Severity.PROBLEM, what, complete_commands(step))
+    for what, step in report_unreadable_keys(used_domain_keys, state, format_command):
+        yield Finding("domain-key-unusable", Severity.PROBLEM, what, step)
 
 
 def find_systemd_service_problems(
@@ -195,12 +195,11 @@ def find_systemd_service_problems(
             step = f"{_OVERLOAD_ADVICE}{log}; if it hangs, {get_layout().advise_restart(service)}"
             yield Finding("unit-slow", Severity.PROBLEM, what, step)
         elif report is None:
-            yield Finding(
-                "unit-unreachable", Severity.PROBLEM, f"{unit} does not answer", suggest_log_or_start(service)
-            )
+            step = suggest_log_or_start(service)
+            yield Finding("unit-unreachable", Severity.PROBLEM, f"{unit} does not answer", step, subject=service)
         elif report.problem:
             what = f"{unit} is not ready: {complete_commands(report.problem)}"
-            yield Finding("unit-not-ready", Severity.PROBLEM, what, log)
+            yield Finding("unit-not-ready", Severity.PROBLEM, what, log, subject=service)
 
 
 def describe_database_problem(error: RepositoryError) -> Finding:

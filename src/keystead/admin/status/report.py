@@ -40,6 +40,13 @@ class HostReport(msgspec.Struct, frozen=True):
     connected: bool
 
 
+class CauseReport(msgspec.Struct, frozen=True):
+    """Names the finding from which another one follows."""
+
+    code: str
+    what: str
+
+
 class FindingReport(msgspec.Struct, frozen=True):
     """A finding in the JSON output. A pod of version 0.7 sends neither code nor severity."""
 
@@ -47,6 +54,7 @@ class FindingReport(msgspec.Struct, frozen=True):
     next_step: str
     code: str = ""
     severity: Severity = Severity.PROBLEM
+    cause: CauseReport | None = None
 
 
 class MissingItem(msgspec.Struct, frozen=True):
@@ -118,3 +126,5 @@ class StatusReport(msgspec.Struct, frozen=True):
     layout: LayoutName | None = None
     findings: list[FindingReport] = []
     """All that needs attention, most urgent first. ``--check`` adds the findings that only it looks for."""
+    backup_gap: str | None = None
+    """Why the backups do not protect the present keys, if no finding but those of ``--check`` says so."""

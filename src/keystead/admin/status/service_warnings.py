@@ -100,7 +100,7 @@ def find_recommendations(facts: HostFacts) -> Iterator[Finding]:
 def find_blind_spots(facts: HostFacts) -> Iterator[Finding]:
     """Yield what could not be examined, because a check must not pass for lack of an answer."""
     expected = [service_names.COORDINATOR_SERVICE]
-    if not facts.is_further_region:
+    if facts.main_data is None:
         expected += [service_names.FRONT_END_SERVICE, service_names.AUTHENTICATION_SERVICE]
     for service in dict.fromkeys([*expected, *facts.services.silent]):
         if not facts.services.list_reports(service):
@@ -200,6 +200,11 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> Itera
             "change that password. If the host that made the changes is lost, see docs/how-to/users-and-roles.md"
         )
         yield Finding("identity-store-key-missing", Severity.WARNING, what, step, separator=". ")
+    if FailureCode.USERS_OUTDATED in report.list_problem_codes():
+        what = "this host lacks a change to users that another host has, so it has stopped authenticating requests"
+        log = get_layout().advise_log(service_names.AUTHENTICATION_SERVICE)
+        step = f"check that this host reaches the others and the database; if it does, {log}"
+        yield Finding("identity-store-outdated", Severity.WARNING, what, step)
     if (size := _read_maximum(report, metrics.IDENTITY_STORE_BYTES_METRIC)) > STORE_WARNING_BYTES:
         limit_mib = MAX_STORE_BYTES_FOR_OPERATORS >> 20
         what = f"the identity store has {size / 2**20:.1f} MiB, and nothing can be added beyond {limit_mib} MiB"
@@ -231,7 +236,8 @@ def find_process_warnings(service: str, reports: Mapping[str, MonitoringReport |
     for name, report in reports.items():
         if report is None or report.problem:
             what = f"{name} leaves its work to others: {report.problem if report else 'does not answer'}"
-            yield Finding("process-failing", Severity.WARNING, what, get_layout().advise_log(service), separator="; ")
+            step = get_layout().advise_log(service)
+            yield Finding("process-failing", Severity.WARNING, what, step, separator="; ", subject=service)
 
 
 def find_clock_warnings(front_end: MonitoringReport) -> Iterator[Finding]:
@@ -267,7 +273,7 @@ def find_host_warnings(front_end: MonitoringReport) -> Iterator[Finding]:
         step = get_layout().advise_log(service_names.FRONT_END_SERVICE)
     for host, is_ready in read_values(front_end, metrics.HOST_READY_METRIC.name).items():
         if not is_ready:
-            yield Finding("host-not-serving", Severity.WARNING, f"{host} serves no clients", step)
+            yield Finding("host-not-serving", Severity.WARNING, f"{host} serves no clients", step, subject=host)
 
 
 def find_identity_store_warnings(authentication: MonitoringReport) -> Iterator[Finding]:

@@ -6,6 +6,7 @@ A service can read only its own directory, so each service that needs the answer
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,15 @@ RESTORED_PLACE: Final = b"null"
 """The content of that file after a restore: the directory is the original nowhere."""
 PUBLIC_PLACE_FILE: Final = "original-place"
 """Beside an original's public documents, a digest of its place for users who may not read the record."""
+
+
+class Standing(Enum):
+    """Whether a region's data directory is the original."""
+
+    ORIGINAL = auto()
+    COPY = auto()
+    HIDDEN = auto()
+    """This user may not look, so it can be either."""
 
 
 def record_first_place(directory: Path) -> None:
@@ -54,8 +64,20 @@ def require_original(directory: Path) -> None:
         )
 
 
+def read_standing(data: Path) -> Standing:
+    """Return what this user can see of whether a region's data directory is the original."""
+    if any(map(_describe_copied_directory, _list_service_directories(data))):
+        return Standing.COPY
+    return Standing.HIDDEN if is_hidden(data) else Standing.ORIGINAL
+
+
+def is_known_copy(data: Path) -> bool:
+    """Return whether a region is a copy. False does not make it the original: see ``read_standing``."""
+    return read_standing(data) is Standing.COPY
+
+
 def describe_copy(data: Path) -> str:
-    """Return why a region's data directory is a copy; empty for the original, or if this user may not look."""
+    """Return why a known copy is one."""
     reasons = map(_describe_copied_directory, _list_service_directories(data))
     return next(filter(None, reasons), "")
 

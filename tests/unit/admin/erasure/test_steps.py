@@ -20,6 +20,7 @@ from tests.simulators.shredded_key import ShreddedKey
         ({"trouble": "modules refuse 1 records"}, Step.REPAIR),
         ({"obstacles": ["replicas of the database may lack rewrapped keys"]}, Step.WAIT),
         ({"obstacles": [MISSING_BACKUP_REASON]}, Step.BACK_UP),
+        ({"obstacles": [f"{MISSING_BACKUP_REASON} yet"]}, Step.BACK_UP),
         ({"obstacles": [MISSING_BACKUP_REASON], "stage": "resealing"}, Step.WAIT),
     ],
 )

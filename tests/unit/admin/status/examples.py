@@ -35,9 +35,17 @@ from keystead.admin.kmip import status as kmip_status
 from keystead.admin.provision.database import database_servers
 from keystead.admin.repository import lost_changes
 from keystead.admin.repository.clock import ClockReport
-from keystead.admin.status import cluster_status, judging, next_steps, readiness, replication, service_checks
+from keystead.admin.status import (
+    cluster_status,
+    host_status,
+    judging,
+    next_steps,
+    readiness,
+    replication,
+    service_checks,
+)
 from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
-from keystead.admin.status.report import HostReport
+from keystead.admin.status.report import HostReport, StatusReport
 from keystead.admin.status.volumes import VolumeReport
 from keystead.backup.state import state_files
 from keystead.backup.state.drill_facts import DrillFacts
@@ -58,7 +66,7 @@ from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainSe
 from keystead.core.domain_key_rotation.replicas import Replica
 from keystead.core.failures import CURE_SEPARATOR, Failure, FailureCode
 from keystead.core.identities.fetch_report import DOWNLOAD_FAILED_METRIC_NAME
-from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
+from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM, OUTDATED_STORE_PROBLEM
 from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, ModuleStatus
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -67,6 +75,7 @@ from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.host.advice import Selection, format_command, select_cluster, select_installation
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import ComposeLayout, LayoutName, SystemdLayout
+from keystead.output.printing import print_result
 from keystead.persistence.history.lost_changes import DataLossSummary
 from keystead.persistence.keys.kmip_index import PendingObject
 from tests.simulators.modules import ModuleDomain
@@ -124,6 +133,10 @@ def occurs_in(*layouts: LayoutName):
 def judge(failing_regions: Iterable[Path] = (), **changes) -> list[Finding]:
     facts = replace(SOUND, backups=BackupFacts(next_step=advice.suggest_proved_backup(DATA)), **changes)
     return [*judging.list_findings(facts), *judging._find_check_failures(facts, failing_regions)]
+
+
+def print_status(report: StatusReport, data: Path = DATA) -> None:
+    print_result(host_status.build_result(report, data, NOW))
 
 
 def judge_services(**changes) -> list[Finding]:
@@ -251,6 +264,7 @@ def report_alarming_metrics() -> Iterator[Finding]:
         Sample(DOWNLOAD_FAILED_METRIC_NAME, ("URL", "REASON"), 1),
     )
     yield from judge_report("authentication", problem=MISSING_STORE_PROBLEM)
+    yield from judge_report("authentication", problem=OUTDATED_STORE_PROBLEM)
     registered = MonitoringReport("", (denied,))
     yield from kmip_status.find_missing_service_warnings(registered, None, DATA, has_other_hosts=False)
     yield from judge(database=replace(SOUND.database, kmip_deletions=[PendingObject("nas", "KEY", b"")]))
@@ -393,6 +407,16 @@ def disturb_other_hosts() -> Iterator[Finding]:
         has_units=True,
         is_growing=True,
     )
+
+
+@occurs_in(SYSTEMD)
+def cut_host_off() -> Iterator[Finding]:
+    yield from judge_services(hosts=[HostReport("host-b", connected=False), HostReport("host-c", connected=False)])
+
+
+@occurs_in(UP)
+def break_other_region() -> Iterator[Finding]:
+    yield from judge(services=replace(SOUND.services, components={"modules": False}), further_regions=["us-west-2"])
 
 
 @occurs_in(UP, SYSTEMD)

@@ -249,7 +249,8 @@ def _select_readable(found: Mapping[KeyId, WholeKey], data: Path, domain: str) -
     readable = {key_id: whole for key_id, whole in found.items() if whole.key.head_domain_key in held}
     for key_id in sorted(found.keys() - readable.keys()):
         print_message(f"the current record of key {key_id} is under a domain key that was dropped")
-    for problem, next_step in report_unreadable_keys([one.key.head_domain_key for one in readable.values()], state):
+    needed = [one.key.head_domain_key for one in readable.values()]
+    for problem, next_step in report_unreadable_keys(needed, state, format_command):
         print_message(f"{problem}; to use them: {next_step}")
     return readable
 

@@ -201,13 +201,15 @@ def _report_kept_backups(reason: str) -> Finding:
 
 def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Finding]:
     retry = format_command("backup", "now", data=data)
+    reason = complete_commands(report.failure or "")
     if report.proof is Proof.FAILED:
-        what = f"the last full backup failed its test: {complete_commands(str(report.failure))}"
+        what = f"the last full backup failed its test: {reason}"
         yield Finding("backup-test-failed", Severity.PROBLEM, what, FAILED_TEST_ADVICE)
     elif report.failure is not None:
-        what = f"automatic full backups are failing: {complete_commands(report.failure)}"
+        what = f"automatic full backups are failing: {reason}"
         step = advice.suggest_recreating_target(report.failure_code or FailureCode.OTHER, data)
-        yield Finding("full-backup-failing", Severity.PROBLEM, what, step or f"correct that, and run {retry}")
+        step = step or f"correct that, and run {retry}"
+        yield Finding("full-backup-failing", Severity.PROBLEM, what, step, subject=report.failure_code or "")
     elif report.taken is None or HostClock().now() - report.taken > MAX_BACKUP_AGE_MS:
         what = "the backup target has no full backup of the last two days"
         yield Finding("full-backup-overdue", Severity.PROBLEM, what, retry)

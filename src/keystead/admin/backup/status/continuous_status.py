@@ -97,9 +97,7 @@ def find_continuous_backup_problems(
         what = "the continuous backup cannot be restored up to now without a new full backup"
         yield Finding("full-backup-needed", Severity.PROBLEM, what, full_backup)
     if report.failing:
-        what = f"the continuous backup is failing: the target lacks the changes of the last {_format_lag(report)}"
-        step = f"{_suggest_repair(reason, data)} ({_CONTINUOUS_BACKUP_DOCS_PATH})"
-        yield Finding("continuous-backup-failing", Severity.PROBLEM, what, step)
+        yield from _describe_failure(reason or Failure(""), _format_lag(report), data)
 
 
 def _suggest_step_for_copy(data: Path) -> str:
@@ -112,21 +110,27 @@ def _suggest_step_for_copy(data: Path) -> str:
     )
 
 
-def _suggest_repair(reason: Failure | None, data: Path) -> str:
-    if reason is None:
-        log = get_layout().locate_log(COORDINATOR_SERVICE)
-        return f"check the target, and look for continuous_backup_failed in the coordinator's log: {log}"
-    if reason.code is FailureCode.DATABASE_LACKS_CHANGES:  # the target is not at fault
+def _describe_failure(failure: Failure, lag: str, data: Path) -> Iterator[Finding]:
+    what = f"the continuous backup is failing: the target lacks the changes of the last {lag}"
+    step = f"{_suggest_repair(failure.code, data)} ({_CONTINUOUS_BACKUP_DOCS_PATH})"
+    if failure.code is FailureCode.TARGET_MISSING:
+        cause = f"the backup target is missing, or has lost its files: {failure.text}"
+        yield Finding("backup-target-missing", Severity.PROBLEM, cause, step)
+    elif failure.text and failure.code is not FailureCode.DATABASE_LACKS_CHANGES:  # which has a finding of its own
+        what += f", because of this error: {complete_commands(failure.text)}"
+    yield Finding("continuous-backup-failing", Severity.PROBLEM, what, step, subject=failure.code)
+
+
+def _suggest_repair(code: FailureCode, data: Path) -> str:
+    if code is FailureCode.DATABASE_LACKS_CHANGES:
         return f"it resumes once the lost changes are recovered or accepted: {format_command('repository', 'losses')}"
-    step = f"check the target, and correct this error: {complete_commands(reason.text)}"
-    if way_out := suggest_recreating_target(reason.code, data):
-        step += f"; {way_out}"
-    if reason.code is FailureCode.TARGET_FULL:
-        fewer = "set up backups again with a lower --keep and --keep-days"
-        if get_layout().name is LayoutName.KUBERNETES:
-            fewer = "lower backup.keep and backup.keepDays"
-        step += f"; if the target is full, enlarge it, or {fewer}"
-    return step
+    if code is FailureCode.TARGET_FULL and get_layout().name is LayoutName.KUBERNETES:
+        return "if the target is full, enlarge it, or lower backup.keep and backup.keepDays"
+    if code is FailureCode.TARGET_FULL:
+        return "if the target is full, enlarge it, or set up backups again with a lower --keep and --keep-days"
+    log = get_layout().locate_log(COORDINATOR_SERVICE)
+    search = f"check the target, and look for continuous_backup_failed in the coordinator's log: {log}"
+    return suggest_recreating_target(code, data) or search
 
 
 def find_continuous_backup_warnings(data: Path) -> list[Finding]:

@@ -144,7 +144,7 @@ def _print_setup_remark(host: _ExistingHost, service_name: str) -> None:
 
 def _pass_on_copy_mark(host: _ExistingHost, service_name: str) -> None:
     """Mark a new key store service in a copy, because the database may list the original's key stores."""
-    if service_name == service_names.KEY_STORE_SERVICE and copy_mark.describe_copy(host.state):
+    if service_name == service_names.KEY_STORE_SERVICE and copy_mark.is_known_copy(host.state):
         service_files.write_private_file(host.root, service_name, copy_mark.PLACE_FILE, copy_mark.RESTORED_PLACE)
 
 

@@ -17,7 +17,7 @@ def take_over_from_original(data: Path, *, yes: bool, as_json: bool) -> int:
     # A user who may not read the records would otherwise be told that a copy is the original.
     HostDisk(data / COORDINATOR_SERVICE).list_names()
     regions = read_host_installations(data)
-    copies = [directory for directory in regions if copy_mark.describe_copy(directory)]
+    copies = [directory for directory in regions if copy_mark.is_known_copy(directory)]
     if copies:
         _ask(copies, yes=yes)
     for directory in copies:

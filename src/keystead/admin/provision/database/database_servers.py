@@ -118,7 +118,8 @@ def _find_server_problems(server: ServerReport, *, is_alone: bool, has_primary: 
         return
     if server.standing == "away":
         step = "start it there: systemctl start keystead.target"
-        yield Finding("database-server-away", Severity.PROBLEM, f"the database has no server on {host}", step)
+        what = f"the database has no server on {host}"
+        yield Finding("database-server-away", Severity.PROBLEM, what, step, subject=host)
         return
     if server.standing == "behind" and has_primary:  # without one, this server may have the only copy
         step = f"wait, or have it copy the database ({_FAILOVER_DOCS_PATH})"

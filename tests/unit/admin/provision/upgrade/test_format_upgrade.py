@@ -10,7 +10,7 @@ from threading import Event, Thread
 
 import pytest
 
-from keystead.admin.status.facts import query_format_levels
+from keystead.admin.status.facts import query_coordinator
 from keystead.admin.status.service_warnings import find_upgrade_warnings
 from keystead.cli.app import run_cli
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
@@ -30,6 +30,7 @@ from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATI
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import publish_data_format_level
+from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.held_keys import create_region
 
@@ -129,11 +130,13 @@ def test_finishing_an_upgrade_requires_confirmation(
 @pytest.mark.usefixtures("data")
 def test_the_status_reminds_of_an_unfinished_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some requests are refused until then."""
-    assert [note.format_line() for note in find_upgrade_warnings(asyncio.run(query_format_levels()))] == [
-        "an upgrade is not finished: see keystead upgrade status"
-    ]
+    assert [
+        note.format_line() for note in find_upgrade_warnings(asyncio.run(query_coordinator(fetch_format_levels)))
+    ] == ["an upgrade is not finished: see keystead upgrade status"]
     monkeypatch.setattr(FakeCoordinator, "level", MAX_SUPPORTED_FORMAT_LEVEL)
-    assert [note.format_line() for note in find_upgrade_warnings(asyncio.run(query_format_levels()))] == []
+    assert [
+        note.format_line() for note in find_upgrade_warnings(asyncio.run(query_coordinator(fetch_format_levels)))
+    ] == []
 
 
 def test_the_status_says_that_new_key_ids_wait_for_the_end_of_the_upgrade(data, capsys):

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 import keystead
-from keystead.admin.status import cluster_status, judging, printing
+from keystead.admin.status import cluster_status, judging
 from keystead.cli.cluster import DIRECT_COMMANDS, LOCAL_COMMANDS, POD_COMMANDS
 from keystead.host.advice import format_command, is_among
 from keystead.host.layout import LayoutName
@@ -19,6 +19,7 @@ from tests.unit.admin.status.examples import (
     SOUND,
     SYSTEMD,
     UP,
+    print_status,
     render_findings,
     select_layout,
 )
@@ -110,14 +111,14 @@ def test_a_warning_has_a_label_a_code_and_its_released_line(capsys) -> None:
     what, step = "the disk of objects is too full for new objects", "free space, or enlarge it"
     assert report.warnings == report.failed_checks == [f"{what}: {step}"]
     assert [(finding.code, finding.severity) for finding in report.findings] == [("object-store-full", "warning")]
-    printing.print_status(report, DATA)
+    print_status(replace(report, failed_checks=None), DATA)
     assert f"\nwarning: {what}\n  next: {step}\n" in capsys.readouterr().out
 
 
 def test_the_report_of_a_pod_that_has_no_findings_yet_is_printed_in_full(capsys) -> None:
     facts = replace(SOUND, is_growing=True, services=replace(SOUND.services, domain=None))
     older = replace(judging.build_report(facts), findings=[])
-    printing.print_status(cluster_status._add_missing_findings(older), DATA)  # noqa: SLF001
+    print_status(cluster_status._add_missing_findings(older), DATA)  # noqa: SLF001
     assert re.findall("^(problem|warning):", capsys.readouterr().out, re.MULTILINE) == ["problem", "warning"]
 
 

@@ -6,15 +6,13 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
-from msgspec.structs import replace
 
 from keystead.admin.common.monitoring import find_monitoring_address
-from keystead.admin.status import facts, judging, printing, service_warnings
+from keystead.admin.status import facts, judging, service_warnings
 from keystead.admin.status.report import DomainReport, ModuleReport, StatusReport
 from keystead.core import metrics
 from keystead.core.protocols import monitoring
 from keystead.host import service_names
-from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.endpoint import (
     SEPARATE_USERS_ISOLATION,
     Endpoint,
@@ -22,7 +20,7 @@ from keystead.host.endpoint import (
     write_endpoint_file,
 )
 from keystead.services.frontend.health import FrontEndHealth
-from tests.unit.admin.status.examples import COMPOSE, SYSTEMD, judge_report, select_layout
+from tests.unit.admin.status.examples import COMPOSE, SYSTEMD, judge_report, print_status, select_layout
 
 
 def format_lines(findings) -> list[str]:
@@ -47,7 +45,7 @@ def make_report(module: ModuleReport, *, healthy: bool = False) -> StatusReport:
 @pytest.mark.parametrize("healthy", [True, False])
 def test_modules_that_serve_clients_are_not_counted_as_dead(capsys, *, healthy: bool) -> None:
     module = ModuleReport("module-1", "00" * 16, "unreachable", None, "timed out")
-    printing.print_status(make_report(module, healthy=healthy), Path())
+    print_status(make_report(module, healthy=healthy), Path())
     assert ("0 of them live" in capsys.readouterr().out) != healthy
 
 
@@ -57,7 +55,7 @@ def test_an_error_message_is_shown_verbatim(
     """Brackets in a message are not interpreted as markup."""
     monkeypatch.setenv("COLUMNS", "200")
     module = ModuleReport("module-1", "00" * 16, "unreachable", None, "[/red] no such [bold]file")
-    printing.print_status(make_report(module), Path())
+    print_status(make_report(module), Path())
     assert module.trouble in capsys.readouterr().out
 
 
@@ -222,19 +220,3 @@ def test_adding_modules_is_advised_on_a_host_with_more_cores_than_modules() -> N
         == []
     )
     assert "4 security modules and has 2" in format_lines(service_warnings.find_module_count_warnings(4, 2))[0]
-
-
-def test_an_outage_is_not_blamed_on_one_of_several_regions(tmp_path, capsys):
-    """The front end reports itself as not ready if the modules or the database of any region fail."""
-
-    def has_hint(data, **fields):
-        printing.print_status(replace(outage, **fields), data)
-        return "may be in another region" in capsys.readouterr().out
-
-    outage = replace(make_report(ModuleReport("module-1", "00" * 16, "live", 1, "")), serving=False)
-    (tmp_path / INSTALLATION_FILE).touch()
-    assert has_hint(tmp_path, further_regions=["eu-west-1"])
-    assert has_hint(tmp_path / "regions/eu-west-1")
-    assert not has_hint(tmp_path)
-    assert not has_hint(tmp_path, further_regions=["eu-west-1"], serving=True)
-    assert not has_hint(tmp_path, further_regions=["eu-west-1"], domain=None)
