@@ -20,7 +20,7 @@ from keystead.backup.full import archive, create
 from keystead.backup.full.encrypted_file import DOMAIN_PREFIX_CHARACTERS
 from keystead.backup.full.scratch import create_temporary_directory
 from keystead.backup.state.continuous_files import read_journal_checkpoint
-from keystead.backup.state.copy_mark import describe_copy
+from keystead.backup.state.copy_mark import is_known_copy
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.origin import identify_origin
 from keystead.core.backup.last_backups import BackupSecrets, KeptBackup, select_last_backups
@@ -69,7 +69,7 @@ class BackupFiles:
         self._history = f"{self._domain[:DOMAIN_PREFIX_CHARACTERS]}-{self._epoch}"
         self._own_ending = f".{self._history}-{place}{suffix}"
         self._adopted: set[Path] = set()
-        if keep and not describe_copy(data):  # in a copy, files that name no place are the original's
+        if keep and not is_known_copy(data):  # in a copy, files that name no place are the original's
             self._adopted = set(filter(self._is_own_without_place, self._list_all()))
 
     def choose_new_file(self) -> Path:

@@ -227,7 +227,7 @@ def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, *
     try:
         # A host that was restored while the target was unreachable has settings, but has not used them.
         if is_new or read_state_file(data, state_files.PROGRESS_FILE, BackupProgress) is None:
-            predecessors.require_stopped_predecessors(data, settings, asks=bool(copy_mark.describe_copy(data)))
+            predecessors.require_stopped_predecessors(data, settings, asks=copy_mark.is_known_copy(data))
         if settings.s3 is None:
             earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
             for name in {settings.place.stream_id, *earlier}:
