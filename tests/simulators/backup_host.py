@@ -32,6 +32,7 @@ from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.keys.record import KeyTransaction
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostClock, HostDisk
+from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain import domain_directory
 from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.database_copy import copy_database
@@ -61,7 +62,7 @@ class WriterTrigger(HostDisk):
 
     def __init__(self, data):
         super().__init__(data / "coordinator" / full_files.DIRECTORY)
-        self.serve = partial(writer.serve_requests, data)
+        self.serve = partial(writer.serve_requests, data, TerminalDialog())
 
     def write(self, name, content):
         super().write(name, content)
@@ -96,7 +97,7 @@ class BackupHost:
         shutil.rmtree(other.data / recovery_keys.WRITER_DIRECTORY)
         sent = msgspec.json.encode(inheritance.export_backups(self.data))
         received = msgspec.json.decode(sent, type=inheritance.InheritedBackups)
-        assert inheritance.enable_inherited_backups(other.data, received)
+        assert inheritance.enable_inherited_backups(other.data, received, TerminalDialog())
         return other.start_backups()
 
     def start_backups(self):

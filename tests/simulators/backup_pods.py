@@ -15,6 +15,7 @@ from keystead.admin.backup.pods.writer_service import BackupValues, WriterServic
 from keystead.backup.state import continuous_files, state_files
 from keystead.bootstrap.pod.volumes import generate_key_files, write_files
 from keystead.host import service_names
+from keystead.output.printing import TerminalDialog
 from tests.acceptance.namespace import Namespace, link
 from tests.forking.programs import get_keystead_command
 
@@ -55,7 +56,7 @@ class BackupPods:
         link(root / keys.VOLUME_DIRECTORY, self.host.data / service)
         (root / "run/keystead/backup").mkdir()
         link(self.root / f"run/keystead/link/keystead-{service}/backup", root.absolute() / "run/keystead/backup/socket")
-        server = stack.enter_context(PartServer(root, service))
+        server = stack.enter_context(PartServer(root, service, TerminalDialog()))
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         stack.callback(server.shutdown)
 
@@ -78,7 +79,7 @@ class BackupPods:
 
     def create_writer(self, keep=7, keep_days=14):
         values = BackupValues("kms", str(self.site.target), keep, keep_days, self.services)
-        return WriterService(self.root, values, retry_seconds=0)
+        return WriterService(self.root, values, TerminalDialog(), retry_seconds=0)
 
     def start(self, **retention):
         """Start the coordinator's pod, and return the catalog after its first round."""

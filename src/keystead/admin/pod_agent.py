@@ -71,6 +71,7 @@ def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[
 def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> None:
     from keystead.admin.backup.pods import drill, keys, recipients
     from keystead.admin.backup.restore.drill import record_drill
+    from keystead.output.printing import TerminalDialog, print_result
 
     match request["type"]:
         case "PinRequest":
@@ -81,9 +82,10 @@ def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> No
         case "WaitRequest":
             pipe.send(recipients.wait_for_writer(data, convert(request, recipients.WaitRequest)))
         case "DrillRequest":
-            drill.send_expectation(pipe, data, pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY), request["target"])
+            command_data = pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY)
+            drill.send_expectation(pipe, data, command_data, request["target"], TerminalDialog())
         case "DrillRecord":
-            record_drill(data, request["fingerprint"], convert(request, drill.DrillRecord).drill)
+            print_result(record_drill(data, request["fingerprint"], convert(request, drill.DrillRecord).drill))
             pipe.send(message=True)
         case unknown:
             raise OperatorError(f"this pod does not know {unknown}", "use the pod's version of Keystead")

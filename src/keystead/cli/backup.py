@@ -2,7 +2,7 @@
 
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
 
@@ -11,6 +11,9 @@ from keystead.cli.recovery import PassphraseFileOption
 from keystead.errors import UsageError
 from keystead.host.advice import format_command
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.host.terminal import is_output_a_terminal
+from keystead.output.printing import TerminalDialog, print_result
+from keystead.output.result import Result
 
 if TYPE_CHECKING:
     from keystead.admin.backup.restore.adoption import Survivor
@@ -41,6 +44,8 @@ BackupChoiceOption = Annotated[
         help="Use only backups whose path in the target begins with this text. Can be repeated for each region.",
     ),
 ]
+
+_DIALOG = TerminalDialog()
 
 app = typer.Typer(
     name="backup",
@@ -90,12 +95,12 @@ def backup(
     if encrypt_with is not None:
         from keystead.admin.backup.single import take_encrypted_backup
 
-        raise typer.Exit(
-            take_encrypted_backup(data, to, encrypt_with, keep, root_slots=with_root_slots, as_json=as_json)
+        _finish(
+            take_encrypted_backup(data, to, encrypt_with, keep, _DIALOG, root_slots=with_root_slots), as_json=as_json
         )
     from keystead.admin.backup.commands import take_backup
 
-    raise typer.Exit(take_backup(data, to, keep=keep, root_slots=with_root_slots, as_json=as_json))
+    _finish(take_backup(data, to, _DIALOG, keep=keep, root_slots=with_root_slots), as_json=as_json)
 
 
 @app.command("setup")
@@ -136,7 +141,10 @@ def set_up(  # noqa: PLR0913 - one for each option
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Set up automatic backups: encrypted full backups that are tested, and every change within seconds."""
+    """Set up automatic backups: encrypted full backups that are tested, and every change within seconds.
+
+    A full backup is taken and tested every day. No backup contains stored objects or audit trails.
+    """
     from keystead.admin.backup.settings.setup import SetupOptions, set_up_backups
 
     options = SetupOptions(
@@ -151,10 +159,10 @@ def set_up(  # noqa: PLR0913 - one for each option
     if cluster := _get_cluster():
         from keystead.admin.backup.pods import recipients
 
-        raise typer.Exit(recipients.set_up_backups(cluster, options, as_json=as_json))
+        _finish(recipients.set_up_backups(cluster, options, _DIALOG, as_json=as_json), as_json=as_json)
     if not to:
         raise UsageError("backups need a target", "name a directory or bucket with --to")
-    raise typer.Exit(set_up_backups(data, options, as_json=as_json))
+    _finish(set_up_backups(data, options, _DIALOG), as_json=as_json)
 
 
 @app.command("now")
@@ -162,15 +170,18 @@ def take_now(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption =
     """Take the next automatic full backup now, and wait until it is tested and stored."""
     from keystead.admin.backup.settings.setup import take_backup_now
 
-    raise typer.Exit(take_backup_now(data, as_json=as_json))
+    _finish(take_backup_now(data, _DIALOG), as_json=as_json)
 
 
 @app.command("list")
 def list_retained(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
-    """List this host's automatic backups, and the shredded or suspended keys that each can bring back."""
+    """List this host's automatic backups, and the shredded or suspended keys that each can bring back.
+
+    Each backup also brings back the keys that were shredded or suspended after the newest one.
+    """
     from keystead.admin.backup.status.listing import list_backups
 
-    raise typer.Exit(list_backups(data, as_json=as_json))
+    _finish(list_backups(data), as_json=as_json)
 
 
 @app.command()
@@ -212,7 +223,7 @@ def drill(  # noqa: PLR0913, options of a command
     if record or interval_days is not None:
         if any((recovery_key, source, s3_settings, backup_path, medium, passphrase_file, device)):
             raise UsageError("--record and --interval-days run no drill", "omit them, or the options of the drill")
-        raise typer.Exit(_change_drill_log(data, record or [], interval_days, as_json=as_json))
+        _change_drill_log(data, record or [], interval_days, as_json=as_json)
     if recovery_key is None:
         raise UsageError("a drill needs a recovery key", "name its file with --recovery-key")
     replay = parse_optional_target(source, s3_settings)
@@ -220,11 +231,11 @@ def drill(  # noqa: PLR0913, options of a command
     if cluster := _get_cluster():
         from keystead.admin.backup.pods.drill import run_drill as drill_cluster
 
-        raise typer.Exit(drill_cluster(cluster, replay, recovery_key, backup_path or (), open_keys, as_json=as_json))
-    raise typer.Exit(run_drill(data, replay, recovery_key, backup_path or (), open_keys, as_json=as_json))
+        _finish(drill_cluster(cluster, replay, recovery_key, backup_path or (), open_keys, _DIALOG), as_json=as_json)
+    _finish(run_drill(data, replay, recovery_key, backup_path or (), open_keys, _DIALOG), as_json=as_json)
 
 
-def _change_drill_log(data: Path, declared: list[str], interval_days: int | None, *, as_json: bool) -> int:
+def _change_drill_log(data: Path, declared: list[str], interval_days: int | None, *, as_json: bool) -> NoReturn:
     from keystead.admin.backup.status.drill_log import change_drill_log
     from keystead.admin.cluster.remote_command import run_in_pod
     from keystead.host.service_names import COORDINATOR_SERVICE
@@ -233,8 +244,8 @@ def _change_drill_log(data: Path, declared: list[str], interval_days: int | None
         words = ["backup", "drill", *(f"--record={name}" for name in declared), *["--json"] * as_json]
         if interval_days is not None:
             words.append(f"--interval-days={interval_days}")
-        return run_in_pod(cluster, COORDINATOR_SERVICE, words, (), "")
-    return change_drill_log(data, declared, interval_days, as_json=as_json)
+        raise typer.Exit(run_in_pod(cluster, COORDINATOR_SERVICE, words, (), ""))
+    _finish(change_drill_log(data, declared, interval_days), as_json=as_json)
 
 
 @app.command()
@@ -258,8 +269,8 @@ def fetch(
     replay = parse_optional_target(source, s3_settings)
     if cluster := _get_cluster():
         with open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE)) as directory:
-            raise typer.Exit(fetch_keys(directory, keys or (), replay, recovery_key, as_json=as_json))
-    raise typer.Exit(fetch_keys(data, keys or (), replay, recovery_key, as_json=as_json))
+            _finish(fetch_keys(directory, keys or (), replay, recovery_key, _DIALOG), as_json=as_json)
+    _finish(fetch_keys(data, keys or (), replay, recovery_key, _DIALOG), as_json=as_json)
 
 
 @recipient_app.command("add")
@@ -267,7 +278,7 @@ def add_recipient(
     *, recovery_key: NewRecoveryKeyOption, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
 ) -> None:
     """Encrypt new backups to another recovery key too."""
-    raise typer.Exit(_change_recipients(data, recovery_key, [], as_json=as_json))
+    _change_recipients(data, recovery_key, [], as_json=as_json)
 
 
 @recipient_app.command("replace")
@@ -280,8 +291,11 @@ def replace_recipients(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Encrypt new backups to another recovery key instead."""
-    raise typer.Exit(_change_recipients(data, recovery_key, fingerprints or None, as_json=as_json))
+    """Encrypt new backups to another recovery key instead.
+
+    A removed key still opens the earlier backups. If it was stolen, see docs/how-to/back-up-and-restore.md.
+    """
+    _change_recipients(data, recovery_key, fingerprints or None, as_json=as_json)
 
 
 @recipient_app.command("remove")
@@ -291,17 +305,20 @@ def remove_recipient(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Stop encrypting new backups to a recovery key."""
-    raise typer.Exit(_change_recipients(data, None, [fingerprint], as_json=as_json))
+    """Stop encrypting new backups to a recovery key.
+
+    A removed key still opens the earlier backups. If it was stolen, see docs/how-to/back-up-and-restore.md.
+    """
+    _change_recipients(data, None, [fingerprint], as_json=as_json)
 
 
-def _change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> int:
+def _change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> NoReturn:
     from keystead.admin.backup.pods import recipients
     from keystead.admin.backup.settings import setup
 
     if cluster := _get_cluster():
-        return recipients.change_recipients(cluster, new_key, removed, as_json=as_json)
-    return setup.change_recipients(data, new_key, removed, as_json=as_json)
+        _finish(recipients.change_recipients(cluster, new_key, removed, _DIALOG, as_json=as_json), as_json=as_json)
+    _finish(setup.change_recipients(data, new_key, removed, _DIALOG), as_json=as_json)
 
 
 @app.command("keygen")
@@ -317,7 +334,7 @@ def write_keys(
     """Write the file for --encrypt-with, with which a scheduled job takes backups."""
     from keystead.admin.backup.single import write_keys_file
 
-    raise typer.Exit(write_keys_file(recovery_key, output, is_new_key_wanted=new_recovery_key, as_json=as_json))
+    _finish(write_keys_file(recovery_key, output, _DIALOG, is_new_key_wanted=new_recovery_key), as_json=as_json)
 
 
 @app.command("write", hidden=True)
@@ -325,7 +342,7 @@ def write_requested(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> None:
     """Write the backup that the coordinator has asked for. Only systemd and keystead up run this."""
     from keystead.admin.backup.writer import serve_requests
 
-    raise typer.Exit(serve_requests(data))
+    serve_requests(data, _DIALOG)
 
 
 @app.command()
@@ -333,7 +350,7 @@ def verify(archive: BackupFileArgument, *, as_json: JsonOption = False) -> None:
     """Verify a backup's checksums, domain documents and database."""
     from keystead.admin.backup.commands import verify_backup
 
-    raise typer.Exit(verify_backup(archive, as_json=as_json))
+    _finish(verify_backup(archive), as_json=as_json)
 
 
 @app.command("continuous")
@@ -356,8 +373,8 @@ def configure_continuous_backup(
     from keystead.admin.backup.settings.continuous import disable_continuous_backup, enable_continuous_backup
 
     if to is None:
-        raise typer.Exit(disable_continuous_backup(data, as_json=as_json))
-    raise typer.Exit(enable_continuous_backup(data, to, s3_settings, as_json=as_json))
+        _finish(disable_continuous_backup(data, _DIALOG), as_json=as_json)
+    _finish(enable_continuous_backup(data, to, s3_settings, _DIALOG), as_json=as_json)
 
 
 def restore(  # noqa: C901, PLR0913 - one for each option
@@ -402,7 +419,10 @@ def restore(  # noqa: C901, PLR0913 - one for each option
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be lost, and change nothing.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Restore a backup to a data directory, which must be new or empty. With --namespace, print Kubernetes objects."""
+    """Restore a backup to a data directory, which must be new or empty. With --namespace, print Kubernetes objects.
+
+    Stored objects and audit trails are not in a backup.
+    """
     from keystead.host.restore_marker import mark_restore_begun
 
     cluster = None if dry_run else _get_cluster()
@@ -426,7 +446,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         replay = parse_replay_options(source, s3_settings, until)
         options = RestoreOptions(source=replay, recovery_key=recovery_key, backups=backup_path or (), survivor=survivor)
         restore_into = partial(
-            restore_from_target, options, against=against, accepts_gap=accept_gap, dry_run=dry_run, as_json=as_json
+            restore_from_target, options, against=against, dialog=_DIALOG, accepts_gap=accept_gap, dry_run=dry_run
         )
     if cluster is not None:
         from keystead.admin.backup.pods.restore import Destination, restore_into_namespace
@@ -439,13 +459,14 @@ def restore(  # noqa: C901, PLR0913 - one for each option
                 "options are missing or conflict",
                 "give --from or only a restored directory, and --recovery-key, and --database or --adopt-database",
             )
-        raise typer.Exit(
-            restore_into_namespace(Destination(cluster, url, database_password_file, recovery_key, s3_settings), origin)
+        destination = Destination(
+            cluster, url, database_password_file, recovery_key, s3_settings, is_output_a_terminal()
         )
+        _finish(restore_into_namespace(destination, origin, _DIALOG), as_json=True)
     if database is not None and not dry_run:
         raise UsageError("--database is for a restore with --namespace", "omit it here, and give it to keystead init")
     if restore_into is not None:
-        raise typer.Exit(restore_into(data))
+        _finish(restore_into(data), as_json=as_json)
     if archive is not None and archive.is_dir():
         raise UsageError(f"{archive} is a directory, not a backup file", "for a target, use --from with --recovery-key")
     if archive is None or recovery_key is not None or backup_path or accept_gap:
@@ -457,8 +478,8 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         from keystead.admin.backup.settings.continuous import parse_replay_options
 
         replay = parse_replay_options(changes_from, s3_settings, until)
-        raise typer.Exit(
-            restore_with_continuous_backup(archive, data, against, replay, dry_run=dry_run, as_json=as_json)
+        _finish(
+            restore_with_continuous_backup(archive, data, against, replay, _DIALOG, dry_run=dry_run), as_json=as_json
         )
     if until is not None or s3_settings is not None:
         raise UsageError(
@@ -467,8 +488,8 @@ def restore(  # noqa: C901, PLR0913 - one for each option
     from keystead.admin.backup.commands import restore_backup, restore_with_database
 
     if survivor is not None:
-        raise typer.Exit(restore_with_database(archive, data, survivor, dry_run=dry_run, as_json=as_json))
-    raise typer.Exit(restore_backup(archive, data, against, dry_run=dry_run, as_json=as_json))
+        _finish(restore_with_database(archive, data, survivor, _DIALOG, dry_run=dry_run), as_json=as_json)
+    _finish(restore_backup(archive, data, against, _DIALOG, dry_run=dry_run), as_json=as_json)
 
 
 def _parse_survivor(
@@ -483,6 +504,11 @@ def _parse_survivor(
     if any(conflicting):
         raise UsageError("an adopted database keeps all its changes", "omit --until, --changes-from and --against")
     return Survivor(urls, password, is_confirmed)
+
+
+def _finish(result: Result, *, as_json: bool) -> NoReturn:
+    # A command that ends before it has a report prints no JSON.
+    raise typer.Exit(print_result(result, as_json=as_json and result.report is not None))
 
 
 def _get_cluster() -> "Cluster | None":

@@ -8,7 +8,6 @@ A service that cannot start writes the reason to a pipe that its supervisor read
 distinguish a startup error from a crash.
 """
 
-import errno
 import io
 import os
 import select
@@ -171,14 +170,6 @@ class _StartupErrorMessage(msgspec.Struct, frozen=True, array_like=True):
     problem: str
     next_step: str
     may_pass: bool
-
-
-def convert_os_error(error: OSError) -> errors.OperatorError:
-    """Return the OperatorError for a file that cannot be used."""
-    problem = f"cannot use {error.filename}: {error.strerror}" if error.filename else str(error)
-    if error.errno in {errno.ENOSPC, errno.EDQUOT}:
-        return errors.OperatorError(problem, "the disk is full: free some space or enlarge it, and try again")
-    return errors.OperatorError(problem, "check that it exists, and that this user may use it")
 
 
 def report_startup_error(descriptor: int, error: errors.OperatorError) -> None:

@@ -26,6 +26,8 @@ class TerminalDialog:
 
 def print_result(result: Result, *, as_json: bool = False) -> ExitStatus:
     """Print a result and then its remarks, and return its exit status."""
+    for headline in result.headlines:
+        terminal.print_message(headline.text, *headline.details)
     if as_json:
         terminal.print_json(result.report)
     else:

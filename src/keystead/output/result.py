@@ -34,8 +34,10 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
     report: object = None
     """What ``--json`` prints instead of ``lines``."""
+    headlines: Sequence[Remark] = ()
+    """For standard error, ahead of ``lines`` that are data for a pipe: the verdict, and then what is wrong."""
     lines: Sequence[str | Highlight | Table] = ()
-    """For standard output, beginning with the verdict."""
+    """For standard output, beginning with the verdict unless ``headlines`` has it."""
     remarks: Sequence[Remark] = ()
     status: ExitStatus = ExitStatus.DONE
 

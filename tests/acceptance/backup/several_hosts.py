@@ -11,6 +11,7 @@ from keystead.backup.state.plan import BackupPlan
 from keystead.backup.state.state_files import S3Settings
 from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
 from keystead.host.data_directory import OBJECT_STORE_KEY_FILE
+from keystead.output.printing import TerminalDialog
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.stream_reports import read_stream_reports
 from tests.acceptance.production_hosts import ProductionHost, run_json_command
@@ -86,7 +87,7 @@ class Installation:
         invitation = str(self.folder / f"{name}.json")
         run_json_command("host", "invite", invitation, "--root", str(via.root), "--address", via.address)
         application = host.provision("join", invitation, "--name", name, "--address", host.address)["application"]
-        assert inheritance.enable_inherited_backups(host.state, inheritance.export_backups(via.state))
+        assert inheritance.enable_inherited_backups(host.state, inheritance.export_backups(via.state), TerminalDialog())
         set_default(host, "coordinator", "rotation_settle", "1")
         host.start()
         run_json_command("host", "accept", application, "--root", str(via.root))

@@ -8,6 +8,7 @@ import pytest
 from keystead.admin.backup.settings import continuous_units, inheritance
 from keystead.backup.full.recovery_keys import load_or_create_recovery_key
 from keystead.host.system import HostDisk
+from keystead.output.printing import TerminalDialog
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.acceptance.backup.several_hosts import Installation
@@ -23,7 +24,7 @@ def test_the_first_recovery_key_restores_everything_after_each_change_of_hosts(m
         first = site.create_host("a")
         user = first.provision("init", "--operator-key", site.key, "--name", "a", "--database", site.database)
         identity = load_or_create_recovery_key(site.folder / "recovery.key")
-        assert inheritance.enable_restored_backups(first.state, site.create_bucket(), [identity])
+        assert inheritance.enable_restored_backups(first.state, site.create_bucket(), [identity], TerminalDialog())
         first.start()
         site.retry(first.create_client(user).create_key)
         second = site.admit("b", via=first)

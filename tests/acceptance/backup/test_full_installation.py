@@ -15,6 +15,7 @@ from keystead.backup.state.plan import BackupPlan
 from keystead.bootstrap.pod import volumes
 from keystead.cli.app import run_cli
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
+from keystead.output.printing import TerminalDialog
 from tests.acceptance import quotas
 from tests.acceptance.aging import StoppedDomain
 from tests.acceptance.backup.several_hosts import Installation, set_default
@@ -67,7 +68,7 @@ def test_a_full_installation_is_backed_up_drilled_restored_joined_and_rotated(si
     check_restore_into_namespace(site.folder, shutil.copytree(data, site.folder / "for-pods"))
     restored.provision(*init, site.database)
     identity = load_or_create_recovery_key(recovery_key)
-    assert inheritance.enable_restored_backups(restored.state, BackupPlan(str(target)), [identity])
+    assert inheritance.enable_restored_backups(restored.state, BackupPlan(str(target)), [identity], TerminalDialog())
     start_without_delays(restored)
     site.retry(restored.create_client(user).create_key)
 

@@ -20,6 +20,7 @@ from keystead.backup.state.plan import BackupPlan
 from keystead.cli.app import run_cli
 from keystead.core.protocols.coordination import RotationAction
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
+from keystead.output.printing import TerminalDialog
 from tests.acceptance.aging import StoppedDomain
 from tests.acceptance.backup.several_hosts import Installation, set_default
 from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
@@ -108,7 +109,9 @@ class Site(Installation):
         recover(data)
         self.provision(host)
         identity = load_or_create_recovery_key(self.recovery_key)
-        assert inheritance.enable_restored_backups(host.state, BackupPlan(str(self.target)), [identity])
+        assert inheritance.enable_restored_backups(
+            host.state, BackupPlan(str(self.target)), [identity], TerminalDialog()
+        )
         self.start(host)
         return host
 

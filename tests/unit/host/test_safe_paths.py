@@ -16,6 +16,7 @@ from keystead.backup.settings.reading import _read_file
 from keystead.errors import ForbiddenError
 from keystead.host.safe_paths import TrustedOwners, format_runuser_prefix, read_regular_file, resolve_private_directory
 from keystead.host.system import HostDisk
+from keystead.output.printing import TerminalDialog, print_result
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from tests.programs import require_root
@@ -102,7 +103,7 @@ def test_a_backup_can_be_written_to_another_users_directory(
     give_to_another_user(theirs, monkeypatch)
     monkeypatch.setattr(create, "gettempdir", lambda: str(tmp_path))
     monkeypatch.setattr(create, "unpack_archive", lambda *_: seen.extend(theirs.iterdir()))
-    take_backup(data, theirs / "keystead.backup", root_slots=False, as_json=False)
+    print_result(take_backup(data, theirs / "keystead.backup", TerminalDialog(), root_slots=False))
     assert "others can delete or replace it" in capsys.readouterr().err
     assert not seen
     found = (theirs / "keystead.backup").stat()

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from keystead.host import terminal
+from keystead.host.os_errors import convert_os_error
 
 pytestmark = pytest.mark.slow
 
@@ -77,4 +78,4 @@ def test_messages_go_to_the_terminal_or_else_to_standard_error(
 
 @pytest.mark.parametrize(("number", "advice"), [(errno.ENOSPC, "the disk is full"), (errno.ENOENT, "that it exists")])
 def test_the_advice_fits_the_file_error(number: int, advice: str) -> None:
-    assert advice in terminal.convert_os_error(OSError(number, os.strerror(number))).next_step
+    assert advice in convert_os_error(OSError(number, os.strerror(number))).next_step

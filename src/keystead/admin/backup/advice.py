@@ -24,8 +24,8 @@ from keystead.host.advice import get_layout, is_cluster_selected
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.layout import LayoutName
 from keystead.host.system import HostDisk
-from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import read_data_format_level
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
@@ -145,17 +145,13 @@ def suggest_proved_backup(data: Path) -> str:
     return format_setup_command(data)
 
 
-def suggest_automatic_backups(data: Path) -> None:
-    """Print the way to encrypted backups."""
-    print_message(f"for a backup that is encrypted and tested: {suggest_proved_backup(data)}")
-
-
-def print_further_needs(ways: Sequence[WayBack]) -> None:
+def describe_further_needs(ways: Sequence[WayBack]) -> list[Remark]:
     """Name the secrets that restore an encrypted backup without root secrets, and say whether they exist."""
     if not has_dependable_way(ways):
-        print_message(report_unopenable_backup(ways).format_line())
-    elif needs := describe_needed_secrets(ways):
-        print_message(f"the backup has no root secrets, so a restore also needs {needs}")
+        return [Remark(report_unopenable_backup(ways).format_line())]
+    if needs := describe_needed_secrets(ways):
+        return [Remark(f"the backup has no root secrets, so a restore also needs {needs}")]
+    return []
 
 
 def report_unopenable_backup(ways: Sequence[WayBack]) -> Finding:

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup import advice, ways
+from keystead.admin.backup import advice, retention, stored_objects, ways
 from keystead.admin.backup.restore import adoption, contents
 from keystead.admin.backup.restore.destination import create_data_directory
 from keystead.admin.backup.restore.replay import (
@@ -20,10 +20,10 @@ from keystead.admin.backup.restore.replay import (
     read_starting_point,
     replay_changes,
 )
-from keystead.admin.backup.restore.report import warn_of_lost_revocations
-from keystead.admin.backup.restore.start_advice import announce_restore
+from keystead.admin.backup.restore.report import describe_lost_revocations
+from keystead.admin.backup.restore.start_advice import advise_start
 from keystead.admin.backup.restore.survey import DirectorySnapshot
-from keystead.admin.backup.retention import UNENCRYPTED_SUFFIX, BackupFiles
+from keystead.admin.backup.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.status import coverage
 from keystead.backup.full.archive import Manifest, unpack_archive
 from keystead.backup.full.create import create_backup, find_needed_domain_keys, record_restored_backup, verify_domain
@@ -43,27 +43,18 @@ from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host import service_names
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
-    OBJECT_STORE_DIRECTORY,
     SQLITE_FILE,
     DataDirectory,
     find_shared_services_directory,
 )
 from keystead.host.restore_marker import find_work_directory
 from keystead.host.safe_paths import resolve_safely
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
+from keystead.output.result import Dialog, Remark, Result
 
-_NO_ROOT_SLOTS_WARNING = (
-    "the backup has no root slots: before you start, copy each module's root-slot files next to its module.sealed, or "
-    "if they are lost, use a recovery member: {command}"
-)
 _CREDENTIALS_WARNING = (
     "the backup contains unencrypted access and operator keys: anyone who has it can act as the root user, an "
     "operator or a service of this installation"
-)
-_OBJECT_BACKUP_DOCS_HINT: Final = "see docs/how-to/store-objects.md"
-_CONTINUOUS_BACKUP_OFF_WARNING: Final = (
-    "continuous backup is off on the restored host: once the host is running, run {command}"
 )
 _REQUIRED_SERVICES: Final = (
     service_names.COORDINATOR_SERVICE,
@@ -75,8 +66,7 @@ _MISSING_SERVICES_WARNING = (
     "Keep copies of them: see docs/how-to/kubernetes-backup.md"
 )
 _PLAINTEXT_ROOT_SLOTS_WARNING = (
-    "the backup contains unencrypted root slots: anyone who has it can decrypt every key. "
-    "Protect it as you protect the modules"
+    "the backup contains unencrypted root slots and credentials: anyone who has it can decrypt every key"
 )
 _HSM_ROOT_SLOT_WARNING = (
     "after a restore, {name} starts only with its hardware security module, and only if no domain key was dropped since"
@@ -108,6 +98,15 @@ class BackupSummary(msgspec.Struct, frozen=True):
         return ways.find_ways_of_manifest(self.state, self.manifest)
 
 
+class _WrittenFile(msgspec.Struct, frozen=True, kw_only=True):
+    summary: BackupSummary
+    path: Path
+    directory_risk: str | None
+    is_first_region: bool
+    repeat_command: advice.BackupCommand
+    encryption_advice: str
+
+
 def inspect_backup(archive: Path) -> BackupSummary:
     """Verify a whole backup, and return its summary; raises OperatorError."""
     with _unpack_and_verify(archive, archive.absolute().parent) as (_, summary):
@@ -115,7 +114,7 @@ def inspect_backup(archive: Path) -> BackupSummary:
 
 
 def preview_restore(
-    archive: Path, data: Path, against: Path | None, source: ReplayOptions | None = None
+    archive: Path, data: Path, against: Path | None, source: ReplayOptions | None = None, dialog: Dialog | None = None
 ) -> BackupSummary:
     """Verify a backup, and find what a restore would lose; raises OperatorError.
 
@@ -124,20 +123,20 @@ def preview_restore(
     """
     work_directory = find_work_directory(data.absolute())
     with _unpack_and_verify(archive, work_directory) as (copy, summary):
-        return replay_changes_and_find_losses(copy, summary, against, source)
+        return replay_changes_and_find_losses(copy, summary, against, source, dialog)
 
 
 def replay_changes_and_find_losses(
-    copy: Path, summary: BackupSummary, against: Path | None, source: ReplayOptions | None
+    copy: Path, summary: BackupSummary, against: Path | None, source: ReplayOptions | None, dialog: Dialog | None
 ) -> BackupSummary:
     """Apply later changes to an unpacked backup, and determine what a restore would lose; raises OperatorError."""
     known = []
     later: dict[str, HostSettings] = {}
     if source is not None:
         directory = _list_stream(copy, source)
-        summary = apply_changes(copy, summary, source, directory)
+        summary = apply_changes(copy, summary, source, directory, dialog)
         _require_readable_replay(summary, source, directory)
-        known += _read_stream(copy, source, directory)
+        known += _read_stream(copy, source, directory, dialog)
         if source.until is not None or (summary.changes and summary.changes.stopped_by):
             later[source.target] = _read_last_settings(copy, source, directory)
     versions = [] if against is None else find_lost_versions(summary.restored_manifest, against)
@@ -162,9 +161,11 @@ def replay_changes_and_find_losses(
     return replace(summary, lost=tuple(dict.fromkeys(lost)), lost_revocations=tuple(sorted(revocations)))
 
 
-def apply_changes(copy: Path, summary: BackupSummary, source: ReplayOptions, directory: BackupTarget) -> BackupSummary:
+def apply_changes(
+    copy: Path, summary: BackupSummary, source: ReplayOptions, directory: BackupTarget, dialog: Dialog | None
+) -> BackupSummary:
     """Apply the later changes in a stream's directory to an unpacked backup; raises OperatorError."""
-    changes = replay_changes(copy, summary.manifest, source, directory)
+    changes = replay_changes(copy, summary.manifest, source, directory, dialog)
     state = verify_domain(copy, summary.manifest.domain)
     manifest = replace(summary.manifest, domain_keys=find_needed_domain_keys(copy, state))
     return BackupSummary(manifest, state, changes=changes)
@@ -185,10 +186,12 @@ def _require_readable_replay(summary: BackupSummary, source: ReplayOptions, dire
             raise directory.errors[max(directory.errors)]
 
 
-def _read_stream(copy: Path, source: ReplayOptions, directory: DirectorySnapshot) -> list[Inventory]:
+def _read_stream(
+    copy: Path, source: ReplayOptions, directory: DirectorySnapshot, dialog: Dialog | None
+) -> list[Inventory]:
     store = SegmentStore(directory, read_starting_point(copy).stream_key)
     with convert_target_errors(source):
-        return [entry for _, entry in summarize_entries(contents.read_segments(store))]
+        return [entry for _, entry in summarize_entries(contents.read_segments(store, dialog))]
 
 
 def _read_last_settings(copy: Path, source: ReplayOptions, directory: DirectorySnapshot) -> HostSettings:
@@ -201,14 +204,8 @@ def _read_last_settings(copy: Path, source: ReplayOptions, directory: DirectoryS
         return contents.read_later_settings(scratch, store.read_each(store.list_numbers(start.segment.number)))
 
 
-def _print_losses(summary: BackupSummary) -> None:
-    for loss in summary.lost:
-        print_message(f"a restore loses {loss}")
-    warn_of_lost_revocations(summary.lost_revocations)
-
-
 def restore_to_directory(
-    archive: Path, data: Path, against: Path | None, source: ReplayOptions | None = None
+    archive: Path, data: Path, against: Path | None, source: ReplayOptions | None = None, dialog: Dialog | None = None
 ) -> BackupSummary:
     """Restore a backup atomically to a new or empty directory; raises OperatorError.
 
@@ -218,7 +215,7 @@ def restore_to_directory(
         summary = _unpack_into(archive, restored)
         record_restored_backup(restored, summary.manifest)
         if source is not None:
-            return replay_changes_and_find_losses(restored, summary, against, source)
+            return replay_changes_and_find_losses(restored, summary, against, source, dialog)
         if against is not None:
             find_lost_versions(summary.manifest, against)
         return summary
@@ -279,7 +276,7 @@ def verify_unpacked_backup(manifest: Manifest, directory: Path) -> BackupSummary
     return BackupSummary(msgspec.structs.replace(manifest, domain_keys=keys), state)
 
 
-def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bool, as_json: bool) -> int:
+def take_backup(data: Path, to: Path, dialog: Dialog, *, keep: int | None = None, root_slots: bool) -> Result:
     """Create a backup and verify it.
 
     ``to`` is the backup file, or a directory for it. ``keep`` limits how many backups are retained in that directory.
@@ -289,177 +286,173 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
             f"--keep needs a backup directory, but {to} is not a directory",
             "specify a directory with --to, or omit --keep",
         )
-    if to.is_dir():
-        files = BackupFiles(data.resolve(), to, UNENCRYPTED_SUFFIX, keep)
-        files.make_room()
-        ways_back = _write_backup_file(data, files.choose_new_file(), root_slots=root_slots, as_json=as_json)
-        files.apply_retention(ways_back)
-    else:
-        _write_backup_file(data, to, root_slots=root_slots, as_json=as_json)
-    return ExitStatus.DONE
+    with ResultBuilder(dialog) as builder:
+        if to.is_dir():
+            files = retention.read_backup_files(data.resolve(), to, retention.UNENCRYPTED_SUFFIX, keep)
+            retention.make_room(files, builder)
+            summary = _write_backup_file(data, retention.choose_new_file(files), builder, root_slots=root_slots)
+            retention.apply_retention(files, summary.ways_back, None, builder)
+        else:
+            _write_backup_file(data, to, builder, root_slots=root_slots)
+    return builder.result
 
 
-def _write_backup_file(data: Path, target: Path, *, root_slots: bool, as_json: bool) -> list[WayBack]:
-    manifest, state = create_backup(data.resolve(), target.absolute(), root_slots=root_slots)
-    _show_manifest(manifest, as_json=as_json)
-    print_message(f"written, not encrypted, checksums verified: {target}")
-    if objection := resolve_safely(target.absolute().parent).risk:
-        print_message(f"its directory {objection}, so others can delete or replace it: copy it to a private directory")
-    warn_about_retired_domain_keys(manifest, state)
-    missing_services = [
-        service
-        for service in _REQUIRED_SERVICES
-        if not any(file.path.startswith(f"{service}/") for file in manifest.files)
-    ]
-    print_message(
-        _MISSING_SERVICES_WARNING.format(roles=", ".join(missing_services))
-        if missing_services and find_shared_services_directory(data) == data
-        else _CREDENTIALS_WARNING
+def _write_backup_file(data: Path, target: Path, builder: ResultBuilder, *, root_slots: bool) -> BackupSummary:
+    summary = BackupSummary(*create_backup(data.resolve(), target.absolute(), root_slots=root_slots))
+    written = _WrittenFile(
+        summary=summary,
+        path=target,
+        directory_risk=resolve_safely(target.absolute().parent).risk,
+        is_first_region=find_shared_services_directory(data) == data,
+        repeat_command=advice.choose_backup_command(data),
+        encryption_advice=advice.suggest_proved_backup(data),
     )
-    coverage.print_limits_of_file(data, target)
-    ways_back = ways.find_ways_of_manifest(state, manifest)
-    _describe_root_secrets(state, ways_back)
-    if not has_dependable_way(ways_back):
-        next_step = advice.suggest_safer_backup(state, advice.choose_backup_command(data))
-        print_message(f"without that, losing the modules loses every key. {next_step}")
-    advice.suggest_automatic_backups(data)
-    return ways_back
+    builder.add(_describe_written_file(written))
+    builder.add_remarks(coverage.find_limits_of_file(data, target))
+    return summary
 
 
-def verify_backup(archive: Path, *, as_json: bool) -> int:
+def _describe_written_file(written: _WrittenFile) -> Result:
+    summary = written.summary
+    headlines = [Remark(f"written, not encrypted, checksums verified: {written.path}")]
+    if risk := written.directory_risk:
+        problem = f"its directory {risk}, so others can delete or replace it: copy it to a private directory"
+        headlines.append(Remark(problem))
+    directories = {file.path.partition("/")[0] for file in summary.manifest.files}
+    missing_services = [service for service in _REQUIRED_SERVICES if service not in directories]
+    if missing_services and written.is_first_region:
+        headlines.append(Remark(_MISSING_SERVICES_WARNING.format(roles=", ".join(missing_services))))
+    exposure = _PLAINTEXT_ROOT_SLOTS_WARNING
+    remarks = []
+    if needs := _describe_missing_root_secrets(summary):
+        exposure = _CREDENTIALS_WARNING
+        if has_dependable_way(summary.ways_back):
+            remarks.append(Remark(needs))
+        else:
+            next_step = advice.suggest_safer_backup(summary.state, written.repeat_command)
+            headlines.append(Remark(needs, [f"without that, losing the modules loses every key. {next_step}"]))
+    remarks.append(Remark(f"{exposure}; for a backup that is encrypted and tested: {written.encryption_advice}"))
+    return join_results(Result(headlines=headlines, remarks=remarks), _describe_contents(summary))
+
+
+def verify_backup(archive: Path) -> Result:
     """Verify a backup."""
     summary = inspect_backup(archive)
-    _show_manifest(summary.manifest, as_json=as_json)
-    warn_about_retired_domain_keys(summary.manifest, summary.state)
-    print_message("checksums, domain documents and database verified; no key was opened. The file is not encrypted")
-    _describe_root_secrets(summary.state, summary.ways_back)
-    return ExitStatus.DONE
+    verdict = Remark("checksums, domain documents and database verified; no key was opened. The file is not encrypted")
+    secrets = Remark(_describe_missing_root_secrets(summary) or _PLAINTEXT_ROOT_SLOTS_WARNING)
+    return join_results(Result(headlines=[verdict], remarks=[secrets]), _describe_contents(summary))
 
 
-def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: bool, as_json: bool) -> int:
+def restore_backup(archive: Path, data: Path, against: Path | None, dialog: Dialog, *, dry_run: bool) -> Result:
     """Restore a backup, or only show what that would lose."""
     summary = preview_restore(archive, data, None if against is None else against.resolve())
-    _show_manifest(summary.manifest, as_json=as_json)
-    print_message(f"a restore loses all keys and changes since {format_time(summary.manifest.taken)}")
-    _print_losses(summary)
+    loss = f"a restore loses all keys and changes since {format_time(summary.manifest.taken)}"
     if against is None:
-        print_message(
-            "warning: users, access keys and operators that were removed since then have access again",
-            "to list them, add --against with the former data directory, and --dry-run; "
-            "see docs/how-to/restore.md#repeat-lost-revocations",
+        loss += (
+            ", so users, access keys and operators that were removed since then have access again; "
+            "--against lists them: see docs/how-to/restore.md#repeat-lost-revocations"
         )
-    warn_about_retired_domain_keys(summary.manifest, summary.state)
-    _warn_about_needs_of_restore(summary, data)
-    if not dry_run:
-        restore_to_directory(archive, data.absolute(), against)
-        stored = (against or Path()) / OBJECT_STORE_DIRECTORY
-        print_message(
-            f"stored objects are not in a backup: copy the directory {stored}, if it exists; {_OBJECT_BACKUP_DOCS_HINT}"
-        )
-        if any(
-            PurePosixPath(file.path).name == state_files.REPLAY_START_POSITION_FILE for file in summary.manifest.files
-        ):
-            warning = _CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup"))
-            print_message(f"{warning}. To restore later changes too, use --changes-from")
-        announce_restore(data)
-    return ExitStatus.DONE
+    with ResultBuilder(dialog) as builder:
+        builder.add_remarks([Remark(loss)])
+        builder.add(_describe_restore(summary, data))
+        if not dry_run:
+            restore_to_directory(archive, data.absolute(), against)
+            builder.add_remarks(stored_objects.find_missing_objects(data, against))
+            names = {PurePosixPath(file.path).name for file in summary.manifest.files}
+            if state_files.REPLAY_START_POSITION_FILE in names:
+                builder.add_remarks([Remark(f"{_advise_setup()}. To restore later changes too, use --changes-from")])
+            builder.add_verdict(advise_start(data))
+    return builder.result
 
 
 def restore_with_database(
-    archive: Path, data: Path, survivor: adoption.Survivor, *, dry_run: bool, as_json: bool
-) -> int:
+    archive: Path, data: Path, survivor: adoption.Survivor, dialog: Dialog, *, dry_run: bool
+) -> Result:
     """Restore a backup with a surviving database in place of its own, or only check whether that is possible."""
-    if dry_run:
-        with _unpack_and_verify(archive, find_work_directory(data.absolute())) as (copy, summary):
-            adoption.check_databases([copy], survivor)
-    else:
-        with create_data_directory(data.absolute()) as restored:
-            summary = _unpack_into(archive, restored)
-            adoption.adopt_databases([restored], survivor, data)
-    _show_manifest(summary.manifest, as_json=as_json)
-    _warn_about_needs_of_restore(summary, data)
-    if not dry_run:
-        print_message(_CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup")))
-        announce_restore(data)
-    return ExitStatus.DONE
+    with ResultBuilder(dialog) as builder:
+        if dry_run:
+            with _unpack_and_verify(archive, find_work_directory(data.absolute())) as (copy, summary):
+                adoption.check_databases([copy], survivor, builder)
+        else:
+            with create_data_directory(data.absolute()) as restored:
+                summary = _unpack_into(archive, restored)
+                adoption.adopt_databases([restored], survivor, data, builder)
+        builder.add(_describe_restore(summary, data))
+        if not dry_run:
+            builder.add_remarks([Remark(_advise_setup())])
+            builder.add_verdict(advise_start(data))
+    return builder.result
 
 
 def restore_with_continuous_backup(
-    archive: Path, data: Path, against: Path | None, source: ReplayOptions, *, dry_run: bool, as_json: bool
-) -> int:
+    archive: Path, data: Path, against: Path | None, source: ReplayOptions, dialog: Dialog, *, dry_run: bool
+) -> Result:
     """Restore a full backup and replay a continuous backup onto it, or only preview the result."""
     # No preview before a real restore: the target would be read twice, and might differ the second time.
     run = preview_restore if dry_run else restore_to_directory
-    summary = run(archive, data.absolute(), None if against is None else against.resolve(), source)
-    if as_json:
-        print_json(msgspec.structs.asdict(summary.manifest) | {"changes": summary.changes})
-    elif summary.changes is not None:
-        _show_manifest(summary.manifest, as_json=False)
-        _print_replay_report(summary.changes)
-    _print_losses(summary)
-    warn_about_retired_domain_keys(summary.manifest, summary.state)
-    _warn_about_needs_of_restore(summary, data)
-    if not dry_run:
-        print_message(f"stored objects are not in a backup; {_OBJECT_BACKUP_DOCS_HINT}")
-        print_message(_CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup")))
-        announce_restore(data)
-    return ExitStatus.DONE
+    summary = run(archive, data.absolute(), None if against is None else against.resolve(), source, dialog)
+    with ResultBuilder(dialog) as builder:
+        builder.add(_describe_restore(summary, data))
+        if not dry_run:
+            builder.add_remarks([*stored_objects.find_missing_objects(data, against), Remark(_advise_setup())])
+            builder.add_verdict(advise_start(data))
+    return builder.result
 
 
-def _print_replay_report(changes: ReplayReport) -> None:
-    print_lines(
+def _advise_setup() -> str:
+    command = format_command("backup", "setup")
+    return f"continuous backup is off on the restored host: once the host is running, run {command}"
+
+
+def _describe_restore(summary: BackupSummary, data: Path) -> Result:
+    problems = describe_lost_revocations(summary.lost_revocations)
+    if needs := ways.describe_needed_secrets(summary.ways_back):
+        steps = []
+        if has_way(summary.ways_back, WayKind.ROOT_SECRET_FILES):
+            steps.append(
+                "the backup has no root slots: before you start, copy each module's root-slot files next to its "
+                "module.sealed, or if they are lost, use a recovery member: "
+                f"{format_command('recovery', 'begin', data=data)}"
+            )
+        problems.append(Remark(f"no key opens without {needs}", steps))
+    losses = [Remark(f"a restore loses {loss}") for loss in summary.lost]
+    return join_results(Result(headlines=problems, remarks=losses), _describe_contents(summary))
+
+
+def _describe_contents(summary: BackupSummary) -> Result:
+    manifest, changes = summary.manifest, summary.changes
+    keys = ", ".join(key[:16] for key in manifest.domain_keys) or "none"
+    lines = [f"backup of {format_time(manifest.taken)}, domain version {manifest.version}; needs domain keys {keys}"]
+    remarks = list(map(Remark, list_warnings(summary, summary.ways_back)))
+    if changes is None:
+        return Result(report=manifest, lines=lines, remarks=remarks)
+    lines += [
         f"keys up to {format_time(changes.keys_until)} (changes after the backup: {changes.key_changes})",
         f"users and the domain up to {format_time(changes.users_until)} (domain version {changes.domain_version})",
-    )
+    ]
     if changes.stopped_by is not None:
-        print_lines(f"the restore ends before the target does: {changes.stopped_by}")
+        lines.insert(0, f"the restore ends before the target does: {changes.stopped_by}")
+    return Result(report=msgspec.structs.asdict(manifest) | {"changes": changes}, lines=lines, remarks=remarks)
 
 
-def warn_about_retired_domain_keys(manifest: Manifest, state: DomainState) -> None:
-    """If the backup has keys under a retired (no longer usable) domain key, print how to make them usable again."""
-    for problem, next_step in report_unreadable_keys(
-        list(map(bytes.fromhex, manifest.domain_keys)), state, format_command
-    ):
-        print_message(f"{problem}; to use them, once keystead runs: {next_step}")
+def _describe_missing_root_secrets(summary: BackupSummary) -> str | None:
+    needs = ways.describe_needed_secrets(summary.ways_back)
+    return needs and f"the backup has no root secrets, so it cannot be restored alone: it needs {needs}"
 
 
-def _describe_root_secrets(state: DomainState, ways_back: Sequence[WayBack]) -> None:
-    """Say that a backup opens every key, or else what a restore needs besides it."""
-    needs = ways.describe_needed_secrets(ways_back)
-    if needs is None:
-        print_message(_PLAINTEXT_ROOT_SLOTS_WARNING)
-    warn_about_modules(state, ways_back)
-    if needs is not None:
-        print_message(f"the backup has no root secrets, so it cannot be restored alone: it needs {needs}")
-
-
-def _warn_about_needs_of_restore(summary: BackupSummary, data: Path) -> None:
-    if has_way(summary.ways_back, WayKind.ROOT_SECRET_FILES):
-        print_message(_NO_ROOT_SLOTS_WARNING.format(command=format_command("recovery", "begin", data=data)))
-    if needs := ways.describe_needed_secrets(summary.ways_back):
-        print_message(f"no key opens without {needs}")
-    warn_about_modules(summary.state, summary.ways_back)
-
-
-def warn_about_modules(state: DomainState, ways_back: Sequence[WayBack]) -> None:
-    """Name the modules that need an HSM after a restore, and those that cannot be restored."""
-    active = [member for member in state.members if member.role is MemberRole.ACTIVE]
+def list_warnings(summary: BackupSummary, ways_back: Sequence[WayBack]) -> list[str]:
+    """Return the doubts of a replay, and the keys and modules that do not simply work after a restore."""
+    warnings = [] if summary.changes is None else list(summary.changes.warnings)
+    domain_keys = [bytes.fromhex(key) for key in summary.manifest.domain_keys]
+    for problem, next_step in report_unreadable_keys(domain_keys, summary.state, format_command):
+        warnings.append(f"{problem}; to use them, once keystead runs: {next_step}")
+    active = [member for member in summary.state.members if member.role is MemberRole.ACTIVE]
     memory_only = [member.name for member in active if member.slot is RootSlotKind.MEMORY]
     if len(memory_only) == len(active):
-        print_message(_MEMORY_ROOT_SLOTS_WARNING)
-        return
+        return [*warnings, _MEMORY_ROOT_SLOTS_WARNING]
     for name in (name for way in ways_back if way.kind is WayKind.HSM for name in way.members):
-        print_message(_HSM_ROOT_SLOT_WARNING.format(name=name))
+        warnings.append(_HSM_ROOT_SLOT_WARNING.format(name=name))
     for name in memory_only:
-        remove_command = format_command("domain", "request", "remove-module", "--lost", name)
-        print_message(
-            f"no backup restores {name}, whose root secret is only in memory; after a restore: {remove_command}"
-        )
-
-
-def _show_manifest(manifest: Manifest, *, as_json: bool) -> None:
-    if as_json:
-        print_json(manifest)
-        return
-    keys = ", ".join(key[:16] for key in manifest.domain_keys) or "none"
-    print_lines(f"backup of {format_time(manifest.taken)}, domain version {manifest.version}; needs domain keys {keys}")
+        command = format_command("domain", "request", "remove-module", "--lost", name)
+        warnings.append(f"no backup restores {name}, whose root secret is only in memory; after a restore: {command}")
+    return warnings

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypeVar
 
-from keystead.host.terminal import print_message
+from keystead.output.result import Dialog
 
 T = TypeVar("T")
 
@@ -12,14 +12,14 @@ PROGRESS_INTERVAL_SECONDS: Final = 2.0
 
 
 def show_progress(
-    items: Iterable[T], describe: Callable[[int], str], weigh: Callable[[T], int] = lambda _: 1
+    items: Iterable[T], dialog: Dialog | None, describe: Callable[[int], str], weigh: Callable[[T], int] = lambda _: 1
 ) -> Iterator[T]:
-    """Yield the items, and every few seconds print ``describe`` of the total weight so far."""
+    """Yield the items, and every few seconds report ``describe`` of the total weight so far."""
     due = time.monotonic() + PROGRESS_INTERVAL_SECONDS
     done = 0
     for item in items:
         yield item
         done += weigh(item)
-        if time.monotonic() >= due:
-            print_message(describe(done))
+        if dialog is not None and time.monotonic() >= due:
+            dialog.report_progress(describe(done))
             due = time.monotonic() + PROGRESS_INTERVAL_SECONDS

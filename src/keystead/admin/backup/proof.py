@@ -22,6 +22,7 @@ from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import service_names
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostDisk
+from keystead.output.result import Dialog
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines import sqlite
 from keystead.persistence.keys import key_reader
@@ -57,7 +58,9 @@ KeyOpener: TypeAlias = Callable[[Path, DomainDirectory], ProofResult | None]
 """Tests an unpacked backup with a secret from outside it. Returns None if that secret is of another domain."""
 
 
-def prove_backup(directory: Path, domain: str, database: Path = SQLITE_FILE) -> ProofResult:
+def prove_backup(
+    directory: Path, domain: str, database: Path = SQLITE_FILE, dialog: Dialog | None = None
+) -> ProofResult:
     """Test the secrets in an unpacked backup, whose documents and ``database`` are already verified."""
     if problem := find_damaged_secret(directory):
         return ProofResult(Proof.FAILED, problem)
@@ -66,7 +69,8 @@ def prove_backup(directory: Path, domain: str, database: Path = SQLITE_FILE) -> 
     if not modules:
         return ProofResult(Proof.CHECKED)
     documents = {path.name: path.read_bytes() for path in (directory / DOMAIN_DIRECTORY).iterdir() if path.is_file()}
-    return prove_keys(ProofInput(bytes.fromhex(domain), documents, modules), encode_records(directory / database))
+    records = encode_records(directory / database, dialog)
+    return prove_keys(ProofInput(bytes.fromhex(domain), documents, modules), records)
 
 
 def prove_keys(given: ProofInput, records: Iterable[bytes]) -> ProofResult:
@@ -156,18 +160,18 @@ def _open_keys(given: ProofInput, records: Iterable[bytes]) -> ProofOutput:
     return msgspec.msgpack.decode(output, type=ProofOutput)
 
 
-def encode_records(database: Path) -> Iterator[bytes]:
+def encode_records(database: Path, dialog: Dialog | None = None) -> Iterator[bytes]:
     """Yield the key records of a database as frames for the confined process; raises RepositoryUnavailable."""
-    return map(backup_proof.encode_frame, read_records(database))
+    return map(backup_proof.encode_frame, read_records(database, dialog))
 
 
-def read_records(database: Path) -> Iterator[list[tuple[str, KeyRecord]]]:
+def read_records(database: Path, dialog: Dialog | None = None) -> Iterator[list[tuple[str, KeyRecord]]]:
     """Yield the key records of a database in batches; raises RepositoryUnavailable."""
     with sqlite.open_read_only(database) as connection:
         (total,) = connection.execute("SELECT count(*) FROM keys").fetchone()
         heads = connection.execute("SELECT key_id, head FROM keys")
         batches = iter(lambda: heads.fetchmany(_BATCH_KEYS), [])
-        for batch in show_progress(batches, lambda done: f"opened {done} of {total} keys", len):
+        for batch in show_progress(batches, dialog, lambda done: f"opened {done} of {total} keys", len):
             yield [(key_id, _read_record(connection, key_id, head)) for key_id, head in batch]
 
 

@@ -6,7 +6,7 @@ replaced by a backup of this one.
 
 import asyncio
 import shutil
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.status.drill_status import explain_release
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import archive, create
@@ -30,7 +31,7 @@ from keystead.host import service_names
 from keystead.host.data_directory import find_shared_services_directory, locate_repository
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.system import HostClock
-from keystead.host.terminal import print_message
+from keystead.output.result import Remark, Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.history import journal, lost_changes, rolled_back_keys
 from keystead.persistence.history.journal_pending import has_journal
@@ -47,140 +48,210 @@ _PLACE_CHARACTERS: Final = 8
 _MAX_RECENT_RECORDS: Final = 100
 
 
-class BackupFiles:
-    """The backups of one data directory that have one suffix."""
+class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
+    """What tells the backups of one data directory that have one suffix from the other files in their directory."""
 
-    def __init__(self, data: Path, directory: Path, suffix: str, keep: int | None) -> None:
-        """``keep`` is None to delete nothing. Raises OperatorError."""
-        self._data = data
-        self._directory = directory
-        self._suffix = suffix
-        if keep and asyncio.run(_has_known_losses(locate_repository(data))):
-            print_message("--keep deletes nothing, because earlier backups may have what the database has lost")
-            keep = None
-        self._keep = keep
-        self._has_modules = any(data.glob("module-*"))
-        self._is_joined_host = (data / service_names.HOST_LINK_SERVICE).exists()
-        self._domain = create.require_installation(data).domain
-        # Each restore starts an epoch, so a restored copy has another, even at the same place.
-        self._epoch = asyncio.run(_read_epoch(locate_repository(data)))
-        self._host_key = _read_host_key(data)
-        place = sha256(msgspec.json.encode(identify_origin(data)) + self._host_key).hex()[:_PLACE_CHARACTERS]
-        self._history = f"{self._domain[:DOMAIN_PREFIX_CHARACTERS]}-{self._epoch}"
-        self._own_ending = f".{self._history}-{place}{suffix}"
-        self._adopted: set[Path] = set()
-        if keep and not is_known_copy(data):  # in a copy, files that name no place are the original's
-            self._adopted = set(filter(self._is_own_without_place, self._list_all()))
+    data: Path
+    directory: Path
+    suffix: str
+    own_ending: str
+    adopted: Collection[Path]
+    """Its backups whose names lack that ending."""
+    keep: int | None
+    """None to delete nothing."""
+    has_known_losses: bool
+    has_modules: bool
 
-    def choose_new_file(self) -> Path:
-        """Return a file that is named after the current time, but sorts after all backups in the directory.
+    def list_all(self) -> list[Path]:
+        """Return the backups of every writer, oldest first."""
+        return _list_backups(self.directory, self.suffix)
 
-        After the clock was set back, ``--keep`` would otherwise delete the new backup as the oldest.
-        """
-        moment = datetime.fromtimestamp(HostClock().now() / 1000, UTC)
-        for earlier in self._directory.glob(f"{_BACKUP_NAME_GLOB}.*"):
-            with suppress(ValueError, OverflowError):
-                named = datetime.strptime(earlier.name.partition(".")[0], BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
-                moment = max(moment, named + timedelta(seconds=1))
-        return self._directory / (moment.strftime(BACKUP_NAME_FORMAT) + self._own_ending)
+    def is_own(self, file: Path) -> bool:
+        """Whether the data directory has written a backup."""
+        return file.name.endswith(self.own_ending) or file in self.adopted
 
-    def make_room(self) -> None:
-        """Apply ``keep`` ahead of the next backup if that may not fit, so that a lower value frees a full directory."""
-        files = self._list_own()
-        if files and shutil.disk_usage(self._directory).free < 2 * files[-1].stat().st_size:
-            self._delete_old(self._select_kept(None, ()))
+    def list_own(self) -> list[Path]:
+        """Return the backups of the data directory, oldest first."""
+        return list(filter(self.is_own, self.list_all()))
 
     def can_replace_earlier(self, ways_back: Sequence[WayBack]) -> bool:
         """Whether an encrypted backup is as good as earlier ones. Those of the chart's job never have root secrets."""
-        return has_dependable_way(ways_back) or (bool(ways_back) and not self._has_modules)
+        return has_dependable_way(ways_back) or (bool(ways_back) and not self.has_modules)
 
-    def apply_retention(self, ways_back: Sequence[WayBack], secrets: BackupSecrets | None = None) -> None:
-        """Delete all but the ``keep`` newest backups, and say which others stay.
 
-        The arguments describe the newest one, which has ``secrets`` if it is encrypted.
-        """
-        kept = self._select_kept(secrets, ways_back)
-        if self._keep and secrets is not None and not self.can_replace_earlier(ways_back):
-            print_message("--keep deletes nothing, because the earlier backups may be the last that can be restored")
-        elif self._keep:
-            self._delete_old(kept)
-            beyond_limit = {file.name for file in self._list_own()[: -self._keep]}
-            for backup in kept:
-                if backup.file in beyond_limit:
-                    print_message(f"kept: {self._directory / backup.file}, {self._explain(backup, secrets)}")
-        others = set(self._list_all()) - set(self._list_own())
-        if self._keep and others:
-            print_message(
-                f"{self._directory} also has backups of another installation, region or host, or from before a "
-                f"restore or move, such as {max(others).name}",
-                "--keep never deletes them. Delete them when they are obsolete, and give a test copy another directory",
-            )
+class RetentionPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """What ``--keep`` does with the backups in a directory."""
 
-    def _explain(self, kept: KeptBackup, newest: BackupSecrets | None) -> str:
-        if newest is None:
-            return "because the later backups lack its root secrets"
-        state = read_domain(DomainDocumentLocation(data=self._data)).state
-        condition, step = explain_release(kept, DrillFacts(recipients=newest.recipients), state, self._data)
-        return f"until {condition}: {step}"
+    delete: Sequence[Path] = ()
+    kept: Sequence[KeptBackup] = ()
+    """Those that stay although they are beyond the limit."""
+    foreign: Sequence[Path] = ()
+    obstacle: str = ""
+    """Why nothing is deleted."""
 
-    def _select_kept(self, new: BackupSecrets | None, newest_ways: Sequence[WayBack]) -> list[KeptBackup]:
-        if self._suffix != UNENCRYPTED_SUFFIX:
-            try:
-                return asyncio.run(self._update_records(new))
-            except RepositoryError as error:
-                problem = f"no backup is deleted, because the database cannot be used: {error}"
-                raise OperatorError(problem, "check that it is reachable, and try again") from None
-        if not self._keep or has_dependable_way(newest_ways):
-            return []
-        backups = []
-        for file in self._list_own():
-            manifest = archive.read_manifest(file)
-            backups.append(BackupSecrets(file.name, 0, manifest is not None and manifest.has_root_secrets))
-        return select_last_backups(backups, ())
 
-    async def _update_records(self, new: BackupSecrets | None) -> list[KeptBackup]:
-        """Record what opens a new encrypted file, which no job can read from it, and return the files that stay."""
-        job = sha256(self._own_ending.encode(), bytes(self._directory.resolve())).hex()
-        present = {file.name for file in self._list_own()}
-        async with open_database_context(locate_repository(self._data)) as database:
-            log, _ = await read_drill_log(database)
-            recorded = [*await read_job_backups(database, job), *filter(None, [new])]
-            kept = select_last_backups([backup for backup in recorded if backup.file in present], log.drills)
-            # Files that are absent now may only be on a disk that is not mounted.
-            needed = {backup.file for backup in (*kept, *select_last_backups(recorded, log.drills))}
-            needed.update(backup.file for backup in recorded[-_MAX_RECENT_RECORDS:])
-            if new is not None:
-                await write_job_backups(database, job, [backup for backup in recorded if backup.file in needed])
-        return kept
+def read_backup_files(data: Path, directory: Path, suffix: str, keep: int | None) -> BackupFiles:
+    """Gather what the retention must know before a backup is taken; raises OperatorError."""
+    has_known_losses = bool(keep) and asyncio.run(_has_known_losses(locate_repository(data)))
+    domain = create.require_installation(data).domain
+    # Each restore starts an epoch, so a restored copy has another, even at the same place.
+    epoch = asyncio.run(_read_epoch(locate_repository(data)))
+    history = f"{domain[:DOMAIN_PREFIX_CHARACTERS]}-{epoch}"
+    place = sha256(msgspec.json.encode(identify_origin(data)) + _read_host_key(data)).hex()[:_PLACE_CHARACTERS]
+    # Names of Keystead 0.8 lack the place. In a copy, such files are the original's.
+    adopted = []
+    if keep and not has_known_losses and not is_known_copy(data):
+        files = _list_backups(directory, suffix)
+        if suffix == UNENCRYPTED_SUFFIX:
+            adopted = [file for file in files if _is_own_unencrypted_file(file, data, domain, epoch)]
+        # Joined hosts chose the same names, and only a recovery key shows which one wrote a file.
+        elif not (data / service_names.HOST_LINK_SERVICE).exists():
+            adopted = [file for file in files if file.name.endswith(f".{history}{suffix}")]
+    return BackupFiles(
+        data=data,
+        directory=directory,
+        suffix=suffix,
+        own_ending=f".{history}-{place}{suffix}",
+        adopted=frozenset(adopted),
+        keep=keep,
+        has_known_losses=has_known_losses,
+        has_modules=any(data.glob("module-*")),
+    )
 
-    def _delete_old(self, kept: Sequence[KeptBackup]) -> None:
-        if self._keep is None:
-            return
-        for old in self._list_own()[: -self._keep]:
-            if all(old.name != backup.file for backup in kept):
-                old.unlink()
-                print_message(f"deleted: {old}")
 
-    def _list_all(self) -> list[Path]:
-        return sorted(self._directory.glob(f"{_BACKUP_NAME_GLOB}*{self._suffix}"))
+def plan_retention(
+    files: BackupFiles, present: Sequence[Path], last_backups: Sequence[KeptBackup], *, can_replace_earlier: bool
+) -> RetentionPlan:
+    """Decide about the ``present`` backups, which are sorted by age. The ``last_backups`` of a way back stay."""
+    if not files.keep:
+        return RetentionPlan()
+    if files.has_known_losses:
+        return RetentionPlan(obstacle="earlier backups may have what the database has lost")
+    foreign = [file for file in present if not files.is_own(file)]
+    if not can_replace_earlier:
+        return RetentionPlan(foreign=foreign, obstacle="the earlier backups may be the last that can be restored")
+    own = list(filter(files.is_own, present))
+    beyond_limit = {file.name: file for file in own[: -files.keep]}
+    staying = {backup.file for backup in last_backups}
+    return RetentionPlan(
+        delete=[file for name, file in beyond_limit.items() if name not in staying],
+        kept=[backup for backup in last_backups if backup.file in beyond_limit],
+        foreign=foreign,
+    )
 
-    def _list_own(self) -> list[Path]:
-        return [file for file in self._list_all() if file.name.endswith(self._own_ending) or file in self._adopted]
 
-    def _is_own_without_place(self, file: Path) -> bool:
-        """Return whether a file has a name of Keystead 0.8, which lacks the place, and seems to be from here."""
-        if self._suffix != UNENCRYPTED_SUFFIX:
-            # Joined hosts chose the same names, and only a recovery key shows which one wrote a file.
-            return not self._is_joined_host and file.name.endswith(f".{self._history}{self._suffix}")
-        if not file.match(_BACKUP_NAME_GLOB + UNENCRYPTED_SUFFIX):
-            return False
-        staging = create.choose_staging_location(self._directory)
-        with suppress(OperatorError, OSError, RepositoryError), create_temporary_directory(staging) as copy:
-            manifest = archive.unpack_archive(file, copy)
-            is_same_host = not (copy / _HOST_KEY_FILE).exists() or _read_host_key(copy) == self._host_key
-            is_same_domain = manifest.domain == self._domain
-            return is_same_host and is_same_domain and read_journal_checkpoint(copy).epoch == self._epoch
+def choose_new_file(files: BackupFiles) -> Path:
+    """Return a file that is named after the current time, but sorts after all backups in the directory.
+
+    After the clock was set back, ``--keep`` would otherwise delete the new backup as the oldest.
+    """
+    moment = datetime.fromtimestamp(HostClock().now() / 1000, UTC)
+    for earlier in files.directory.glob(f"{_BACKUP_NAME_GLOB}.*"):
+        with suppress(ValueError, OverflowError):
+            named = datetime.strptime(earlier.name.partition(".")[0], BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
+            moment = max(moment, named + timedelta(seconds=1))
+    return files.directory / (moment.strftime(BACKUP_NAME_FORMAT) + files.own_ending)
+
+
+def make_room(files: BackupFiles, builder: ResultBuilder) -> None:
+    """Apply ``keep`` ahead of the next backup if that may not fit, so that a lower value frees a full directory."""
+    own = files.list_own()
+    if own and shutil.disk_usage(files.directory).free < 2 * own[-1].stat().st_size:
+        last_backups = _find_last_backups(files, None, ())
+        _delete_files(plan_retention(files, own, last_backups, can_replace_earlier=True), builder)
+
+
+def apply_retention(
+    files: BackupFiles, ways_back: Sequence[WayBack], secrets: BackupSecrets | None, builder: ResultBuilder
+) -> None:
+    """Delete all but the ``keep`` newest backups, and say which others stay.
+
+    ``ways_back`` are those of the newest one, which has ``secrets`` if it is encrypted.
+    """
+    last_backups = _find_last_backups(files, secrets, ways_back)
+    can_replace_earlier = secrets is None or files.can_replace_earlier(ways_back)
+    plan = plan_retention(files, files.list_all(), last_backups, can_replace_earlier=can_replace_earlier)
+    _delete_files(plan, builder)
+    builder.add(_describe_remaining_files(files, plan, secrets))
+
+
+def _delete_files(plan: RetentionPlan, builder: ResultBuilder) -> None:
+    for file in plan.delete:
+        file.unlink()
+        builder.add_remarks([Remark(f"deleted: {file}")])
+
+
+def _describe_remaining_files(files: BackupFiles, plan: RetentionPlan, newest: BackupSecrets | None) -> Result:
+    remarks = [
+        Remark(f"kept: {files.directory / kept.file}, {_explain(files.data, kept, newest)}") for kept in plan.kept
+    ]
+    if plan.foreign:
+        what = (
+            f"{files.directory} also has backups of another installation, region or host, or from before a "
+            f"restore or move, such as {plan.foreign[-1].name}"
+        )
+        step = "--keep never deletes them. Delete them when they are obsolete, and give a test copy another directory"
+        remarks.append(Remark(what, [step]))
+    problems = [Remark(f"--keep deletes nothing, because {plan.obstacle}")] if plan.obstacle else []
+    return Result(headlines=problems, remarks=remarks)
+
+
+def _explain(data: Path, kept: KeptBackup, newest: BackupSecrets | None) -> str:
+    if newest is None:
+        return "because the later backups lack its root secrets"
+    state = read_domain(DomainDocumentLocation(data=data)).state
+    condition, step = explain_release(kept, DrillFacts(recipients=newest.recipients), state, data)
+    return f"until {condition}: {step}"
+
+
+def _find_last_backups(
+    files: BackupFiles, new: BackupSecrets | None, newest_ways: Sequence[WayBack]
+) -> list[KeptBackup]:
+    if files.suffix != UNENCRYPTED_SUFFIX:
+        try:
+            return asyncio.run(_update_records(files, new))
+        except RepositoryError as error:
+            problem = f"no backup is deleted, because the database cannot be used: {error}"
+            raise OperatorError(problem, "check that it is reachable, and try again") from None
+    if not files.keep or files.has_known_losses or has_dependable_way(newest_ways):
+        return []
+    backups = []
+    for file in files.list_own():
+        manifest = archive.read_manifest(file)
+        backups.append(BackupSecrets(file.name, 0, manifest is not None and manifest.has_root_secrets))
+    return select_last_backups(backups, ())
+
+
+async def _update_records(files: BackupFiles, new: BackupSecrets | None) -> list[KeptBackup]:
+    """Record what opens a new encrypted file, which no job can read from it, and return the files that stay."""
+    job = sha256(files.own_ending.encode(), bytes(files.directory.resolve())).hex()
+    present = {file.name for file in files.list_own()}
+    async with open_database_context(locate_repository(files.data)) as database:
+        log, _ = await read_drill_log(database)
+        recorded = [*await read_job_backups(database, job), *filter(None, [new])]
+        kept = select_last_backups([backup for backup in recorded if backup.file in present], log.drills)
+        # Files that are absent now may only be on a disk that is not mounted.
+        needed = {backup.file for backup in (*kept, *select_last_backups(recorded, log.drills))}
+        needed.update(backup.file for backup in recorded[-_MAX_RECENT_RECORDS:])
+        if new is not None:
+            await write_job_backups(database, job, [backup for backup in recorded if backup.file in needed])
+    return kept
+
+
+def _list_backups(directory: Path, suffix: str) -> list[Path]:
+    return sorted(directory.glob(f"{_BACKUP_NAME_GLOB}*{suffix}"))
+
+
+def _is_own_unencrypted_file(file: Path, data: Path, domain: str, epoch: int) -> bool:
+    """Return whether a file has a name of Keystead 0.8, and its content seems to be from this data directory."""
+    if not file.match(_BACKUP_NAME_GLOB + UNENCRYPTED_SUFFIX):
         return False
+    staging = create.choose_staging_location(file.parent)
+    with suppress(OperatorError, OSError, RepositoryError), create_temporary_directory(staging) as copy:
+        manifest = archive.unpack_archive(file, copy)
+        is_same_host = not (copy / _HOST_KEY_FILE).exists() or _read_host_key(copy) == _read_host_key(data)
+        return is_same_host and manifest.domain == domain and read_journal_checkpoint(copy).epoch == epoch
+    return False
 
 
 def _read_host_key(data: Path) -> bytes:

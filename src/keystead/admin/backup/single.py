@@ -1,12 +1,14 @@
 """Encrypted full backups that a scheduled job takes, where no coordinator can: in containers and on Kubernetes."""
 
 import os
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
-from keystead.admin.backup import advice, ways, writer
-from keystead.admin.backup.retention import BackupFiles
+from keystead.admin.backup import advice, retention, ways, writer
+from keystead.admin.backup.proof import prove_backup
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.settings import recovery_key_guard, setup
 from keystead.admin.backup.status import automatic_status, coverage
 from keystead.backup.full import create, recovery_keys
@@ -15,35 +17,34 @@ from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
 from keystead.core.backup.catalog import Proof
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host.open_directories import move_file_into_directory, open_directory
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.formatting import format_time
+from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 
-def write_keys_file(recovery_files: list[Path], output: Path, *, is_new_key_wanted: bool = False, as_json: bool) -> int:
+def write_keys_file(
+    recovery_files: list[Path], output: Path, dialog: Dialog, *, is_new_key_wanted: bool = False
+) -> Result:
     """Write the file with which a job encrypts backups for these recovery keys; raises OperatorError."""
     if os.path.lexists(output) or output.resolve() in {file.resolve() for file in recovery_files}:
         raise ForbiddenError(f"{output} is already in use", "choose another file with --output")
     if not is_new_key_wanted:
         for file in recovery_files:
-            recovery_key_guard.refuse_missing_file_on_this_host(file)
+            recovery_key_guard.refuse_missing_file_on_this_host(file, dialog)
     keys = recovery_keys.WriterKeys()
     for file in recovery_files:
         keys = recovery_keys.add_recipient(keys, recovery_keys.load_or_create_recovery_key(file))
-        print_message(
+        dialog.report_progress(
             f"move {file} off the hosts that run Keystead, and keep two copies apart from the backups",
             "no backup can be restored without it. It opens everything in the backups, without a quorum",
         )
     recovery_keys.write_secret_file(output, msgspec.json.encode(keys))
-    if as_json:
-        print_json({"written": str(output), "recipients": keys.fingerprints})
-    print_message(f"written: {output}, for keystead backup --encrypt-with. It opens no backup, but can forge one")
-    return ExitStatus.DONE
+    verdict = Remark(f"written: {output}, for keystead backup --encrypt-with. It opens no backup, but can forge one")
+    return Result(report={"written": str(output), "recipients": keys.fingerprints}, headlines=[verdict])
 
 
 def take_encrypted_backup(
-    data: Path, directory: Path, keys_file: Path, keep: int | None, *, root_slots: bool, as_json: bool
-) -> int:
+    data: Path, directory: Path, keys_file: Path, keep: int | None, dialog: Dialog, *, root_slots: bool
+) -> Result:
     """Write an encrypted backup to a directory, and test it; raises OperatorError."""
     if not directory.is_dir():
         raise UsageError(f"--encrypt-with needs a backup directory, but {directory} is not one", "correct --to")
@@ -55,32 +56,32 @@ def take_encrypted_backup(
     data = data.resolve()
     installation = create.require_installation(data)
     root_slots = root_slots or writer.includes_root_secrets(keys, create.verify_domain(data, installation.domain))
-    files = BackupFiles(data, directory.absolute(), CIPHERTEXT_SUFFIX, keep)
-    with create_scratch() as copy, open_directory(directory.absolute()) as directory_fd:
-        taken = create.copy_snapshot(data, installation.domain, *copy, root_slots=root_slots)
-        state = create.verify_domain(copy.directory, installation.domain)
-        target = files.choose_new_file()
-        manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
-        entry, _, file = writer.encrypt_and_prove(copy, manifest, data, keys, target.name, None)
-        has_failed = entry.proof is Proof.FAILED
-        ways_back = ways.find_ways_of_manifest(state, manifest, entry.proof)
-        if has_failed:  # its other keys are of use, but it must not count as a backup
-            target = target.with_name(f"failed-{target.name}")
-        elif files.can_replace_earlier(ways_back):
-            files.make_room()
-        move_file_into_directory(directory_fd, file, target.name)
-        os.fsync(directory_fd)
-    if has_failed:
-        raise OperatorError(
-            f"{target} is written, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
-        )
-    create.record_backup(data, manifest, entry.proof)
-    if as_json:
-        print_json(automatic_status.summarize_entry(entry, str(target)))
-    else:
-        print_lines(f"backup of {format_time(taken)}: encrypted, {entry.proof} and stored as {target}")
-    advice.print_further_needs(ways_back)
-    coverage.print_limits_of_file(data, target)
-    secrets = ways.add_ways_to_entry(entry, ways_back, state).secrets
-    files.apply_retention(ways_back, msgspec.structs.replace(secrets, file=target.name))
-    return ExitStatus.DONE
+    files = retention.read_backup_files(data, directory.absolute(), CIPHERTEXT_SUFFIX, keep)
+    with ResultBuilder(dialog) as builder:
+        with create_scratch() as copy, open_directory(directory.absolute()) as directory_fd:
+            taken = create.copy_snapshot(data, installation.domain, *copy, root_slots=root_slots)
+            state = create.verify_domain(copy.directory, installation.domain)
+            target = retention.choose_new_file(files)
+            manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
+            test = partial(prove_backup, dialog=dialog)
+            entry, _, file = writer.encrypt_and_prove(copy, manifest, data, keys, target.name, None, test)
+            has_failed = entry.proof is Proof.FAILED
+            ways_back = ways.find_ways_of_manifest(state, manifest, entry.proof)
+            if has_failed:  # its other keys are of use, but it must not count as a backup
+                target = target.with_name(f"failed-{target.name}")
+            elif files.can_replace_earlier(ways_back):
+                retention.make_room(files, builder)
+            move_file_into_directory(directory_fd, file, target.name)
+            os.fsync(directory_fd)
+        if has_failed:
+            raise OperatorError(
+                f"{target} is written, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
+            )
+        create.record_backup(data, manifest, entry.proof)
+        report = automatic_status.summarize_entry(entry, str(target))
+        builder.add(Result(report=report, lines=[setup.describe_stored_backup(report)]))
+        builder.add_remarks(advice.describe_further_needs(ways_back))
+        builder.add_remarks(coverage.find_limits_of_file(data, target))
+        secrets = ways.add_ways_to_entry(entry, ways_back, state).secrets
+        retention.apply_retention(files, ways_back, msgspec.structs.replace(secrets, file=target.name), builder)
+    return builder.result

@@ -11,9 +11,12 @@ from keystead.backup.state import continuous_files, state_files
 from keystead.core.backup.catalog import DAY_MS, DEFAULT_KEPT_DAYS
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import OperatorError, Refusal
-from keystead.host.data_directory import find_shared_services_directory
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, find_shared_services_directory
+from keystead.host.service_names import STORAGE_SERVICE
 from keystead.output.formatting import format_time
+from keystead.output.result import Remark
 
+_DOCS_PATH: Final = "docs/how-to/store-objects.md"
 OWN_STORAGE_FINDING: Final = Finding(
     "backup-target-in-own-storage",
     Severity.PROBLEM,
@@ -28,6 +31,17 @@ def is_own_storage(data: Path, s3: state_files.S3Settings | None) -> bool:
     if s3 is None or (store := _try_to_read_identity_store(data)) is None:
         return False
     return any(key.id == s3.access_key_id for identity in store.identities for key in identity.keys)
+
+
+def find_missing_objects(restored: Path, against: Path | None) -> list[Remark]:
+    """Return a warning unless a restored installation is known to have had no storage service."""
+    if against is not None and (objects := against / OBJECT_STORE_DIRECTORY).is_dir():
+        return [Remark(f"stored objects are not in a backup: copy the directory {objects}; see {_DOCS_PATH}")]
+    store = _try_to_read_identity_store(restored)
+    has_own_service = any(restored.glob(f"{STORAGE_SERVICE}/*"))
+    if store is not None and not store.storage and not has_own_service:
+        return []
+    return [Remark(f"stored objects are not in a backup; see {_DOCS_PATH}")]
 
 
 def find_target_problems(data: Path) -> Iterator[Finding]:
@@ -48,7 +62,7 @@ def find_outdated_copies(data: Path, now: int) -> Iterator[Finding]:
         return
     replaced = format_time(newest.created_at)
     what = f"copies of the object store from before {replaced} open only with a backup from before that time"
-    step = "its buckets are resealed, so copy it again unless you have done that (docs/how-to/store-objects.md)"
+    step = f"its buckets are resealed, so copy it again unless you have done that ({_DOCS_PATH})"
     if any(progress.generation < newest.generation for progress in store.storage):
         step = "wait a few minutes while the storage services reseal its buckets, and then copy it again"
     yield Finding("object-store-copies-outdated", Severity.NOTE, what, step)

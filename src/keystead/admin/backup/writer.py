@@ -36,9 +36,10 @@ from keystead.host.data_directory import (
     find_main_data_directory,
     read_region_installations,
 )
+from keystead.host.os_errors import convert_os_error
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
 from keystead.host.system import HostDisk
-from keystead.host.terminal import ExitStatus, convert_os_error, print_message
+from keystead.output.result import Dialog
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.process_hardening import disable_memory_dumps
 
@@ -128,7 +129,7 @@ def _list_regions(data: Path) -> dict[str, str]:
     return {installation.region: installation.domain for installation in installations}
 
 
-def serve_requests(data: Path, write: _Write | None = None) -> int:
+def serve_requests(data: Path, log: Dialog, write: _Write | None = None) -> None:
     """Write the backups that the coordinator has asked for, and leave a report for each."""
     disable_memory_dumps()
     create.require_installation(data)
@@ -140,11 +141,10 @@ def serve_requests(data: Path, write: _Write | None = None) -> int:
     ):
         for name in os.listdir(directory_fd):  # noqa: PTH208 - a descriptor
             if name.endswith(full_files.REQUEST_SUFFIX):
-                _serve_request(data.resolve(), write, name.removesuffix(full_files.REQUEST_SUFFIX), directory_fd)
-    return ExitStatus.DONE
+                _serve_request(data.resolve(), write, name.removesuffix(full_files.REQUEST_SUFFIX), directory_fd, log)
 
 
-def _serve_request(data: Path, write: _Write, backup_id: str, directory_fd: int) -> None:
+def _serve_request(data: Path, write: _Write, backup_id: str, directory_fd: int, log: Dialog) -> None:
     request_name = f"{backup_id}{full_files.REQUEST_SUFFIX}"
     try:
         content = read_regular_file(Path(request_name), directory_fd)
@@ -160,7 +160,9 @@ def _serve_request(data: Path, write: _Write, backup_id: str, directory_fd: int)
         except KeysteadError as error:
             report = WriterReport(failure=str(error))
         if report.failure:
-            print_message(f"no backup was written: {report.failure}")
+            log.report_progress(f"no backup was written: {report.failure}")
+        elif report.entry is not None:
+            log.report_progress(f"written: {report.entry.name}, {report.entry.proof}")
         report_name = f"{backup_id}{full_files.REPORT_SUFFIX}"
         open_directories.write_owner_only_file(directory_fd, report_name, msgspec.json.encode(report))
 
@@ -214,6 +216,5 @@ def write_backup(
     if written.result.closed is not None:
         closed = msgspec.json.encode(written.result.closed)
         open_directories.write_owner_only_file(directory_fd, backup_id + full_files.CLOSED_KEYS_SUFFIX, closed)
-    print_message(f"written: {request.name}, {written.entry.proof}")
     ways_back = find_ways_of_manifest(state, manifest, written.entry.proof)
     return WriterReport(add_ways_to_entry(written.entry, ways_back, state), record)

@@ -1,11 +1,10 @@
 """Takes one domain key rotation through its backup and its drop. The working directory must be the data directory."""
 
 import asyncio
-import sys
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import chdir, redirect_stdout
+from contextlib import chdir
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -14,6 +13,7 @@ import msgspec
 
 from keystead import errors
 from keystead.admin.backup.advice import format_backup_command
+from keystead.admin.backup.result_builder import report_remarks
 from keystead.admin.backup.settings.setup import take_backup_now
 from keystead.admin.domain import changes, documents, installation, rotation
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
@@ -191,8 +191,9 @@ def _back_up(run: Run) -> bool:
     """Take a tested backup, if this host has automatic backups; raises OperatorError."""
     if read_policy(run.data) is None:
         return False
-    with redirect_stdout(sys.stderr):  # noqa: TID251 - the result of the backup is progress here
-        take_backup_now(run.data, as_json=False)
+    backup = take_backup_now(run.data, run.dialog)
+    # The result of the backup is progress here.
+    report_remarks(run.dialog, [*backup.headlines, *(Remark(str(line)) for line in backup.lines), *backup.remarks])
     return True
 
 

@@ -20,6 +20,7 @@ from keystead.host.config.toml_io import load
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import print_message
+from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.device.domain import DomainMembershipTracker
@@ -107,6 +108,6 @@ def _prove_records(state_store: store.StateStore, membership: Membership, direct
     member = installed.state.find_member(identity.id)
     if member is None or not installed.keys:
         return proof.ProofResult(Proof.FAILED, f"the backup's domain has no member {identity.id.hex()[:8]} with keys")
-    records = chain.from_iterable(proof.read_records(directory / SQLITE_FILE))
+    records = chain.from_iterable(proof.read_records(directory / SQLITE_FILE, TerminalDialog()))
     result = proof.judge_output(backup_proof.open_records(identity, installed, records, SystemRandomness()))
     return replace(result, opened_with=member.name)

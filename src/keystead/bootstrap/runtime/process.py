@@ -26,7 +26,8 @@ from keystead.core.printable import escape_unprintable_json
 from keystead.errors import OperatorError
 from keystead.host.clock import HostClock
 from keystead.host.memory import choose_cache_budget, read_available_bytes
-from keystead.host.terminal import convert_os_error, print_message, report_startup_error
+from keystead.host.os_errors import convert_os_error
+from keystead.host.terminal import print_message, report_startup_error
 from keystead.primitives.cache import PROCESS_BUDGET
 from keystead.transport.memory_budget import EVICTION_LOG
 

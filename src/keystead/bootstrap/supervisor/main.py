@@ -29,10 +29,11 @@ from keystead.host.data_directory import (
     RegionDirectory,
 )
 from keystead.host.exit_status import EXIT_STATUSES
+from keystead.host.os_errors import convert_os_error
 from keystead.host.plan import StartupPlan
 from keystead.host.startup_time import extend_startup_timeout
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, convert_os_error, try_print_lines, try_print_message
+from keystead.host.terminal import ExitStatus, try_print_lines, try_print_message
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 

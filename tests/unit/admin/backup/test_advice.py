@@ -19,6 +19,7 @@ from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
 from keystead.core.backup.ways_back import Backup, find_ways_back, has_dependable_way
 from keystead.core.domain.state import MemberRole, RootSlotKind
 from keystead.host.system import HostClock, HostDisk
+from keystead.output.printing import TerminalDialog, print_result
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.persistence.engines.engine import open_database_context
 from keystead.services.coordinator.monitoring import read_backup_metrics
@@ -58,8 +59,8 @@ def modify_database(host, statement, *values):
 
 def test_a_backup_without_root_secrets_is_reported_until_the_advised_one_is_taken(host, tmp_path, capsys):
     needs = f"from after domain version {DROP_VERSION} replaced them"
-    take_backup(host.data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
-    verify_backup(tmp_path / "keystead.backup", as_json=False)
+    print_result(take_backup(host.data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
+    print_result(verify_backup(tmp_path / "keystead.backup"))
     printed = capsys.readouterr().err
     assert [printed.count(text) for text in ("cannot be restored alone", needs, "not encrypted")] == [2, 2, 2]
     line, (warning,) = read_status(host)
@@ -76,7 +77,7 @@ def test_a_backup_without_root_secrets_is_reported_until_the_advised_one_is_take
 
 def test_a_backup_that_cannot_be_restored_is_a_warning(host, tmp_path):
     assert read_status(host)[1] == []
-    take_backup(host.data, tmp_path, root_slots=True, as_json=False)
+    print_result(take_backup(host.data, tmp_path, TerminalDialog(), root_slots=True))
     modify_database(host, "UPDATE backups SET domain_keys = NULL")
     assert read_status(host)[1] == []
     modify_database(host, "UPDATE backups SET has_root_secrets = NULL")
@@ -115,7 +116,7 @@ def test_the_metric_counts_a_backup_as_restorable_only_if_something_opens_it(hos
     first, *others = plain.members
     with_recovery = replace(plain, members=(replace(first, role=MemberRole.RECOVERY), *others))
     assert asyncio.run(read_metric(with_recovery)) == 0
-    take_backup(host.data, tmp_path, root_slots=True, as_json=False)
+    print_result(take_backup(host.data, tmp_path, TerminalDialog(), root_slots=True))
     assert asyncio.run(read_metric(plain)) == 1
     for has_root_secrets in (0, None):
         modify_database(host, "UPDATE backups SET has_root_secrets = ?", has_root_secrets)
@@ -130,7 +131,7 @@ def test_a_host_without_module_files_is_advised_to_add_a_recovery_member(host, t
 
 def test_no_unencrypted_backup_is_advised_once_the_upgrade_is_finished(host, tmp_path, capsys):
     publish_data_format_level(HostDisk(host.data / "domain", public=True), MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS)
-    take_backup(host.data, tmp_path, root_slots=False, as_json=False)
+    print_result(take_backup(host.data, tmp_path, TerminalDialog(), root_slots=False))
     (warning,) = read_status(host)[1]
     assert "Take another: keystead backup setup --to TARGET --recovery-key recovery.key" in warning
     assert "keystead backup --to" not in capsys.readouterr().err
@@ -151,8 +152,10 @@ def test_the_job_of_the_chart_sends_the_operator_to_the_coordinators_pod_to_fini
 
 
 def test_the_newest_backup_is_kept_and_reported_after_the_clock_was_set_back(host, tmp_path):
-    take_backup(host.data, tmp_path / "keystead-29990101T000000Z.backup", root_slots=False, as_json=False)
+    print_result(
+        take_backup(host.data, tmp_path / "keystead-29990101T000000Z.backup", TerminalDialog(), root_slots=False)
+    )
     modify_database(host, "UPDATE backups SET has_root_secrets = 1, taken = 2 * taken")
-    take_backup(host.data, tmp_path, keep=1, root_slots=False, as_json=False)
+    print_result(take_backup(host.data, tmp_path, TerminalDialog(), keep=1, root_slots=False))
     assert [path.name.partition(".")[0] for path in tmp_path.glob("*.backup")] == ["keystead-29990101T000001Z"]
     assert "cannot be restored without" in read_status(host)[0]

@@ -11,6 +11,7 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import PeerUnavailable
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog
 from tests.simulators import backup_host
 from tests.simulators.backup_host import forge_domain
 
@@ -49,7 +50,7 @@ def test_the_writer_writes_nothing_if_the_domain_changed_after_the_database_was_
     def change_domain_and_serve():
         host.domain.change(AddDomainKey())
         host.domain.publish(HostDisk(host.data / "domain", public=True), host.domain.state.version)
-        writer.serve_requests(host.data)
+        writer.serve_requests(host.data, TerminalDialog())
 
     host.trigger.serve = change_domain_and_serve
     assert len(host.run_round(order="again")) == 1

@@ -40,6 +40,7 @@ from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host.safe_paths import write_new_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog, print_result
 from keystead.persistence.domain.domain_directory import DomainTokenFiles
 from keystead.persistence.domain.rotations import SqlRotationRepository
 from keystead.persistence.engines.engine import open_database_context
@@ -185,9 +186,9 @@ def test_backup_warns_if_it_cannot_restore_any_module(
 ) -> None:
     """Nobody relies on root slots in a backup for those that have theirs in memory alone."""
     backup = tmp_path / "keystead.backup"
-    take_backup(data, backup, root_slots=True, as_json=False)
-    verify_backup(backup, as_json=False)
-    restore_backup(backup, tmp_path / "restored", None, dry_run=True, as_json=False)
+    print_result(take_backup(data, backup, TerminalDialog(), root_slots=True))
+    print_result(verify_backup(backup))
+    print_result(restore_backup(backup, tmp_path / "restored", None, TerminalDialog(), dry_run=True))
     assert capsys.readouterr().err.count("the root secrets of all modules exist only in memory") == 3
 
 
@@ -196,18 +197,22 @@ def test_backup_and_restore_report_where_objects_are_stored(
 ) -> None:
     """A backup has their keys alone."""
     (data / "object-store").mkdir()
-    take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
+    print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
     assert f"objects, which are in {data}/object-store" in capsys.readouterr().err
-    restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", data, dry_run=False, as_json=False)
+    print_result(
+        restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", data, TerminalDialog(), dry_run=False)
+    )
     assert f"copy the directory {data}/object-store" in capsys.readouterr().err
 
 
 def test_a_restore_that_is_compared_with_nothing_warns_of_lost_revocations(
     data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
+    print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
     for against in (None, data):
-        restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", against, dry_run=True, as_json=False)
+        print_result(
+            restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", against, TerminalDialog(), dry_run=True)
+        )
         assert ("removed since then have access again" in capsys.readouterr().err) == (against is None)
 
 
@@ -352,9 +357,11 @@ def test_the_output_explains_how_to_open_records_under_a_retired_domain_key(
     rotated_directory.store_key("key", rotated_directory.newest, rotated_directory.newest)
     rotated_directory.change(AddDomainKey())
     rotated_directory.change(RetireDomainKey(rotated_directory.newest))
-    take_backup(rotated_directory.data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
-    verify_backup(tmp_path / "keystead.backup", as_json=False)
-    restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", None, dry_run=True, as_json=False)
+    print_result(take_backup(rotated_directory.data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
+    print_result(verify_backup(tmp_path / "keystead.backup"))
+    print_result(
+        restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", None, TerminalDialog(), dry_run=True)
+    )
     assert capsys.readouterr().err.count(f"reinstate-domain-key {rotated_directory.newest.hex()[:16]}") == 3
 
 
@@ -406,7 +413,7 @@ def test_an_analysed_database_still_matches_the_schema(data: Path, tmp_path: Pat
     with closing(sqlite3.connect(data / "repository.sqlite")) as database:
         database.execute("ANALYZE")
         assert database.execute("SELECT 1 FROM sqlite_master WHERE name = 'sqlite_stat1'").fetchone()
-    take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
+    print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
 
 
 def test_a_database_with_another_schema_is_not_queried(data: Path, tmp_path: Path) -> None:
@@ -415,7 +422,7 @@ def test_a_database_with_another_schema_is_not_queried(data: Path, tmp_path: Pat
         database.execute("ALTER TABLE key_tokens RENAME TO others")
         database.execute("CREATE VIEW key_tokens AS SELECT * FROM others")
     with pytest.raises(OperatorError, match="schema does not match"):
-        take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
+        print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
 
 
 def test_a_backup_directory_retains_the_newest_backups(data: Path, tmp_path: Path) -> None:
@@ -423,14 +430,14 @@ def test_a_backup_directory_retains_the_newest_backups(data: Path, tmp_path: Pat
     folder = tmp_path / "backups"
     folder.mkdir()
     for name in ("keystead-20250101T000000Z.backup", "keystead-20250102T000000Z.backup", "keystead-mine.backup"):
-        take_backup(data, folder / name, root_slots=False, as_json=False)
-    take_backup(data, folder, keep=2, root_slots=False, as_json=False)
+        print_result(take_backup(data, folder / name, TerminalDialog(), root_slots=False))
+    print_result(take_backup(data, folder, TerminalDialog(), keep=2, root_slots=False))
     kept = sorted(path.name for path in folder.iterdir())
     assert kept[0] == "keystead-20250102T000000Z.backup"
     assert len(kept) == 3
     inspect_backup(folder / kept[1])
     with pytest.raises(UsageError):
-        take_backup(data, tmp_path / "keystead.backup", keep=2, root_slots=False, as_json=False)
+        print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), keep=2, root_slots=False))
 
 
 def test_audit_trails_are_not_backed_up(data: Path, tmp_path: Path) -> None:
@@ -440,7 +447,7 @@ def test_audit_trails_are_not_backed_up(data: Path, tmp_path: Path) -> None:
     HostDisk(data / "authentication" / "trail-00").write("1.log", b"uses")
     HostDisk(data / "events").write("index.sqlite", b"uses")
     backup = tmp_path / "keystead.backup"
-    take_backup(data, backup, root_slots=False, as_json=False)
+    print_result(take_backup(data, backup, TerminalDialog(), root_slots=False))
     unpack_archive(backup, tmp_path / "unpacked")
     assert [path.name for path in (tmp_path / "unpacked" / "module-1").iterdir()] == ["module.sealed"]
     assert not (tmp_path / "unpacked" / "events").exists()
@@ -496,7 +503,9 @@ def test_lost_keys_are_named(data: Path, tmp_path: Path, capsys: pytest.CaptureF
     create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     for number in range(102):
         add_key(data, f"key-{number:03}")
-    restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", data, dry_run=True, as_json=False)
+    print_result(
+        restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", data, TerminalDialog(), dry_run=True)
+    )
     told = capsys.readouterr().err
     assert "a restore loses key key-000\n" in told
     assert "a restore loses key key-101\n" in told
@@ -541,7 +550,7 @@ def test_a_manifest_cannot_hide_a_domain_key_that_the_backup_needs(rotated_direc
     unpack_archive(tmp_path / "genuine", tmp_path / "unpacked")
     write_archive(tmp_path / "forged", msgspec.structs.replace(manifest, domain_keys=[]), tmp_path / "unpacked")
     with pytest.raises(ForbiddenError, match="does not match its manifest"):
-        verify_backup(tmp_path / "forged", as_json=False)
+        print_result(verify_backup(tmp_path / "forged"))
 
 
 def test_a_database_with_another_schema_is_not_compared(data: Path, tmp_path: Path) -> None:
@@ -549,7 +558,7 @@ def test_a_database_with_another_schema_is_not_compared(data: Path, tmp_path: Pa
     with closing(sqlite3.connect(data / "repository.sqlite")) as database:
         database.execute("CREATE VIEW others AS SELECT * FROM key_tokens")
     with pytest.raises(OperatorError, match="schema does not match"):
-        restore_backup(tmp_path / "backup", tmp_path / "restored", data, dry_run=True, as_json=False)
+        print_result(restore_backup(tmp_path / "backup", tmp_path / "restored", data, TerminalDialog(), dry_run=True))
 
     async def compare() -> None:
         upgrade(tmp_path / "live.sqlite")

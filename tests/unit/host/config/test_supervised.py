@@ -11,7 +11,7 @@ import pytest
 from msgspec import inspect
 from msgspec.structs import replace
 
-from keystead.admin.backup.restore.start_advice import announce_restore
+from keystead.admin.backup.restore.start_advice import advise_start
 from keystead.backup.settings.reading import add_settings_to_copy
 from keystead.host.config import production, supervised
 from keystead.host.config.module_schema import ROOT_SECRET_ID_FILE, ModuleConfiguration
@@ -25,6 +25,7 @@ from keystead.host.data_directory import DataDirectory, Installation, RegionDire
 from keystead.host.plan import IdentityEndpoint, StartupPlan
 from keystead.host.service_names import HSM_CONFIG_FILE
 from keystead.host.system import HostDisk
+from keystead.output.printing import print_result
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 
 MINIMAL_PLAN = StartupPlan(data="", known_as="localhost", listener=3, regions=(), account_id="")
@@ -209,12 +210,12 @@ def test_a_restored_directory_gets_the_shared_edits_and_the_others_are_named(tmp
 
     publish_data_format_level(HostDisk(original / "domain"), 8)
     add_settings_to_copy(original, restored)
-    announce_restore(restored)
+    print_result(advise_start(restored))
     assert "this backup has no settings" in capsys.readouterr().err
 
     publish_data_format_level(HostDisk(original / "domain"), 9)
     add_settings_to_copy(original, restored)
-    announce_restore(restored)
+    print_result(advise_start(restored))
     told = capsys.readouterr().err
     assert all(text in told for text in ("--events", "notify in run/coordinator.toml", "cache_mib in run/cryptography"))
     assert "secret" not in (restored / SUPERVISED_SETTINGS_FILE).read_text()
@@ -223,7 +224,7 @@ def test_a_restored_directory_gets_the_shared_edits_and_the_others_are_named(tmp
     assert inherited["coordinator"] == replace(written["coordinator"], rotation_age=86_400)
     assert inherited["cryptography"] == replace_fields(written["cryptography"], {"standby_seconds": 7})
 
-    announce_restore(restored.rename(tmp_path / production.INSTALL_STAGING_DIRECTORY))
+    print_result(advise_start(restored.rename(tmp_path / production.INSTALL_STAGING_DIRECTORY)))
     assert "notify, rotation_age in run/coordinator.toml" in capsys.readouterr().err
 
 

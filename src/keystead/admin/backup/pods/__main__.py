@@ -10,6 +10,7 @@ from pathlib import Path
 
 from keystead.host import service_names
 from keystead.host.config import pods
+from keystead.output.printing import TerminalDialog
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 
@@ -22,11 +23,11 @@ def main() -> None:
     if service == service_names.COORDINATOR_SERVICE:
         from keystead.admin.backup.pods.writer_service import serve_writer
 
-        asyncio.run(serve_writer(Path("/"), os.environ["BACKUP_VALUES"]))
+        asyncio.run(serve_writer(Path("/"), os.environ["BACKUP_VALUES"], TerminalDialog()))
     else:
         from keystead.admin.backup.pods.part_server import PartServer
 
-        PartServer(Path("/"), service).serve_forever()
+        PartServer(Path("/"), service, TerminalDialog()).serve_forever()
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from keystead.admin.backup.restore import drill
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.region import HostKnowledge
 from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message, Pipe
 from keystead.backup.full import recovery_keys
@@ -22,7 +23,7 @@ from keystead.backup.state.state_files import S3Settings
 from keystead.core.backup.drills import Drill
 from keystead.host import service_names
 from keystead.host.config import pods
-from keystead.host.terminal import ExitStatus
+from keystead.output.result import Dialog, Result
 
 
 class DrillRequest(Message, frozen=True):
@@ -52,25 +53,27 @@ def run_drill(
     recovery_key: Path,
     backups: Sequence[str],
     open_keys: KeyOpener | None,
-    *,
-    as_json: bool,
-) -> int:
-    """Restore into a scratch directory and use the keys; raises OperatorError if anything is missing or damaged."""
+    dialog: Dialog,
+) -> Result:
+    """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore."""
     identity = recovery_keys.read_recovery_key(recovery_key)
     coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
     pod = coordinator.name
     has_writer = pods.BACKUP_SERVICE in coordinator.containers
     with cluster.connect(pod, pods.BACKUP_SERVICE if has_writer else service_names.COORDINATOR_SERVICE) as pipe:
         expected = pipe.call(DrillRequest("" if source is None else source.target), _Expectation)
-    with open_target_of_pod(expected.target, expected.s3, expected.certificates) as own:
+    known = {expected.domain: expected.knowledge}
+    with (
+        ResultBuilder(dialog) as builder,
+        open_target_of_pod(expected.target, expected.s3, expected.certificates) as own,
+    ):
         options = RestoreOptions(source=source or own, recovery_key=recovery_key, backups=backups, open_keys=open_keys)
-        known = {expected.domain: expected.knowledge}
-        drilled = drill.drill_target(options, identity, known, expected.domain, as_json=as_json)
-    if drilled and (expected.knowledge.uploaded or not expected.target):
-        record = DrillRecord(recovery_keys.compute_fingerprint(identity.recipient), drilled[expected.domain])
-        with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
-            pipe.call(record, bool)
-    return ExitStatus.DONE
+        drilled = drill.drill_target(options, identity, known, expected.domain, builder)
+        if drilled and (expected.knowledge.uploaded or not expected.target):
+            record = DrillRecord(recovery_keys.compute_fingerprint(identity.recipient), drilled[expected.domain])
+            with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
+                pipe.call(record, bool)
+    return builder.result
 
 
 @contextmanager
@@ -81,7 +84,7 @@ def open_target_of_pod(target: str, s3: S3Settings | None, certificates: str | N
         yield ReplayOptions(target, s3 and dataclasses.replace(s3, ca_bundle=bundle.name if certificates else None))
 
 
-def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str) -> None:
+def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str, dialog: Dialog) -> None:
     """Answer a ``DrillRequest`` in the writer's container. Only ``command_data`` has the coordinator's sockets."""
     domain = require_installation(data).domain
     if target and read_policy(data) is None:  # the chart's job takes the backups
@@ -90,7 +93,7 @@ def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str) ->
         return
     own = drill.require_own_target(data)
     is_own = target.rstrip("/") in {"", own.target.rstrip("/")}
-    knowledge = drill.read_host(data, own if is_own else ReplayOptions(target, None), is_expected=is_own)
+    knowledge = drill.read_host(data, own if is_own else ReplayOptions(target, None), dialog, is_expected=is_own)
     drill.request_upload(data)
     drill.wait_for_upload(command_data, time.monotonic())
     pipe.send(_Expectation(domain, knowledge, own.target, own.s3, read_bucket_certificates(own.s3)))

@@ -18,7 +18,7 @@ from keystead.core.domain.backup_secrets import is_recovery_member_in_use
 from keystead.errors import NotFoundError
 from keystead.host import service_names
 from keystead.host.config import pods
-from keystead.host.terminal import print_message
+from keystead.output.result import Dialog
 from keystead.primitives import age
 from keystead.primitives.digest import sha256
 
@@ -87,10 +87,10 @@ def build_writer_secret(secret: keys.WriterSecret) -> dict[str, Any]:
     return kubernetes.build_secret_from_files(keys.SECRET_NAME, {keys.SECRET_FILE: msgspec.json.encode(secret)})
 
 
-def load_recovery_key(file: Path) -> age.Identity:
+def load_recovery_key(file: Path, dialog: Dialog) -> age.Identity:
     """Read or create a recovery key, and say where it belongs; raises OperatorError."""
     identity = recovery_keys.load_or_create_recovery_key(file)
-    print_message(
+    dialog.report_progress(
         f"keep two copies of {file} outside the cluster, and apart from the backups",
         "no backup can be restored without it. It opens everything in the backups, without a quorum",
     )

@@ -23,7 +23,7 @@ from keystead.host import service_names
 from keystead.host.config import pods, production
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.system import HostDisk
-from keystead.host.terminal import print_message
+from keystead.output.result import Dialog
 from keystead.persistence.stores import sealed_file, shared_store
 from keystead.services.security_module.backup_proof import ProofInput
 
@@ -35,11 +35,12 @@ _MAX_READ_ATTEMPTS: Final = 5
 class PartServer(UnixStreamServer):
     """Serves one request at a time."""
 
-    def __init__(self, root: Path, service: str) -> None:
+    def __init__(self, root: Path, service: str, log: Dialog) -> None:
         """Listen in the pod whose file system begins at ``root``."""
         self._volume = root / keys.VOLUME_DIRECTORY
         self._data = root / production.STATE_DIRECTORY.relative_to("/")
         self._service = service
+        self._log = log
         path = root / production.RUNTIME_DIRECTORY.relative_to("/") / pods.BACKUP_SERVICE / "socket"
         path.unlink(missing_ok=True)
         super().__init__(str(path), BaseRequestHandler)
@@ -49,13 +50,13 @@ class PartServer(UnixStreamServer):
         """Answer one connection."""
         pin = keys.read_pin(self._volume)
         if pin is None:
-            print_message("this volume is not backed up, because it has no pinned recipients")
+            self._log.report_progress("this volume is not backed up, because it has no pinned recipients")
             return
         try:
             with open_channel(request, pin.channel_key, is_writer=False) as channel:
                 self._answer(channel, pin)
         except (KeysteadError, OSError) as error:
-            print_message(f"no part of a backup was sent: {error}")
+            self._log.report_progress(f"no part of a backup was sent: {error}")
 
     def _answer(self, channel: Channel, pin: keys.Pin) -> None:
         request = channel.receive(PartRequest)

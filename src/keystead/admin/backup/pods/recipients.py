@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.admin.backup.pods import keys, objects
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.settings.setup import SetupOptions
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message
@@ -26,7 +27,8 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, Operator
 from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import pods
-from keystead.host.terminal import ExitStatus, print_message
+from keystead.host.exit_status import ExitStatus
+from keystead.output.result import Dialog, Remark, Result
 
 _ROLES_WITH_PINS: Final = (service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE)
 _SECRET_TIMEOUT_SECONDS: Final = 150
@@ -47,7 +49,7 @@ class WaitRequest(Message, frozen=True):
     """Whether the writer must also have stopped reporting an unfinished change."""
 
 
-def set_up_backups(cluster: Cluster, options: SetupOptions, *, as_json: bool) -> int:
+def set_up_backups(cluster: Cluster, options: SetupOptions, dialog: Dialog, *, as_json: bool) -> Result:
     """Pin the recipients on every volume, and take a backup; raises OperatorError."""
     if options.target or options.s3_settings or options.keep or options.keep_days is not None:
         raise UsageError(
@@ -63,7 +65,7 @@ def set_up_backups(cluster: Cluster, options: SetupOptions, *, as_json: bool) ->
                 f"there is no file {file}, but this installation already has a recovery key",
                 "give --recovery-key the key from your safe place, or add --new-recovery-key if you want another one",
             )
-        chosen = _add_key(chosen, file)
+        chosen = recovery_keys.add_recipient(chosen, objects.load_recovery_key(file, dialog))
     elif chosen != secret.keys:
         raise ForbiddenError(
             f"the Secret {keys.SECRET_NAME} differs from what the modules have pinned",
@@ -71,10 +73,12 @@ def set_up_backups(cluster: Cluster, options: SetupOptions, *, as_json: bool) ->
         )
     if options.root_secrets is not None:
         chosen = replace(chosen, root_secrets=options.root_secrets)
-    return _use_keys(cluster, secret, chosen, list(pins), as_json=as_json)
+    return _use_keys(cluster, secret, chosen, list(pins), dialog, as_json=as_json)
 
 
-def change_recipients(cluster: Cluster, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> int:
+def change_recipients(
+    cluster: Cluster, new_key: Path | None, removed: list[str] | None, dialog: Dialog, *, as_json: bool
+) -> Result:
     """Add a recovery key, remove recipients (all others for None), or both; raises OperatorError."""
     secret, pins = _read_secret(cluster), _read_all_pins(cluster)
     known = secret.keys.fingerprints
@@ -85,11 +89,11 @@ def change_recipients(cluster: Cluster, new_key: Path | None, removed: list[str]
     chosen = _select_pinned_keys(secret, pins)
     chosen = replace(chosen, recipients=tuple(entry for entry in chosen.recipients if entry.fingerprint not in leaving))
     if new_key is not None:
-        chosen = _add_key(chosen, new_key)
-    return _use_keys(cluster, secret, chosen, list(pins), as_json=as_json)
+        chosen = recovery_keys.add_recipient(chosen, objects.load_recovery_key(new_key, dialog))
+    return _use_keys(cluster, secret, chosen, list(pins), dialog, as_json=as_json)
 
 
-def pin_new_volumes(cluster: Cluster) -> None:
+def pin_new_volumes(cluster: Cluster, dialog: Dialog) -> None:
     """Give volumes without a pin the recipients that the modules have pinned; raises OperatorError."""
     running = [pod for pod in cluster.list_pods() if pods.BACKUP_SERVICE in pod.containers]
     pins = {pod.name: _exchange_pin(cluster, pod.name) for pod in running if pod.role in _ROLES_WITH_PINS}
@@ -99,19 +103,21 @@ def pin_new_volumes(cluster: Cluster) -> None:
     secret = _read_secret(cluster)
     if not secret.keys.recipients or _select_pinned_keys(secret, pins) != secret.keys:
         command = format_command("backup", "setup", "--recovery-key", "FILE")
-        print_message(f"warning: backups leave out {', '.join(unpinned)}; next: {command}")
+        dialog.report_progress(f"warning: backups leave out {', '.join(unpinned)}; next: {command}")
         return
     for name in unpinned:
         _exchange_pin(cluster, name, secret.build_pin(pods.parse_pod_name(name)))
 
 
-def _add_key(chosen: WriterKeys, file: Path) -> WriterKeys:
-    return recovery_keys.add_recipient(chosen, objects.load_recovery_key(file))
-
-
 def _use_keys(
-    cluster: Cluster, former: keys.WriterSecret, chosen: WriterKeys, names: Sequence[str], *, as_json: bool
-) -> int:
+    cluster: Cluster,
+    former: keys.WriterSecret,
+    chosen: WriterKeys,
+    names: Sequence[str],
+    dialog: Dialog,
+    *,
+    as_json: bool,
+) -> Result:
     if not chosen.recipients:
         raise UsageError("backups need at least one recovery key", "name its file with --recovery-key")
     coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
@@ -126,18 +132,22 @@ def _use_keys(
             _exchange_pin(cluster, name, secret.build_pin(pods.parse_pod_name(name)))
         cluster.apply([objects.build_writer_secret(secret)])
     except BaseException:
-        print_message(
+        dialog.report_progress(
             f"some volumes may have pinned {', '.join(chosen.fingerprints)} already, which makes full backups fail",
             "keep all recovery keys, and repeat this command",
         )
         raise
-    for fingerprint in set(former.keys.fingerprints) - set(chosen.fingerprints):
-        print_message(f"{fingerprint} is no longer a recipient, but still opens the backups that were made for it")
-    print_message(f"pinned {', '.join(chosen.fingerprints)} on {len(names)} volumes; waiting for a backup")
-    return _finish_with_backup(cluster, coordinator.name, secret, as_json=as_json)
+    dialog.report_progress(f"pinned {', '.join(chosen.fingerprints)} on {len(names)} volumes; waiting for a backup")
+    with ResultBuilder(dialog) as builder:
+        for removed in set(former.keys.fingerprints) - set(chosen.fingerprints):
+            warning = f"{removed} is no longer a recipient, but still opens the backups that were made for it"
+            builder.add_remarks([Remark(warning)])
+        builder.add(_finish_with_backup(cluster, coordinator.name, secret, as_json=as_json))
+    return builder.result
 
 
-def _finish_with_backup(cluster: Cluster, pod: str, secret: keys.WriterSecret, *, as_json: bool) -> int:
+def _finish_with_backup(cluster: Cluster, pod: str, secret: keys.WriterSecret, *, as_json: bool) -> Result:
+    """Have the pod take a backup. The pod prints it, so the result has no report."""
     digest = secret.public_keys.digest
     if problem := _deliver_secret(cluster, pod, WaitRequest(digest)):
         raise UnreachableError(f"no backup was taken: {problem}", "correct that, and repeat this command")
@@ -146,8 +156,9 @@ def _finish_with_backup(cluster: Cluster, pod: str, secret: keys.WriterSecret, *
     if secret.is_changing and status == ExitStatus.DONE:
         cluster.apply([objects.build_writer_secret(dataclasses.replace(secret, is_changing=False))])
         if _deliver_secret(cluster, pod, WaitRequest(digest, is_finished=True)):
-            print_message("the change is finished, but the status says so only once the kubelet has updated the Secret")
-    return status
+            delay = "the change is finished, but the status says so only once the kubelet has updated the Secret"
+            return Result(remarks=[Remark(delay)])
+    return Result(status=ExitStatus(status) if status in set(ExitStatus) else ExitStatus.FAILED)
 
 
 def _deliver_secret(cluster: Cluster, pod: str, request: WaitRequest) -> str:

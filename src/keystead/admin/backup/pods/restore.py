@@ -1,17 +1,18 @@
-"""``keystead --namespace NAME restore``: fills the database, and prints the objects of the restored installation."""
+"""``keystead --namespace NAME restore``: fills the database, and returns the objects of the restored installation."""
 
 import asyncio
 import re
 import shlex
-import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import redirect_stdout, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.admin.backup.pods import objects
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.common import kubernetes
@@ -22,10 +23,12 @@ from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state import copy_mark
 from keystead.bootstrap.pod.volumes import read_files, write_files
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UsageError
-from keystead.host import service_names, terminal
+from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import pods, production, toml_io
 from keystead.host.data_directory import INSTALLATION_FILE, SQLITE_FILE
+from keystead.host.exit_status import ExitStatus
+from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines import copying, engine, sqlite
 
 _GUIDE: Final = "docs/how-to/kubernetes-restore.md"
@@ -49,10 +52,11 @@ class Destination(msgspec.Struct, frozen=True):
     password_file: Path | None
     recovery_key: Path
     s3_settings: Path | None
+    is_output_a_terminal: bool
 
 
-def restore_into_namespace(destination: Destination, source: Path | Callable[[Path], object]) -> int:
-    """Print the objects for ``kubectl apply``; raises OperatorError.
+def restore_into_namespace(destination: Destination, source: Path | Callable[[Path], Result], dialog: Dialog) -> Result:
+    """Return the objects for ``kubectl apply`` as the report, unless the restore fails; raises OperatorError.
 
     ``source`` is a restored data directory, or a function that creates one.
     """
@@ -61,12 +65,17 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
     password = {}
     if destination.password_file is not None:
         password[production.PASSWORD_FILE] = build_pgpass_content(destination.password_file)
-    with create_scratch() as scratch, redirect_stdout(sys.stderr):  # noqa: TID251 - the output is for kubectl
+    with ResultBuilder(dialog) as builder, create_scratch() as scratch:
         if isinstance(source, Path):
             data = source
         else:
             data = scratch.directory / "restored"
-            source(data)
+            restored = source(data)
+            # Standard output is for kubectl.
+            summary = [Remark(str(line)) for line in restored.lines]
+            builder.add(replace(restored, report=None, lines=(), remarks=[*summary, *restored.remarks]))
+            if restored.status is not ExitStatus.DONE:
+                return builder.result
         stored = _require_backup_of_pods(data)
         modules = _renumber_modules(data)
         for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
@@ -76,28 +85,33 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
             objects.prepare_backups(data, [identity]),
             *kubernetes.build_config_maps(data, _use_database(stored.configuration, url)),
             *_build_secrets(stored, password),
-            *_build_first_files(data, modules),
+            *_build_first_files(data, modules, builder),
         ]
         commands = list(_list_next_commands(destination, data, modules, kubernetes.list_mount_options(items)))
-        _fill_database(data, destination.database)  # last, because it is the only change
+        _fill_database(data, destination.database, dialog)  # last, because it is the only change
+        builder.add(_describe_objects(destination, items, stored, commands))
+    return builder.result
+
+
+def _describe_objects(
+    destination: Destination, items: list[dict[str, Any]], stored: objects.Objects, commands: list[str]
+) -> Result:
     namespace = destination.cluster.namespace
     for item in items:
         item["metadata"]["namespace"] = namespace
     items.insert(0, {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
-    terminal.print_json({"apiVersion": "v1", "kind": "List", "items": items})
-    terminal.print_message(
-        f"the pods use {engine.format_display_name(url)}, unless you set database.url",
+    database = engine.format_display_name(production.strip_files_from_url(destination.database))
+    details = [
         f"new backups open only with {destination.recovery_key}",
         "for a rehearsal, set another backup.target, archiver.destinations and database.url than the original has",
-    )
-    for service in pods.OPTIONAL_POD_SERVICES:
-        if pods.format_host_name(service) in stored.secrets:  # also if it had been switched off
-            terminal.print_message(f"the {service} service is restored, but runs only with {service}.enabled=true")
-    terminal.print_message(
-        "next: put your values into values.yaml, at least image, backup.target and any database.authority, and run:",
-        *commands,
-    )
-    return terminal.ExitStatus.DONE
+    ]
+    remarks = [Remark(f"the pods use {database}, unless you set database.url", details)]
+    # A service is restored even if it had been switched off.
+    optional = [name for name in pods.OPTIONAL_POD_SERVICES if pods.format_host_name(name) in stored.secrets]
+    remarks += [Remark(f"the {name} service is restored, but runs only with {name}.enabled=true") for name in optional]
+    step = "next: put your values into values.yaml, at least image, backup.target and any database.authority, and run:"
+    remarks.append(Remark(step, commands))
+    return Result(report={"apiVersion": "v1", "kind": "List", "items": items}, remarks=remarks)
 
 
 def _list_next_commands(
@@ -123,7 +137,7 @@ def _list_next_commands(
 
 def _check_destination(destination: Destination) -> None:
     check_database_url(destination.database)
-    if terminal.is_output_a_terminal():
+    if destination.is_output_a_terminal:
         raise UsageError("the output has every secret", "append: | kubectl apply --server-side --filename -")
     for claim in _CLAIMS:
         # Its pod would ignore the restored files, and a running installation would be pointed at another database.
@@ -173,7 +187,7 @@ def _build_secrets(stored: objects.Objects, password: dict[str, bytes]) -> Itera
         yield kubernetes.build_secret_from_files(name, files | added)
 
 
-def _build_first_files(data: Path, modules: tuple[str, ...]) -> Iterator[dict[str, Any]]:
+def _build_first_files(data: Path, modules: tuple[str, ...], builder: ResultBuilder) -> Iterator[dict[str, Any]]:
     for service in (*modules, *pods.AUTHENTICATION_SERVICES):
         # Only the first authentication service's store has the changes since the full backup.
         files = read_files(data / pods.get_canonical_service_name(service))
@@ -181,10 +195,10 @@ def _build_first_files(data: Path, modules: tuple[str, ...]) -> Iterator[dict[st
         if files:
             yield from kubernetes.build_first_files(service, files)
         else:
-            terminal.print_message(f"the backup lacks {service}, whose pod is ready only after an admission")
+            builder.add_remarks([Remark(f"the backup lacks {service}, whose pod is ready only after an admission")])
 
 
-def _fill_database(data: Path, url: str) -> None:
+def _fill_database(data: Path, url: str, dialog: Dialog) -> None:
     if require_installation(data).repository is not None:  # adopted
         return
     directory = data.absolute() / service_names.COORDINATOR_SERVICE
@@ -197,4 +211,4 @@ def _fill_database(data: Path, url: str) -> None:
             f"nothing was restored, because this computer cannot use the database: {error}",
             f"check its address, its password and PGSSLROOTCERT; see {_GUIDE}",
         ) from None
-    terminal.print_message(f"copied {count} keys to the database")
+    dialog.report_progress(f"copied {count} keys to the database")

@@ -31,7 +31,7 @@ from keystead.host.advice import format_command, select_cluster
 from keystead.host.config import pods, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import print_message
+from keystead.output.result import Dialog
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork
@@ -56,10 +56,13 @@ class BackupValues(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class WriterService:
     """The state of the writer's container."""
 
-    def __init__(self, root: Path, values: BackupValues, retry_seconds: float = _RETRY_INTERVAL_SECONDS) -> None:
+    def __init__(
+        self, root: Path, values: BackupValues, log: Dialog, retry_seconds: float = _RETRY_INTERVAL_SECONDS
+    ) -> None:
         self._root = root
         self._data = root / production.STATE_DIRECTORY.relative_to("/")
         self._values = values
+        self._log = log
         self._retry_seconds = retry_seconds
         self._next_probe = 0.0
         self._has_pod_returned = False
@@ -73,7 +76,7 @@ class WriterService:
                 secret = self._read_secret()
                 self._apply_settings(self._build_settings(secret), secret)
                 self._apply_policy(secret)
-                writer.serve_requests(self._data, self._write_backup)
+                writer.serve_requests(self._data, self._log, self._write_backup)
             except OperatorError as error:
                 self._report(f"{error.problem}: {error.next_step}")
             except (KeysteadError, OSError) as error:
@@ -88,7 +91,7 @@ class WriterService:
 
     def _report(self, problem: str, code: FailureCode = FailureCode.OTHER) -> None:
         if problem != self.problem:
-            print_message(problem or f"backups go to {self._values.target}")
+            self._log.report_progress(problem or f"backups go to {self._values.target}")
         self.problem, self.problem_code = problem, code
 
     def _read_secret(self) -> keys.WriterSecret:
@@ -125,7 +128,7 @@ class WriterService:
             create.wait_for_domain_documents(self._data, create.require_installation(self._data).domain)
             predecessors.record_predecessors(self._data, secret.predecessors)
             try:
-                predecessors.require_stopped_predecessors(self._data, settings)
+                predecessors.require_stopped_predecessors(self._data, settings, self._log)
             except OperatorError as error:
                 advice = "give a test copy another backup.target, or stop the original and restore again"
                 raise OperatorError(error.problem, advice) from None
@@ -206,9 +209,9 @@ def _list_segments(settings: BackupSettings, stream_id: str) -> list[int]:
     return list(filter(None, map(parse_segment_number, open_stream(settings, stream_id).list_names(""))))
 
 
-async def serve_writer(root: Path, values: str) -> None:
+async def serve_writer(root: Path, values: str, log: Dialog) -> None:
     """Run forever, and tell ``keystead status`` what is wrong."""
-    service = WriterService(root, msgspec.json.decode(values, type=BackupValues))
+    service = WriterService(root, msgspec.json.decode(values, type=BackupValues), log)
 
     async def read_report() -> MonitoringReport:
         return build_report(service.problem, [service.problem_code])

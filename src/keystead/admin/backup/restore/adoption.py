@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.restore.database_differences import compare_with_backup
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.database_options import build_pgpass_content, check_database_url
 from keystead.admin.domain.files import read_document
 from keystead.backup.full.create import require_installation
@@ -22,8 +23,8 @@ from keystead.host.config import production
 from keystead.host.data_directory import SQLITE_FILE, DataDirectory
 from keystead.host.restore_marker import is_staging_directory
 from keystead.host.system import HostDisk
-from keystead.host.terminal import confirm, print_message
 from keystead.identifiers import DomainId
+from keystead.output.result import Remark
 from keystead.persistence.engines import engine, preflight
 from keystead.persistence.engines.database_copy import copy_database
 from keystead.persistence.locking.lease import LEASE_TIMEOUT_SECONDS, RENEWAL_INTERVAL_SECONDS
@@ -45,7 +46,7 @@ class Survivor(msgspec.Struct, frozen=True):
             check_database_url(url)
 
 
-def check_databases(regions: Sequence[Path], survivor: Survivor | None) -> dict[Path, str]:
+def check_databases(regions: Sequence[Path], survivor: Survivor | None, builder: ResultBuilder) -> dict[Path, str]:
     """Return the URL for each unpacked region that a database continues; raises OperatorError for any other database.
 
     The regions get the later domain documents, users and key stores from their databases.
@@ -61,21 +62,25 @@ def check_databases(regions: Sequence[Path], survivor: Survivor | None) -> dict[
         for url in survivor.urls:
             remaining = [region for region in regions if region not in adopted]
             try:
-                adopted[_check_database(remaining, production.add_credentials_to_url(url, credentials))] = url
+                region, remarks = _check_database(remaining, production.add_credentials_to_url(url, credentials))
             except RepositoryUnavailable as error:
                 raise UnreachableError(
                     f"cannot read {engine.format_display_name(url)}: {error}", "check its address, and restore again"
                 ) from None
+            adopted[region] = url
+            builder.add_remarks(remarks)
     return adopted
 
 
-def adopt_databases(regions: Sequence[Path], survivor: Survivor | None, data: Path) -> None:
+def adopt_databases(regions: Sequence[Path], survivor: Survivor | None, data: Path, builder: ResultBuilder) -> None:
     """Make restored regions, of which the first will become ``data``, use their databases; raises OperatorError."""
     if survivor is None:
         return
-    adopted = check_databases(regions, survivor)
+    adopted = check_databases(regions, survivor, builder)
+    if not survivor.is_confirmed:
+        builder.report_remarks_now()  # they bear on the answer
     # Two modules with one identity could each promise another successor of the domain, and would fork its audit trail.
-    if not (survivor.is_confirmed or confirm("Are the backup's security modules permanently gone?")):
+    if not (survivor.is_confirmed or builder.dialog.confirm("Are the backup's security modules permanently gone?")):
         raise ForbiddenError(
             "nothing was restored, because the backup's security modules must never run twice",
             "make sure that their hosts, pods and volumes cannot start again, and add --old-modules-are-gone",
@@ -85,13 +90,13 @@ def adopt_databases(regions: Sequence[Path], survivor: Survivor | None, data: Pa
         DataDirectory(region).replace_installation_record(installation)
         for path in region.glob(f"{SQLITE_FILE}*"):
             path.unlink()
-        print_message(f"{installation.region} keeps its keys in {engine.format_display_name(url)}")
+        builder.add_remarks([Remark(f"{installation.region} keeps its keys in {engine.format_display_name(url)}")])
     if survivor.password is not None and is_staging_directory(data.absolute()):
         HostDisk(regions[0]).write(production.STAGED_PASSWORD_FILE, read_document(survivor.password))
 
 
-def _check_database(regions: Sequence[Path], url: str) -> Path:
-    """Return the region that a database continues."""
+def _check_database(regions: Sequence[Path], url: str) -> tuple[Path, list[Remark]]:
+    """Return the region that a database continues, and what the comparison has shown."""
     name = engine.format_display_name(url)
     region = _find_region(regions, url)
     asyncio.run(engine.require_supported_database_schema(url))
@@ -105,21 +110,20 @@ def _check_database(regions: Sequence[Path], url: str) -> Path:
         comparison = compare_with_backup(work / SQLITE_FILE, region)
     if comparison.differences:
         new_keys = [f"only it has key {key_id}" for key_id in comparison.new_keys]
-        print_message(f"{name} does not continue the backup:", *comparison.differences, *new_keys)
         raise ForbiddenError(
             "nothing was restored, and the database is unchanged",
             "try another backup. Or keep this database, omit --adopt-database, and use an empty one",
+            details=(f"{name} does not continue the backup:", *comparison.differences, *new_keys),
         )
     opened = f"keys opened: {comparison.opened_keys}"
     if comparison.opened_keys is None:
         opened = "no key was opened, because the backup has no root secrets"
-    print_message(f"{name} continues the backup (keys that only it has: {len(comparison.new_keys)}); {opened}")
+    remarks = [Remark(f"{name} continues the backup (keys that only it has: {len(comparison.new_keys)}); {opened}")]
     if not comparison.has_users:
-        print_message(
-            f"warning: {name} has no users, so those that were removed or revoked after the backup have access again",
-            "repeat these changes before clients connect; see docs/how-to/restore.md#repeat-lost-revocations",
-        )
-    return region
+        what = f"{name} has no users, so those that were removed or revoked after the backup have access again"
+        step = "repeat these changes before clients connect; see docs/how-to/restore.md#repeat-lost-revocations"
+        remarks.append(Remark(f"warning: {what}", [step]))
+    return region, remarks
 
 
 def _find_region(regions: Sequence[Path], url: str) -> Path:

@@ -26,6 +26,7 @@ from keystead.core.identities.store import IdentityStore
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostClock, HostDisk
+from keystead.output.result import Dialog
 from keystead.persistence.domain.backups import SELECT_VERSION_DATES
 from keystead.persistence.domain.domain_directory import DomainTokenFiles, parse_file_version
 from keystead.persistence.engines import sqlite
@@ -96,11 +97,13 @@ def read_installation_keys(data: Path) -> list[Inventory]:
 
 
 def read_segments(
-    store: SegmentStore, on_unread: Callable[[int], object] = lambda _: None
+    store: SegmentStore, dialog: Dialog | None, on_unread: Callable[[int], object] = lambda _: None
 ) -> Iterator[tuple[int, journal.JournalEntry]]:
     """Yield each journal entry of a stream with its segment's number; raises OSError, PeerUnavailable."""
     numbers = store.list_numbers(0)
-    segments = show_progress(store.read_each(numbers), lambda done: f"compared {done} of {len(numbers)} segments")
+    segments = show_progress(
+        store.read_each(numbers), dialog, lambda done: f"compared {done} of {len(numbers)} segments"
+    )
     for stored, number in zip(segments, numbers, strict=True):
         if stored is None:
             on_unread(number)

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import chdir, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -15,7 +15,8 @@ from keystead.admin.backup.restore.from_target import list_domains, restore_regi
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.region import HostKnowledge
 from keystead.admin.backup.restore.replay import ReplayOptions
-from keystead.admin.backup.restore.report import RestoreReport, print_report
+from keystead.admin.backup.restore.report import RestoreReport, describe_report
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.settings.regions import find_separate_targets
 from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
 from keystead.admin.backup.status.drill_status import DRILL_OPTIONS
@@ -31,8 +32,8 @@ from keystead.errors import OperatorError, RepositoryError, UsageError
 from keystead.host.advice import format_remote_command
 from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_message
 from keystead.output.formatting import format_command
+from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.drill_log import update_drill_log
 from keystead.primitives import age
@@ -48,19 +49,18 @@ def run_drill(
     data: Path,
     source: ReplayOptions | None,
     recovery_key: Path,
-    backups: Sequence[str] = (),
-    open_keys: KeyOpener | None = None,
-    *,
-    as_json: bool,
-) -> int:
-    """Restore into a scratch directory and use the keys; raises OperatorError if anything is missing or damaged."""
+    backups: Sequence[str],
+    open_keys: KeyOpener | None,
+    dialog: Dialog,
+) -> Result:
+    """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore."""
     source = source or require_own_target(data)
     identity = recovery_keys.read_recovery_key(recovery_key)
     directories = {}
     with suppress(OSError, OperatorError):  # a drill also works on a host without an installation
         directories = list_domains(data)
     is_own_target = _is_own_target(data, source)
-    known = {domain: read_host(path, source, is_expected=is_own_target) for domain, path in directories.items()}
+    known = {domain: read_host(path, source, dialog, is_expected=is_own_target) for domain, path in directories.items()}
     shipping = [directory for directory in directories.values() if _is_own_target(directory, source)]
     for directory in shipping:
         request_upload(directory)
@@ -77,20 +77,18 @@ def run_drill(
         source=source, recovery_key=recovery_key, backups=backups, elsewhere=elsewhere, open_keys=open_keys
     )
     preferred = next(iter(directories), None) if is_own_target else None
-    with _compare_after_failure(shipping):
-        drills = drill_target(options, identity, known, preferred, as_json=as_json)
-    for domain, drill in drills.items():
-        is_of_job = "/" not in drill.backup or _read_settings(directories[domain]) is None
-        if known[domain].uploaded or is_of_job:
-            record_drill(directories[domain], recovery_keys.compute_fingerprint(identity.recipient), drill)
-    _warn_of_rivals(shipping)
-    return ExitStatus.DONE
-
-
-def _warn_of_rivals(shipping: Sequence[Path]) -> None:
-    for directory in shipping:
-        for finding in find_rivals(directory):
-            print_message(f"warning: the drill may have opened another host's backup, because {finding.format_line()}")
+    fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
+    with ResultBuilder(dialog) as builder:
+        with _compare_after_failure(shipping):
+            drills = drill_target(options, identity, known, preferred, builder)
+        for domain, drill in drills.items():
+            is_of_job = "/" not in drill.backup or _read_settings(directories[domain]) is None
+            if known[domain].uploaded or is_of_job:
+                builder.add(record_drill(directories[domain], fingerprint, drill))
+        for directory in shipping:
+            doubt = "warning: the drill may have opened another host's backup, because"
+            builder.add(Result(headlines=[Remark(f"{doubt} {one.format_line()}") for one in find_rivals(directory)]))
+    return builder.result
 
 
 @contextmanager
@@ -111,12 +109,11 @@ def drill_target(
     identity: age.Identity,
     known: Mapping[str, HostKnowledge],
     preferred: str | None,
-    *,
-    as_json: bool,
+    builder: ResultBuilder,
 ) -> dict[str, Drill]:
-    """Print the result of a drill, and return how it opened each known domain; raises OperatorError."""
-    with restore_regions(options, identity, create_scratch, known, preferred) as (report, results):
-        print_report(report, as_json=as_json)
+    """Add the result of a drill, and return how it opened each known domain; raises OperatorError if it fails."""
+    with restore_regions(options, identity, create_scratch, known, preferred, builder.dialog) as (report, results):
+        builder.add(describe_report(report, HostClock().now()))
     regions = [report, *report.regions]
     if report.gaps or report.damaged:
         raise OperatorError(
@@ -129,20 +126,9 @@ def drill_target(
             "the drill failed, because this medium or HSM has the secret of no member in these backups",
             f"use one of this installation; {format_command('domain', 'show')} lists its members",
         )
+    builder.add_verdict(Result(headlines=[_judge_passed_drill(report, known)]))
     if not known:
-        _suggest_recording(regions, recovery_keys.compute_fingerprint(identity.recipient))
-    closed = [region for region in regions if region.proof is not Proof.PROVED]
-    if known and report.domain not in known:
-        print_message("the drill found no gap in the other installation, but says nothing about this host")
-    elif closed:
-        where = f" in {', '.join(region.region for region in closed)}" if report.regions else ""
-        kinds = {way.kind for region in closed for way in region.ways_back}
-        choices = " or ".join(" ".join(option) for kind, option in DRILL_OPTIONS.items() if kind in kinds)
-        print_message(f"the drill found no gap, but opened no key{where}")
-        if choices:
-            print_message(f"to open them, repeat it with {choices}")
-    else:
-        print_message(f"the drill succeeded{', apart from what is left out' * bool(report.left_out)}")
+        builder.add_remarks(_suggest_recording(regions, recovery_keys.compute_fingerprint(identity.recipient)))
     states = {result.summary.manifest.domain: result.summary.state for result in results.values()}
     return {
         region.domain: _build_drill(region, states[region.domain], options)
@@ -151,11 +137,24 @@ def drill_target(
     }
 
 
-def _suggest_recording(regions: Sequence[RestoreReport], fingerprint: str) -> None:
+def _judge_passed_drill(report: RestoreReport, known_domains: Collection[str]) -> Remark:
+    if known_domains and report.domain not in known_domains:
+        return Remark("the drill found no gap in the other installation, but says nothing about this host")
+    closed = [region for region in [report, *report.regions] if region.proof is not Proof.PROVED]
+    if not closed:
+        return Remark(f"the drill succeeded{', apart from what is left out' * bool(report.left_out)}")
+    where = f" in {', '.join(region.region for region in closed)}" if report.regions else ""
+    kinds = {way.kind for region in closed for way in region.ways_back}
+    choices = " or ".join(" ".join(option) for kind, option in DRILL_OPTIONS.items() if kind in kinds)
+    steps = [f"to open them, repeat it with {choices}"] if choices else []
+    return Remark(f"the drill found no gap, but opened no key{where}", steps)
+
+
+def _suggest_recording(regions: Sequence[RestoreReport], fingerprint: str) -> Iterator[Remark]:
     for region in regions:
         member = ("--record", region.opened_with) if region.opened_with else ()
         command = format_remote_command("backup", "drill", "--record", fingerprint, *member)
-        print_message(f"to record this drill, run on a host of {region.region}: {command}")
+        yield Remark(f"to record this drill, run on a host of {region.region}: {command}")
 
 
 def _build_drill(report: RestoreReport, state: DomainState, options: RestoreOptions) -> Drill:
@@ -185,7 +184,7 @@ def _is_own_target(data: Path, source: ReplayOptions) -> bool:
     return settings is not None and settings.has_target(source.target)
 
 
-def read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKnowledge:
+def read_host(data: Path, source: ReplayOptions, dialog: Dialog, *, is_expected: bool) -> HostKnowledge:
     """Return the contents that an installation expects in a target."""
     uploaded = {}
     if _is_own_target(data, source):
@@ -195,7 +194,7 @@ def read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKn
     try:
         return HostKnowledge(contents.read_installation_keys(data), contents.read_settings(data), uploaded, is_expected)
     except (OSError, OperatorError) as error:
-        print_message(f"warning: the backups are not compared with the keys of this host: {error}")
+        dialog.report_progress(f"warning: the backups are not compared with the keys of this host: {error}")
         return HostKnowledge((), HostSettings(unread=["keys and users"]), uploaded, is_expected)
 
 
@@ -218,7 +217,7 @@ def wait_for_upload(data: Path, since: float) -> None:
         time.sleep(_POLL_INTERVAL_SECONDS)
 
 
-def record_drill(data: Path, fingerprint: str, drill: Drill | None) -> None:
+def record_drill(data: Path, fingerprint: str, drill: Drill | None) -> Result:
     """Record that a recipient's key has restored the backups, and what has opened their keys; raises OSError."""
     drill = replace(drill or Drill(NO_MEMBER, 0, 0), time=HostClock().now(), recipient=fingerprint)
     if policy := continuous_files.read_policy(data):
@@ -232,7 +231,9 @@ def record_drill(data: Path, fingerprint: str, drill: Drill | None) -> None:
         continuous_files.write_state_file(data, state_files.DRILLS_FILE, drills)
         asyncio.run(_share_drill(data, drill))
     except (OSError, OperatorError, RepositoryError) as error:  # a drill also works on a full or read-only disk
-        print_message(f"warning: status may not show this drill, because it cannot be recorded: {error}")
+        warning = Remark(f"warning: status may not show this drill, because it cannot be recorded: {error}")
+        return Result(headlines=[warning])
+    return Result()
 
 
 async def _share_drill(data: Path, drill: Drill) -> None:

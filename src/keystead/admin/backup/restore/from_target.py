@@ -1,19 +1,20 @@
 """``keystead restore --from``: restores all regions of a host from a target and a recovery key."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.admin.backup import commands
+from keystead.admin.backup import commands, stored_objects
 from keystead.admin.backup.restore import adoption, contents, destination, survey
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
 from keystead.admin.backup.restore.region import HostKnowledge, RegionRestore
-from keystead.admin.backup.restore.report import RestoreReport, print_report
-from keystead.admin.backup.restore.start_advice import announce_restore
+from keystead.admin.backup.restore.report import RestoreReport, describe_report
+from keystead.admin.backup.restore.start_advice import advise_start
 from keystead.admin.backup.restore.unpacking import Candidate, Unpacker
+from keystead.admin.backup.result_builder import ResultBuilder, join_results
 from keystead.backup.full import create, recovery_keys
 from keystead.backup.full.scratch import Scratch, create_scratch
 from keystead.backup.settings.value import InstallationSettings, read_settings_file, write_settings_file
@@ -24,16 +25,17 @@ from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.advice import is_cluster_selected
 from keystead.host.data_directory import REGIONS_DIRECTORY, find_main_data_directory, read_region_installations
 from keystead.host.restore_marker import is_staging_directory
-from keystead.host.terminal import ExitStatus, print_message
+from keystead.host.system import HostClock
 from keystead.output.formatting import format_command
+from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives import age
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 
 def restore_from_target(
-    options: RestoreOptions, data: Path, against: Path | None, *, accepts_gap: bool, dry_run: bool, as_json: bool
-) -> int:
-    """Restore the newest state in a target to a new data directory; raises OperatorError."""
+    options: RestoreOptions, data: Path, against: Path | None, dialog: Dialog, *, accepts_gap: bool, dry_run: bool
+) -> Result:
+    """Restore the newest state in a target to a new data directory; raises OperatorError if it finds none."""
     identity = recovery_keys.read_recovery_key(options.recovery_key)
     replaced = {} if against is None else list_domains(against.resolve())
     known = {
@@ -41,13 +43,13 @@ def restore_from_target(
         for domain, path in replaced.items()
     }
     region = None if find_main_data_directory(data) == data else data.name
-    with ExitStack() as stack:
+    with ResultBuilder(dialog) as builder, ExitStack() as stack:
         restored = None if dry_run else stack.enter_context(destination.create_data_directory(data.absolute()))
         scratch = partial(create_scratch, None if restored is None else restored.parent, needs_memory=dry_run)
-        report, results = stack.enter_context(restore_regions(options, identity, scratch, known, region))
+        report, results = stack.enter_context(restore_regions(options, identity, scratch, known, region, dialog))
         if against is not None:
-            _compare_domains(results, against.resolve())
-        print_report(report, as_json=as_json)
+            builder.add_remarks(_compare_domains(results, against.resolve()))
+        builder.add(describe_report(report, HostClock().now()))
         if report.gaps and not accepts_gap:
             advice = "try the newest recovery key, another copy of the target, or an earlier backup with --backup"
             if options.source.until is not None:
@@ -57,8 +59,9 @@ def restore_from_target(
                 f"{advice}. To restore what is shown above, add --accept-gap",
             )
         if restored is None:
-            adoption.check_databases([result.scratch.directory for result in results.values()], options.survivor)
-            return ExitStatus.DONE
+            directories = [result.scratch.directory for result in results.values()]
+            adoption.check_databases(directories, options.survivor, builder)
+            return builder.result
         for (directory, result), tested in zip(results.items(), [report, *report.regions], strict=True):
             destination.move_scratch(result.scratch, restored / directory)
             create.record_restored_backup(restored / directory, result.summary.manifest, tested.proof)
@@ -66,20 +69,21 @@ def restore_from_target(
         is_staged = is_staging_directory(data.absolute())
         if is_staged and "/" in report.backup:
             _record_target(restored, options)
-        adoption.adopt_databases([restored / directory for directory in results], options.survivor, data)
-    if not is_cluster_selected():  # there, the directory is only a step towards the objects
-        _suggest_next_steps(options, report, results, data)
-    return ExitStatus.DONE
+        adoption.adopt_databases([restored / directory for directory in results], options.survivor, data, builder)
+        stack.close()  # gives the data directory its name
+        if not is_cluster_selected():  # there, the directory is only a step towards the objects
+            builder.add_verdict(_suggest_next_steps(options, report, results, data, against))
+    return builder.result
 
 
 def _suggest_next_steps(
-    options: RestoreOptions, report: RestoreReport, results: Mapping[Path, Candidate], data: Path
-) -> None:
-    print_message("stored objects are not in a backup; see docs/how-to/store-objects.md")
+    options: RestoreOptions, report: RestoreReport, directories: Iterable[Path], data: Path, against: Path | None
+) -> Result:
+    remarks = stored_objects.find_missing_objects(data, against)
     if not is_staging_directory(data.absolute()) or "/" not in report.backup:
-        _suggest_new_backups(options, report, data)
-    reports = dict(zip(results, [report, *report.regions], strict=True))
-    _suggest_start(reports, data, options.recovery_key)
+        remarks.append(_suggest_new_backups(options, report, data))
+    reports = dict(zip(directories, [report, *report.regions], strict=True))
+    return join_results(Result(remarks=remarks), _suggest_start(reports, data, options.recovery_key))
 
 
 def _record_target(restored: Path, options: RestoreOptions) -> None:
@@ -105,6 +109,7 @@ def restore_regions(
     open_scratch: Callable[[], AbstractContextManager[Scratch]],
     known: Mapping[str, HostKnowledge],
     preferred: str | None,
+    dialog: Dialog,
 ) -> Iterator[tuple[RestoreReport, dict[Path, Candidate]]]:
     """Restore into scratch directories, and yield the report and each region by its place in a data directory.
 
@@ -113,17 +118,16 @@ def restore_regions(
     disable_memory_dumps()
     source = options.source
     try:
-        found = survey.survey_target(source, identity)
+        found = survey.survey_target(source, identity, dialog)
     except (OSError, PeerUnavailable) as error:
         raise survey.build_target_error(source.target, error) from None
-    surroundings = survey.survey_surroundings(source, identity) if survey.is_single_file(source) else []
+    surroundings = survey.survey_surroundings(source, identity, dialog) if survey.is_single_file(source) else []
     with ExitStack() as stack:
         reports: list[RestoreReport] = []
         results = {}
-        for region, domain in choose_regions(found, options, preferred).items():
-            restore = RegionRestore(
-                found, domain, options, Unpacker(source, identity, open_scratch, stack), surroundings
-            )
+        for region, domain in choose_regions(found, options, preferred, dialog).items():
+            unpacker = Unpacker(source, identity, open_scratch, stack, dialog)
+            restore = RegionRestore(found, domain, options, unpacker, surroundings)
             if not reports or restore.has_backup:
                 result = restore.choose()
                 results[REGIONS_DIRECTORY / region if reports else Path()] = result
@@ -168,40 +172,37 @@ def _name_missing_regions(
             report.gaps.extend(f"the target has no usable backup of {name}" for name in lacking)
 
 
-def _compare_domains(results: Mapping[Path, Candidate], against: Path) -> None:
+def _compare_domains(results: Mapping[Path, Candidate], against: Path) -> Iterator[Remark]:
     for directory, result in results.items():
         if directory == Path() or (against / directory).exists():
             for loss in commands.find_lost_versions(result.summary.restored_manifest, against / directory):
-                print_message(f"a restore loses {loss}")
+                yield Remark(f"a restore loses {loss}")
 
 
-def _suggest_start(reports: Mapping[Path, RestoreReport], data: Path, recovery_key: Path) -> None:
-    can_start = True
+def _suggest_start(reports: Mapping[Path, RestoreReport], data: Path, recovery_key: Path) -> Result:
+    obstacles, remarks = [], []
     for directory, report in reports.items():
         if report.also_needs is None:
             continue
         advice = _suggest_unlocking(data / directory)
         if has_way(report.ways_back, WayKind.HSM):
-            print_message(f"only if the HSMs are lost too: {advice}")
+            remarks.append(Remark(f"only if the HSMs are lost too: {advice}"))
         else:
-            print_message(f"restored, but the modules cannot start without {report.also_needs}", advice)
-            can_start = False
-    if can_start:
-        announce_restore(data, recovery_key)
+            obstacles.append(Remark(f"restored, but the modules cannot start without {report.also_needs}", [advice]))
+    verdict = Result(headlines=obstacles) if obstacles else advise_start(data, recovery_key)
+    return join_results(verdict, Result(remarks=remarks))
 
 
-def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: Path) -> None:
+def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: Path) -> Remark:
     # A file outside a stream's directory may be from a container, where "backup setup" does not work.
     if "/" not in report.backup:
-        print_message("backups are off on the restored host; see docs/how-to/back-up-and-restore.md")
-        return
+        return Remark("backups are off on the restored host; see docs/how-to/back-up-and-restore.md")
     words = ["backup", "setup", "--to", options.source.target, "--recovery-key", str(options.recovery_key)]
     if options.source.s3 is not None:
         words += ["--s3-settings", "FILE"]
-    command = format_command(*words, data=data)
-    print_message(
-        f"backups are off on the restored host; once it runs: {command}",
-        "if the original host still exists, use another target",
+    return Remark(
+        "backups are off on the restored host, and need another target if the original still exists; "
+        f"once it runs: {format_command(*words, data=data)}"
     )
 
 

@@ -12,8 +12,8 @@ from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.survey import FoundBackup, Stream, Survey
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host.advice import format_remote_command
-from keystead.host.terminal import print_message
 from keystead.output.formatting import format_time
+from keystead.output.result import Dialog
 
 
 class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +48,7 @@ class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
         return selected
 
 
-def choose_regions(survey: Survey, options: RestoreOptions, preferred: str | None) -> dict[str, str]:
+def choose_regions(survey: Survey, options: RestoreOptions, preferred: str | None, dialog: Dialog) -> dict[str, str]:
     """Return the domain of each region to restore, beginning with the one that gets the data directory itself.
 
     ``preferred`` is the domain or region that the data directory is for, if that is known. Raises OperatorError.
@@ -67,7 +67,7 @@ def choose_regions(survey: Survey, options: RestoreOptions, preferred: str | Non
             regions[backup.description.region] = backup.description.domain
     for domain, backup in newest.items():
         if domain not in regions.values():
-            print_message(f"not using {_describe_choice(backup)}")
+            dialog.report_progress(f"not using {_describe_choice(backup)}")
     return {region: domain for region, domain in regions.items() if domain not in options.elsewhere}
 
 

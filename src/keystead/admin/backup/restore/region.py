@@ -22,7 +22,6 @@ from keystead.core.backup.ways_back import WayBack, has_dependable_way
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostDisk
-from keystead.host.terminal import print_message
 from keystead.output.formatting import format_time
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
@@ -118,8 +117,8 @@ class RegionRestore:
     def _prove(self, candidate: Candidate) -> ProofResult:
         name = candidate.stream.id
         if name not in self._proofs:
-            print_message("opening the keys")
-            self._proofs[name] = prove_backup(candidate.scratch.directory, candidate.summary.manifest.domain)
+            domain = candidate.summary.manifest.domain
+            self._proofs[name] = prove_backup(candidate.scratch.directory, domain, dialog=self._unpacker.dialog)
         return self._proofs[name]
 
     def _build_history(self, candidate: Candidate) -> HostHistory:
@@ -132,19 +131,22 @@ class RegionRestore:
         )
 
     def _ask_for_choice(self, found: dict[str, HostHistory]) -> UsageError:
-        choices = []
+        choices, differences = [], []
         for stream_id, history in sorted(found.items(), key=lambda item: self._candidates[item[0]].stream.epoch):
             stream = self._candidates[stream_id].stream
             others = [other for other in found.values() if other is not history]
             own = sorted({name for other in others for name in histories.list_differences(other, history)})
             if len(own) > _MAX_DIFFERENCES_SHOWN:
                 own[_MAX_DIFFERENCES_SHOWN:] = [f"{len(own) - _MAX_DIFFERENCES_SHOWN} more"]
-            print_message(f"only {stream.path} has {', '.join(own)}" if own else f"{stream.path} has no later change")
+            differences.append(
+                f"only {stream.path} has {', '.join(own)}" if own else f"{stream.path} has no later change"
+            )
             choices.append(f"{stream.path} for {_describe_host(stream)} (keys: {len(history.keys.key_ids)})")
         region = self._streams[0].newest.region
         return UsageError(
             f"the target has backups of hosts in {region} that went on separately, as after a test restore",
             f"choose with {'another ' * bool(self._options.backups)}--backup: {'; '.join(choices)}",
+            details=tuple(differences),
         )
 
     def complete(self, result: Candidate, host: HostKnowledge) -> RestoreReport:
@@ -169,10 +171,9 @@ class RegionRestore:
         ways_back = ways.find_ways_of_manifest(state, manifest, self._prove(result).proof, dates)
         gaps = [*(f"the result lacks {name}" for name in missing), *unread, *_list_failures(result, proof, ways_back)]
         self._record_predecessors(result, list(closed))
-        commands.warn_about_retired_domain_keys(manifest, state)
-        commands.warn_about_modules(state, ways_back)
+        warnings = commands.list_warnings(result.summary, ways_back)
         if stored_objects.is_own_storage(result.scratch.directory, self._options.source.s3):
-            print_message(f"warning: {stored_objects.OWN_STORAGE_FINDING.format_line()}")
+            warnings.append(f"warning: {stored_objects.OWN_STORAGE_FINDING.format_line()}")
         return RestoreReport(
             backup=result.backup.path,
             taken=manifest.taken,
@@ -194,6 +195,7 @@ class RegionRestore:
             damaged=self._list_newer_damage(result),
             lost_revocations=revocations,
             passing_backup=self._find_passing_backup(result),
+            warnings=warnings,
         )
 
     def _find_passing_backup(self, result: Candidate) -> str | None:

@@ -50,9 +50,9 @@ from keystead.errors import (
     UsageError,
 )
 from keystead.host.data_directory import SQLITE_FILE
-from keystead.host.terminal import print_message
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_time
+from keystead.output.result import Dialog
 from keystead.persistence.database import Database, Transaction
 from keystead.persistence.engines import engine, sqlite
 from keystead.persistence.history import lost_changes
@@ -93,6 +93,7 @@ class ReplayReport(msgspec.Struct, frozen=True):
     """Why later changes were not applied; None if the replay reached the end or the requested time."""
     missing_segment: str | None = None
     """The file whose lack has stopped the replay, if that is the reason."""
+    warnings: Sequence[str] = ()
 
 
 class _SegmentsToReplay(NamedTuple):
@@ -112,7 +113,9 @@ def read_starting_point(directory: Path) -> RestoreStartingPoint:
     return start
 
 
-def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions, stream: BackupTarget) -> ReplayReport:
+def replay_changes(
+    directory: Path, manifest: Manifest, source: ReplayOptions, stream: BackupTarget, dialog: Dialog | None
+) -> ReplayReport:
     """Update the unpacked full backup in ``directory`` with the later changes in its stream; raises OperatorError."""
     start = read_starting_point(directory)
     if source.until is not None and source.until < manifest.taken:
@@ -123,7 +126,10 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions, s
     store = SegmentStore(stream, start.stream_key)
     with convert_target_errors(source):
         numbers = _list_segments_after_backup(store, start, source.target)
-        report = asyncio.run(_replay_backup_segments(directory, manifest, store, numbers, start.segment, source.until))
+        replay = _replay_backup_segments(
+            directory, manifest, store, numbers, start.segment, source.until, dialog=dialog
+        )
+        report = asyncio.run(replay)
         if report.stopped_by is None and (source.until is None or report.keys_until < source.until):
             report = msgspec.structs.replace(report, stopped_by=describe_end(start.stream_key, stream))
         sqlite.merge_wal(directory / SQLITE_FILE)
@@ -153,6 +159,7 @@ def replay_peer(
         key_changes=earlier.key_changes + later.key_changes,
         keys_until=max(earlier.keys_until, later.keys_until),
         users_until=max(earlier.users_until, later.users_until),
+        warnings=earlier.warnings,
     )
 
 
@@ -203,6 +210,8 @@ async def _replay_backup_segments(
     numbers: list[int],
     start: SegmentReference,
     until: int | None,
+    *,
+    dialog: Dialog | None,
 ) -> ReplayReport:
     repository = str(directory / SQLITE_FILE)
     await engine.upgrade(repository)
@@ -221,7 +230,7 @@ async def _replay_backup_segments(
                 if until is not None:
                     replay.review_clock(store.read_each(chain_numbers), until)
                 counted = show_progress(
-                    chain_numbers, partial("applied {1} of {0} segments".format, len(chain_numbers))
+                    chain_numbers, dialog, partial("applied {1} of {0} segments".format, len(chain_numbers))
                 )
                 is_reached = await replay.apply_chain(_read_segment_chain(store, counted, previous), until)
                 is_complete = is_reached or (is_newest and replay.is_connected)
@@ -297,6 +306,7 @@ class _SegmentReplayer:
         self._key_changes = self._keys_until = self._users_until = 0
         self._wrong_times: set[int] = set()
         self._clock_step: ClockStep | None = None
+        self._warnings: list[str] = []
         self.is_connected = False
         """Whether a chain has reached the full backup's last journal entry. Until then, its segments are skipped."""
 
@@ -323,7 +333,7 @@ class _SegmentReplayer:
                 if segment.is_complete:
                     times.append(segment.time)
         except (OSError, PeerUnavailable) as error:  # the restore may not need that segment
-            print_message(f"warning: cannot check whether the clock was set back after --until: {error}")
+            self._warnings.append(f"warning: cannot check whether the clock was set back after --until: {error}")
         self._wrong_times, self._clock_step = review_times(times, until)
 
     async def apply_chain(self, segments: Iterator[Segment], until: int | None) -> bool:
@@ -361,7 +371,9 @@ class _SegmentReplayer:
             await self._database.write(partial(_execute_statement, _UPDATE_ENCRYPTED_STORE_SQL, values))
         if self._wrong_times and self.is_connected:
             jump = format_time(min(self._wrong_times))
-            print_message(f"the clock jumped to {jump} and back, so the changes in between count as before --until")
+            self._warnings.append(
+                f"the clock jumped to {jump} and back, so the changes in between count as before --until"
+            )
         if (step := self._clock_step) and self.is_connected:
             self._keys_until = min(self._keys_until, step.reached)
             self._users_until = min(self._users_until, step.reached)
@@ -370,7 +382,9 @@ class _SegmentReplayer:
                 "from before --until may be missing; to include them, give a time after both, or omit --until"
             )
         version = self._files.state.version
-        return ReplayReport(self._key_changes, self._keys_until, self._users_until, version, stopped_by)
+        return ReplayReport(
+            self._key_changes, self._keys_until, self._users_until, version, stopped_by, warnings=self._warnings
+        )
 
     def _select_new_entries(self, segment: Segment) -> Sequence[JournalEntry]:
         if self.is_connected:

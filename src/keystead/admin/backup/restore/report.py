@@ -1,14 +1,13 @@
 """The result of a restore or drill, for people and as JSON."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.ways_back import WayBack
-from keystead.host.system import HostClock
-from keystead.host.terminal import print_json, print_lines, print_message
 from keystead.output.formatting import format_elapsed, format_time
+from keystead.output.result import Remark, Result
 
 
 class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,8 +42,9 @@ class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
     ways_back: Sequence[WayBack] = ()
     passing_backup: str | None = None
     """If the result has failed its test: the newest earlier backup that passes it."""
+    warnings: list[str] = []
     regions: list["RestoreReport"] = []
-    """The host's additional regions. The four lists above include their entries."""
+    """The host's additional regions. The five lists of texts above include their entries."""
 
     def add_region(self, other: "RestoreReport") -> None:
         """Add the report of an additional region."""
@@ -53,58 +53,48 @@ class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
         self.left_out.extend(f"in {other.region}: {text}" for text in other.left_out)
         self.damaged.extend(other.damaged)
         self.lost_revocations.extend(f"in {other.region}: {text}" for text in other.lost_revocations)
+        self.warnings.extend(f"in {other.region}: {text}" for text in other.warnings)
 
 
-def print_report(report: RestoreReport, *, as_json: bool) -> None:
-    """Print what was restored, and name all that was not."""
-    if as_json:
-        print_json(report)
-    else:
-        for region in [report, *report.regions]:
-            _print_region(region, has_users=region is report)
-    for omission in report.left_out:
-        print_message(f"left out: {omission}")
-    for damage in report.damaged:
-        print_message(f"unusable: {damage}")
-    for gap in report.gaps:
-        print_message(f"gap: {gap}")
+def describe_report(report: RestoreReport, now: int) -> Result:
+    """Name all that is wrong, and then what was restored."""
+    problems = [Remark(f"gap: {gap}") for gap in report.gaps]
+    problems += [Remark(f"unusable: {damage}") for damage in report.damaged]
+    lines: list[str] = []
     for region in [report, *report.regions]:
-        if region.passing_backup is not None:
-            print_message(
-                f"{region.backup} fails its test, but an earlier one passes: --backup {region.passing_backup}"
-            )
-    warn_of_lost_revocations(report.lost_revocations)
+        lines += _describe_region(region, now, has_users=region is report)
+        if earlier := region.passing_backup:
+            problems.append(Remark(f"{region.backup} fails its test, but an earlier one passes: --backup {earlier}"))
+    problems += describe_lost_revocations(report.lost_revocations)
+    remarks = [Remark(f"left out: {omission}") for omission in report.left_out]
+    remarks += map(Remark, report.warnings)
+    return Result(report=report, headlines=problems, lines=lines, remarks=remarks)
 
 
-def warn_of_lost_revocations(revocations: Sequence[str]) -> None:
+def describe_lost_revocations(revocations: Sequence[str]) -> list[Remark]:
     """Name who has access again in the result of a restore."""
-    if revocations:
-        print_message(
-            "warning: access that was ended works again in the result",
-            *(f"lost: {revocation}" for revocation in revocations),
-            "repeat these changes before clients connect; see docs/how-to/restore.md#repeat-lost-revocations",
-        )
+    if not revocations:
+        return []
+    details = [f"lost: {revocation}" for revocation in revocations]
+    details.append("repeat these changes before clients connect; see docs/how-to/restore.md#repeat-lost-revocations")
+    return [Remark("warning: access that was ended works again in the result", details)]
 
 
-def _print_region(report: RestoreReport, *, has_users: bool) -> None:
-    age = format_elapsed(report.keys_until, HostClock().now())
-    print_lines(
-        f"backup of {format_time(report.taken)}, region {report.region}, domain {report.domain[:16]}",
-        f"keys up to {format_time(report.keys_until)}, {age} ago (later changes: {report.key_changes})",
-        f"{'users and ' * has_users}the domain up to {format_time(report.users_until)}",
-    )
+def _describe_region(report: RestoreReport, now: int, *, has_users: bool) -> Iterator[str]:
+    age = format_elapsed(report.keys_until, now)
+    yield f"backup of {format_time(report.taken)}, region {report.region}, domain {report.domain[:16]}"
+    yield f"keys up to {format_time(report.keys_until)}, {age} ago (later changes: {report.key_changes})"
+    yield f"{'users and ' * has_users}the domain up to {format_time(report.users_until)}"
     if report.proof is Proof.PROVED and (report.gaps or report.left_out):
-        print_lines(
-            f"the keys of the result were opened (keys: {report.opened_keys}), but it lacks what is listed below"
-        )
+        yield f"the keys of the result were opened (keys: {report.opened_keys}), but it is incomplete"
     elif report.proof is Proof.PROVED:
         means = f"the backup and the member {report.opened_with}" if report.opened_with else "nothing but the backup"
-        print_lines(f"proved: all keys were opened with {means} (keys: {report.opened_keys})")
+        yield f"proved: all keys were opened with {means} (keys: {report.opened_keys})"
     elif report.proof is Proof.CHECKED:
-        print_lines(f"checked, not proved: no key can be opened without {report.also_needs}")
+        yield f"checked, not proved: no key can be opened without {report.also_needs}"
     if report.external_keys:
-        print_lines(f"not tried: keys whose material is in an HSM or an external key store: {report.external_keys}")
+        yield f"not tried: keys whose material is in an HSM or an external key store: {report.external_keys}"
     if report.suspended_keys:
-        print_lines(f"not tried: suspended keys, which need their owners' files: {report.suspended_keys}")
+        yield f"not tried: suspended keys, which need their owners' files: {report.suspended_keys}"
     if report.keys_pending_import:
-        print_lines(f"not tried: keys that lack imported material, and need an import: {report.keys_pending_import}")
+        yield f"not tried: keys that lack imported material, and need an import: {report.keys_pending_import}"

@@ -15,6 +15,7 @@ from keystead.admin.backup.restore import survey
 from keystead.admin.backup.restore.drill import require_own_target
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.unpacking import Unpacker
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.backup.full import create, recovery_keys
 from keystead.backup.full.scratch import create_scratch
@@ -29,10 +30,10 @@ from keystead.errors import ForbiddenError, NotFoundError, PeerUnavailable, Repo
 from keystead.host import service_names
 from keystead.host.advice import is_cluster_selected
 from keystead.host.data_directory import locate_repository
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.formatting import format_command
+from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.database import Database
 from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.engine import is_postgresql_url, open_database_context
@@ -57,8 +58,8 @@ class _Search(NamedTuple):
 
 
 def fetch_keys(
-    data: Directory, names: Sequence[str], source: ReplayOptions | None, recovery_key: Path, *, as_json: bool
-) -> int:
+    data: Directory, names: Sequence[str], source: ReplayOptions | None, recovery_key: Path, dialog: Dialog
+) -> Result:
     """Put these keys back, or else all that a coordinator has blocked; raises OperatorError."""
     domain = call_at(data, create.require_installation).domain
     with ExitStack() as stack:
@@ -68,29 +69,33 @@ def fetch_keys(
         key_ids = [KeyId(name.rpartition(":key/")[2]) for name in names]
         outdated = call_at(data, _list_outdated_keys, domain, key_ids)
         with _explain_database_errors():
-            records, coverage = _search_backups(source, identity, domain, outdated)
-    found = call_at(data, _store_readable_keys, domain, records, outdated)
+            records, coverage = _search_backups(source, identity, domain, outdated, dialog)
+    found, warnings = call_at(data, _store_readable_keys, domain, records, outdated)
     missing = sorted(outdated.keys() - found)
-    if as_json:
-        print_json({"fetched": sorted(found), "not_found": missing, "coverage": coverage})
-    else:
-        print_lines(*(f"put back: key {key_id}" for key_id in sorted(found)))
-    if not outdated:
-        print_message("nothing to fetch: no such key is missing or rolled back")
-    if found:
-        call_at(data, _renew_backups)
-    if missing and coverage.unread:
-        coverage.report()
-        raise NotFoundError(
-            f"the part of {source.target} that was searched has no usable current record of key {', '.join(missing)}",
+    report = {"fetched": sorted(found), "not_found": missing, "coverage": coverage}
+    lines = [f"put back: key {key_id}" for key_id in sorted(found)]
+    headlines = [] if outdated else [Remark("nothing to fetch: no such key is missing or rolled back")]
+    with ResultBuilder(dialog) as builder:
+        builder.add(Result(report=report, headlines=headlines, lines=lines, remarks=warnings))
+        if found:
+            builder.add_remarks(call_at(data, _renew_backups))
+        if missing:
+            builder.add_remarks(coverage.list_remarks())
+            raise _explain_missing_keys(missing, source.target, coverage)
+    return builder.result
+
+
+def _explain_missing_keys(missing: Sequence[KeyId], target: str, coverage: Coverage) -> NotFoundError:
+    lack = f"has no usable current record of key {', '.join(missing)}"
+    if coverage.unread:
+        return NotFoundError(
+            f"the part of {target} that was searched {lack}",
             "search the rest as described above, or another copy of the target with --from",
         )
-    if missing:
-        raise NotFoundError(
-            f"{source.target} has no usable current record of key {', '.join(missing)}",
-            f"try another target with --from, or give up with {format_command('repository', 'accept-loss')}",
-        )
-    return ExitStatus.DONE
+    return NotFoundError(
+        f"{target} {lack}",
+        f"try another target with --from, or give up with {format_command('repository', 'accept-loss')}",
+    )
 
 
 def _open_own_target(data: Directory) -> AbstractContextManager[ReplayOptions]:
@@ -119,11 +124,11 @@ def _list_outdated_keys(data: Path, domain: str, key_ids: Sequence[KeyId]) -> di
 
 def _store_readable_keys(
     data: Path, domain: str, records: Mapping[KeyId, WholeKey], outdated: Mapping[KeyId, _OutdatedKey]
-) -> list[KeyId]:
+) -> tuple[list[KeyId], list[Remark]]:
     with _explain_database_errors():
-        readable = _select_readable(records, data, domain)
+        readable, warnings = _select_readable(records, data, domain)
         asyncio.run(_put_back(data, readable, outdated))
-    return list(readable)
+    return list(readable), warnings
 
 
 async def _find_outdated_keys(data: Path, domain: str, key_ids: Sequence[KeyId]) -> dict[KeyId, _OutdatedKey]:
@@ -173,7 +178,7 @@ async def _read_current_records(
 
 
 def _search_backups(
-    source: ReplayOptions, identity: age.Identity, domain: str, outdated: Mapping[KeyId, _OutdatedKey]
+    source: ReplayOptions, identity: age.Identity, domain: str, outdated: Mapping[KeyId, _OutdatedKey], dialog: Dialog
 ) -> _Search:
     """Return the latest current record that the target has of each key."""
     subject = f"the backups in {source.target}"
@@ -181,7 +186,7 @@ def _search_backups(
         return _Search({}, Coverage(subject))
     disable_memory_dumps()
     try:
-        found = survey.survey_target(source, identity)
+        found = survey.survey_target(source, identity, dialog)
     except (OSError, PeerUnavailable) as error:
         raise survey.build_target_error(source.target, error) from None
     streams = [stream for stream in found.streams if stream.newest.domain == domain]
@@ -190,7 +195,7 @@ def _search_backups(
             f"the recovery key opens no backup of this region in {source.target}", "use another recovery key or target"
         )
     states: dict[Fingerprint, WholeKey] = {}
-    unpacker = Unpacker(source, identity, create_scratch, ExitStack())
+    unpacker = Unpacker(source, identity, create_scratch, ExitStack(), dialog)
     searched = []
     for path, rebuilt in _rebuild_from_each_backup(unpacker, streams, list(outdated)):
         states = rebuilt | states
@@ -224,7 +229,7 @@ def _rebuild_from_each_backup(
             for key_id in changes.keys() & {key.key_id for key in journal.list_key_changes(content)}:
                 changes[key_id].append(content)
         for backup in stream.backups:
-            print_message(f"searching {backup.path}")
+            unpacker.dialog.report_progress(f"searching {backup.path}")
             stored = _read_keys(unpacker, backup, key_ids)
             rebuilt: dict[Fingerprint, WholeKey] = {}
             for key_id in key_ids:
@@ -242,17 +247,19 @@ def _read_keys(
             return {key_id: key_copies.read_key(connection, key_id) for key_id in key_ids}
 
 
-def _select_readable(found: Mapping[KeyId, WholeKey], data: Path, domain: str) -> dict[KeyId, WholeKey]:
+def _select_readable(
+    found: Mapping[KeyId, WholeKey], data: Path, domain: str
+) -> tuple[dict[KeyId, WholeKey], list[Remark]]:
     """Leave out records whose domain key was dropped, because the outdated ones may still open."""
     state = create.verify_domain(data, domain)
     held = create.list_held_domain_keys(data, state)
     readable = {key_id: whole for key_id, whole in found.items() if whole.key.head_domain_key in held}
-    for key_id in sorted(found.keys() - readable.keys()):
-        print_message(f"the current record of key {key_id} is under a domain key that was dropped")
+    dropped = sorted(found.keys() - readable.keys())
+    warnings = [Remark(f"the current record of key {key} is under a domain key that was dropped") for key in dropped]
     needed = [one.key.head_domain_key for one in readable.values()]
     for problem, next_step in report_unreadable_keys(needed, state, format_command):
-        print_message(f"{problem}; to use them: {next_step}")
-    return readable
+        warnings.append(Remark(f"{problem}; to use them: {next_step}"))
+    return readable, warnings
 
 
 async def _put_back(data: Path, found: Mapping[KeyId, WholeKey], outdated: Mapping[KeyId, _OutdatedKey]) -> None:
@@ -262,12 +269,12 @@ async def _put_back(data: Path, found: Mapping[KeyId, WholeKey], outdated: Mappi
         await rolled_back_keys.release_keys(database, list(found))
 
 
-def _renew_backups(data: Path) -> None:
+def _renew_backups(data: Path) -> list[Remark]:
     """Order a full backup, because later changes of the keys do not fit one that has their outdated rows."""
     policy = continuous_files.read_policy(data)
     if policy is None:
-        print_message(f"next: take a full backup: {advice.format_backup_command(data)}")
-        return
+        return [Remark(f"next: take a full backup: {advice.format_backup_command(data)}")]
     continuous_files.write_policy(data, replace(policy, order=SystemRandomness().generate_bytes(16).hex()))
     if is_postgresql_url(locate_repository(data)) and not is_cluster_selected():
-        print_message(f"on any other host that takes backups, run {format_command('backup', 'now', data=data)}")
+        return [Remark(f"on any other host that takes backups, run {format_command('backup', 'now', data=data)}")]
+    return []

@@ -17,7 +17,7 @@ from keystead.host.data_directory import (
     find_main_data_directory,
 )
 from keystead.host.layout import LayoutName
-from keystead.host.terminal import print_message
+from keystead.output.result import Remark, Result
 
 
 def has_waiting_restore(data: Path) -> bool:
@@ -39,18 +39,20 @@ def format_start_command(data: Path, recovery_key: Path = Path("FILE")) -> str:
     return f"{command}, with the other options of the former host"
 
 
-def announce_restore(data: Path, recovery_key: Path = Path("FILE")) -> None:
-    """Print the next step after a restore."""
+def advise_start(data: Path, recovery_key: Path = Path("FILE")) -> Result:
+    """Return the verdict of a restore whose modules can start, and what to do about the start."""
     staging = production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY
-    if data.name != staging.name and (data / SETTINGS_FILE).exists():
-        print_message(f"this is a production host's backup; to replace that host, restore again with --data {staging}")
-    elif not (data / SETTINGS_FILE).exists():
-        for line in _describe_lost_settings(data, is_production=data.name == staging.name):
-            print_message(line)
-    if data.name != staging.name and (waiting := ", and ".join(copy_mark.list_waiting_work(data))):  # init asks
+    is_staged = data.name == staging.name
+    remarks: list[Remark] = []
+    if not (data / SETTINGS_FILE).exists():
+        remarks += map(Remark, _describe_lost_settings(data, is_production=is_staged))
+    elif not is_staged:
+        step = f"to replace that host, restore again with --data {staging}"
+        remarks.append(Remark(f"this is a production host's backup; {step}"))
+    if not is_staged and (waiting := ", and ".join(copy_mark.list_waiting_work(data))):  # init asks
         command = format_command("take-over", data=find_main_data_directory(data))
-        print_message(f"this waits in a copy: {waiting}", f"unless this is a rehearsal, also run: {command}")
-    print_message(f"restored; next: {format_start_command(data, recovery_key)}")
+        remarks.append(Remark(f"this waits in a copy: {waiting}", [f"unless this is a rehearsal, also run: {command}"]))
+    return Result(headlines=[Remark(f"restored; next: {format_start_command(data, recovery_key)}")], remarks=remarks)
 
 
 def _describe_lost_settings(data: Path, *, is_production: bool) -> Iterator[str]:

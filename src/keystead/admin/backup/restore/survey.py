@@ -16,6 +16,7 @@ from keystead.backup.target.locations import open_target
 from keystead.backup.target.targets import BackupTarget, SegmentStore, StoredSegment, parse_segment_number
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError
+from keystead.output.result import Dialog
 from keystead.primitives import age
 
 _AFTER_ALL_NAMES: Final = "~"
@@ -148,13 +149,13 @@ class Survey(msgspec.Struct, frozen=True):
         return followers
 
 
-def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
+def survey_target(source: ReplayOptions, identity: age.Identity, dialog: Dialog | None = None) -> Survey:
     """Read the header of every backup in a target, or of one file; raises OperatorError, OSError, PeerUnavailable."""
     survey = Survey()
     directories = dict(_list_directories(source, survey))
     found: dict[tuple[str, str], list[FoundBackup]] = {}
     files = [(parent, name) for parent, one in directories.items() for name in one.names if _is_backup(parent, name)]
-    for parent, name in show_progress(files, "found {} backups".format):
+    for parent, name in show_progress(files, dialog, "found {} backups".format):
         if backup := _open_backup(directories[parent], parent, name, identity, survey):
             found.setdefault((_identify_stream(backup.description), backup.description.domain), []).append(backup)
     for (stream_id, _), backups in found.items():
@@ -174,12 +175,12 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
     return survey
 
 
-def survey_surroundings(source: ReplayOptions, identity: age.Identity) -> list[Stream]:
+def survey_surroundings(source: ReplayOptions, identity: age.Identity, dialog: Dialog) -> list[Stream]:
     """Return the streams of the target that a single file is in, if there is one."""
     parent = Path(source.target).resolve().parent
     target = parent.parent if full_files.STREAM_ID_PATTERN.fullmatch(parent.name) else parent
     with suppress(OSError):  # the operator has asked only for the file
-        return survey_target(ReplayOptions(str(target)), identity).streams
+        return survey_target(ReplayOptions(str(target)), identity, dialog).streams
     return []
 
 

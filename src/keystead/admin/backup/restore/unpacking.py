@@ -21,8 +21,8 @@ from keystead.core.backup.histories import UNREAD_SETTINGS, HostSettings
 from keystead.core.backup.inventory import Inventory, Lineage, has_successor, summarize_entries
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal
-from keystead.host.terminal import print_message
 from keystead.output.formatting import format_time
+from keystead.output.result import Dialog
 from keystead.primitives import age
 
 _BYTES_PER_MEGABYTE: Final = 1_000_000
@@ -61,12 +61,14 @@ class Unpacker:
         identity: age.Identity,
         create_scratch: Callable[[], AbstractContextManager[Scratch]],
         stack: ExitStack,
+        dialog: Dialog,
     ) -> None:
         """The candidates stay unpacked until ``stack`` is closed."""
         self._source = source
         self._identity = identity
         self._create_scratch = create_scratch
         self._stack = stack
+        self.dialog = dialog
         self._inventories: dict[str, list[Inventory]] = {}
         self.damaged: dict[str, str] = {}
         """Why each backup that was tried in vain is unusable, by path."""
@@ -95,18 +97,19 @@ class Unpacker:
             with suppress(OperatorError), self._create_scratch() as scratch:
                 if self._restore_backup(stream, backup, scratch) is None:
                     continue
-                if prove_backup(scratch.directory, backup.description.domain).proof is not Proof.FAILED:
+                test = prove_backup(scratch.directory, backup.description.domain, dialog=self.dialog)
+                if test.proof is not Proof.FAILED:
                     return backup
         return None
 
     def _restore_backup(self, stream: Stream, backup: FoundBackup, scratch: Scratch) -> Candidate | None:
-        print_message(f"decrypting {backup.path}, taken {format_time(backup.description.taken)}")
+        self.dialog.report_progress(f"decrypting {backup.path}, taken {format_time(backup.description.taken)}")
         summary = self.unpack(backup, scratch)
         if summary is None:
             return None
         inventories = self._inventories[backup.path]
         if stream.directory is not None and stream.last_segment is not None:
-            summary = commands.apply_changes(scratch.directory, summary, self._source, stream.directory)
+            summary = commands.apply_changes(scratch.directory, summary, self._source, stream.directory, self.dialog)
             inventories = contents.read_database(scratch.database, stream.end_time)
         return Candidate(stream, backup, scratch, summary, inventories)
 
@@ -123,7 +126,7 @@ class Unpacker:
             is_continued = has_successor(checkpoint, entries) or _has_later_segment(stream, backup)
             is_redundant = is_continued and _follows_any(checkpoint, compared, entries)
             if not is_redundant and backup.path not in self._inventories and backup.path not in self.damaged:
-                print_message(f"comparing with {backup.path}")
+                self.dialog.report_progress(f"comparing with {backup.path}")
                 with self._create_scratch() as scratch:
                     self.unpack(backup, scratch)
             if inventories := self._inventories.get(backup.path):
@@ -137,7 +140,7 @@ class Unpacker:
         store = SegmentStore(stream.directory, stream.newest.start.stream_key)
         skipped: list[int] = []
         try:
-            yield from contents.read_segments(store, skipped.append)
+            yield from contents.read_segments(store, self.dialog, skipped.append)
         except (OSError, PeerUnavailable) as error:
             raise build_target_error(self._source.target, error) from None
         for name in map(format_segment_name, skipped):
@@ -162,7 +165,9 @@ class Unpacker:
 
     def unpack(self, backup: FoundBackup, scratch: Scratch) -> BackupSummary | None:
         """Decrypt and verify a backup; return None if it is unusable."""
-        pieces = show_progress(_download(backup), lambda size: f"decrypted {size // _BYTES_PER_MEGABYTE} MB", len)
+        pieces = show_progress(
+            _download(backup), self.dialog, lambda size: f"decrypted {size // _BYTES_PER_MEGABYTE} MB", len
+        )
         try:
             manifest = encrypted_file.unpack_file(pieces, backup.opened, *scratch)
             manifest = open_parts(scratch.directory, manifest, self._identity)

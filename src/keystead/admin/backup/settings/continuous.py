@@ -13,6 +13,7 @@ from keystead.admin.backup import stored_objects
 from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.bucket_advice import probe_bucket
 from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.settings import continuous_units, notices, predecessors, regions, unfinished_change
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
@@ -44,9 +45,10 @@ from keystead.host.data_directory import (
     find_shared_services_directory,
     locate_repository,
 )
+from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
+from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines.engine import is_postgresql_url
 
@@ -122,51 +124,48 @@ def _is_valid_endpoint_url(text: str) -> bool:
     return url.scheme in {"http", "https"} and bool(url.hostname) and "@" not in url.netloc
 
 
-def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, *, as_json: bool) -> int:
+def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, dialog: Dialog) -> Result:
     """Make the coordinator upload every change to ``target``, and wait for the first upload; raises OperatorError."""
     s3 = read_s3_settings(s3_settings)
     _require_installation(data)
     _refuse_own_storage(data, s3)
 
-    def switch_region(region: Path) -> TargetSwitch:
+    def switch_region(region: Path, builder: ResultBuilder) -> TargetSwitch:
         notices.require_current_settings(region)
         keys = recovery_keys.read_writer_keys(region / recovery_keys.KEYS_FILE)
-        return start_shipping(region, notices.build_choices(target, keys, read_policy(region)), s3)
+        return start_shipping(region, notices.build_choices(target, keys, read_policy(region)), s3, builder)
 
-    following = list(filter(read_policy, regions.choose_regions_for_target(data, target)))
     command = ["backup", "continuous", "--to", target if "://" in target else str(Path(target).absolute())]
     if s3_settings is not None:
         command += ["--s3-settings", str(s3_settings.absolute())]
-    automatic = list(filter(read_policy, [data, *following]))
-    with unfinished_change.track_change(automatic, command):
-        switch = switch_region(data)
-        _print_backup_destination(switch.setup, as_json=as_json)
-        further = regions.apply_to_regions(following, switch_region)
-        unfinished_change.finish_change(automatic, None)
-    if not switch.is_shipping:
-        return report_idle_coordinator(data)
-    for name, other in further.items():
-        if not other.is_shipping:
-            return report_idle_coordinator(data / REGIONS_DIRECTORY / name)
-    if switch.is_new_stream:
-        print_message(f"changes can only be restored onto a new full backup; next: {format_backup_command(data)}")
-    return ExitStatus.DONE
+    with ResultBuilder(dialog) as builder:
+        following = list(filter(read_policy, regions.choose_regions_for_target(data, target, builder)))
+        automatic = list(filter(read_policy, [data, *following]))
+        with unfinished_change.track_change(automatic, command, builder):
+            switch = switch_region(data, builder)
+            destination = f"{str(switch.setup.target).rstrip('/')}/{switch.setup.stream}"
+            builder.add(Result(report=switch.setup, lines=[f"continuous backup to {destination}"]))
+            further = regions.apply_to_regions(following, switch_region, builder)
+            unfinished_change.finish_change(automatic, None)
+        switches = {data: switch} | {data / REGIONS_DIRECTORY / name: other for name, other in further.items()}
+        if idle := [region for region, other in switches.items() if not other.is_shipping]:
+            builder.add_verdict(describe_idle_coordinator(idle[0]))
+        elif switch.is_new_stream:
+            step = format_backup_command(data)
+            builder.add_remarks([Remark(f"changes can only be restored onto a new full backup; next: {step}")])
+    return builder.result
 
 
-def report_idle_coordinator(data: Path) -> int:
-    """Say that the coordinator has not used a new target, and return the exit status."""
+def describe_idle_coordinator(data: Path) -> Result:
+    """Return the result of a command whose new target the coordinator has not used."""
+    what = f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds"
+    step = "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log"
     failure = read_failure_reason(data)
-    print_message(
-        f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds",
-        failure.text
-        if failure
-        else "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log",
-    )
-    return ExitStatus.WAITING
+    return Result(headlines=[Remark(what, [failure.text if failure else step])], status=ExitStatus.WAITING)
 
 
 def start_shipping(
-    data: Path, choices: BackupChoices, s3: S3Settings | None, *, replaces_key: bool = False
+    data: Path, choices: BackupChoices, s3: S3Settings | None, builder: ResultBuilder, *, replaces_key: bool = False
 ) -> TargetSwitch:
     """Give the coordinator a target, and wait for its first upload.
 
@@ -195,15 +194,17 @@ def start_shipping(
     predecessors.record_original(data)
     if is_copy:
         _remove_state_files(data, state_files.NOTICE_FILES)
-    _prepare_target(data, settings, store, is_new=former is None or former.target != settings.target or is_copy)
+    is_new = former is None or former.target != settings.target or is_copy
+    _prepare_target(data, settings, store, builder.dialog, is_new=is_new)
     is_shipping = _switch_target(data, settings, former, has_units=has_units)
-    notices.record_choices(data, None if is_copy else former, settings, replace(choices, target=settings.target))
+    choices = replace(choices, target=settings.target)
+    builder.add_remarks(notices.record_choices(data, None if is_copy else former, settings, choices))
     predecessors.record_own_streams(data, settings)
     if former is not None and former.target != settings.target:
-        print_message(f"the previous target {former.target} gets no more backups")
+        builder.add_remarks([Remark(f"the previous target {former.target} gets no more backups")])
     if is_shipping and s3 is not None:
         for warning in probe_bucket(settings.target, s3, stream_id):
-            print_message(f"warning: {warning}")
+            builder.add_remarks([Remark(f"warning: {warning}")])
     return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
 
 
@@ -222,12 +223,12 @@ def build_settings(
     )
 
 
-def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, *, is_new: bool) -> None:
+def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, dialog: Dialog, *, is_new: bool) -> None:
     """Create this host's directories in the target, and check that it can be read; raises OperatorError."""
     try:
         # A host that was restored while the target was unreachable has settings, but has not used them.
         if is_new or read_state_file(data, state_files.PROGRESS_FILE, BackupProgress) is None:
-            predecessors.require_stopped_predecessors(data, settings, asks=copy_mark.is_known_copy(data))
+            predecessors.require_stopped_predecessors(data, settings, dialog, asks=copy_mark.is_known_copy(data))
         if settings.s3 is None:
             earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
             for name in {settings.place.stream_id, *earlier}:
@@ -282,28 +283,29 @@ def apply_settings(data: Path, settings: BackupSettings, *, has_units: bool) -> 
     write_state_file(data, state_files.SETTINGS_FILE, settings)
 
 
-def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
+def disable_continuous_backup(data: Path, dialog: Dialog) -> Result:
     """Stop uploading changes, and delete the backup's encryption key and credentials. The target is not changed."""
     _require_installation(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
-    _stop_backups(data)
-    regions.apply_to_regions(regions.list_further_regions(data), _stop_backups)
-    if has_units:
-        continuous_units.uninstall_units()
-    _print_backup_destination(ContinuousBackupSetup(None, None), as_json=as_json)
-    return ExitStatus.DONE
+    with ResultBuilder(dialog) as builder:
+        _stop_backups(data, builder)
+        regions.apply_to_regions(regions.list_further_regions(data), _stop_backups, builder)
+        if has_units:
+            continuous_units.uninstall_units()
+        builder.add(Result(report=ContinuousBackupSetup(None, None), lines=["continuous backup is off"]))
+    return builder.result
 
 
-def _stop_backups(data: Path) -> None:
+def _stop_backups(data: Path, builder: ResultBuilder) -> None:
     if not (data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE).exists():
-        print_message("continuous backup was already off")
+        builder.add_remarks([Remark("continuous backup was already off")])
     predecessors.record_original(data)
     # When backups are set up again, the original must still know which directories it has left.
     kept = state_files.NOTICE_FILES if read_foreign_origin(data) is None else frozenset()
     _remove_state_files(data, {*state_files.HOST_ONLY_FILES, state_files.REPLAY_START_POSITION_FILE} - kept)
     if read_policy(data) is not None:
         write_policy(data, None)
-        print_message("automatic full backups are off too")
+        builder.add_remarks([Remark("automatic full backups are off too")])
 
 
 def _remove_state_files(data: Path, names: Collection[str]) -> None:
@@ -335,12 +337,3 @@ def _wait_for_first_segment(data: Path, settings: BackupSettings) -> bool:
             return True
         time.sleep(_POLL_INTERVAL_SECONDS)
     return False
-
-
-def _print_backup_destination(setup: ContinuousBackupSetup, *, as_json: bool) -> None:
-    if as_json:
-        print_json(setup)
-    elif setup.target is None:
-        print_lines("continuous backup is off")
-    else:
-        print_lines(f"continuous backup to {setup.target.rstrip('/')}/{setup.stream}")

@@ -1,6 +1,7 @@
 """Gives an admitted or restored host the installation's backups, in a stream of its own.
 
 This needs no running service, so that backups begin with the host (``spec/encrypted-backups.md``, section 9).
+It is an early step of long commands, so its warnings go to the dialog.
 """
 
 import dataclasses
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from keystead.admin.backup.result_builder import report_remarks
 from keystead.admin.backup.settings import continuous, continuous_units, notices, predecessors, setup
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
@@ -23,7 +25,7 @@ from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable
 from keystead.host import open_directories
 from keystead.host.advice import format_command
 from keystead.host.service_names import COORDINATOR_SERVICE
-from keystead.host.terminal import print_message
+from keystead.output.result import Dialog
 from keystead.primitives import age
 
 
@@ -51,40 +53,40 @@ def export_backups(data: Path) -> InheritedBackups | None:
     return InheritedBackups(plan, keys.recipients, predecessors.read_predecessors(data), settings.place.stream_id)
 
 
-def enable_inherited_backups(data: Path, inherited: InheritedBackups) -> bool:
+def enable_inherited_backups(data: Path, inherited: InheritedBackups, dialog: Dialog) -> bool:
     """Switch on the backups of an admitted host; raises OperatorError.
 
     Returns False, after a warning, if the target is unusable or the host has other backups. It can be repeated.
     """
     predecessors.record_predecessors(data, inherited.predecessors)
     keys = WriterKeys(inherited.recipients, inherited.plan.root_secrets)
-    return _enable_backups(data, inherited.plan, keys, [inherited.stream_id], is_restored=False)
+    return _enable_backups(data, inherited.plan, keys, [inherited.stream_id], dialog, is_restored=False)
 
 
-def enable_restored_backups(data: Path, plan: BackupPlan, identities: Sequence[age.Identity]) -> bool:
+def enable_restored_backups(data: Path, plan: BackupPlan, identities: Sequence[age.Identity], dialog: Dialog) -> bool:
     """Like ``enable_inherited_backups``, for a restored host and the recovery keys that the operator has given it.
 
     Raises ForbiddenError if a host of the original has written to the target since the restore.
     """
     predecessors.record_original(data)
     keys = reduce(recovery_keys.add_recipient, identities, WriterKeys(root_secrets=plan.root_secrets))
-    return _enable_backups(data, plan, keys, predecessors.read_predecessors(data), is_restored=True)
+    return _enable_backups(data, plan, keys, predecessors.read_predecessors(data), dialog, is_restored=True)
 
 
-def wait_for_first_backup(data: Path) -> None:
+def wait_for_first_backup(data: Path, dialog: Dialog) -> None:
     """Return once the running host has stored a full backup that passed its test; raises OperatorError."""
-    setup.require_passed_test(setup.order_backup(data, setup.require_policy(data)))
+    setup.require_passed_test(setup.order_backup(data, setup.require_policy(data), dialog))
 
 
 def _enable_backups(
-    data: Path, plan: BackupPlan, keys: WriterKeys, known_streams: Collection[str], *, is_restored: bool
+    data: Path, plan: BackupPlan, keys: WriterKeys, known_streams: Collection[str], dialog: Dialog, *, is_restored: bool
 ) -> bool:
     if not keys.recipients:
         raise OperatorError("backups need a recovery key", _format_setup_command(data, plan, "--recovery-key", "FILE"))
     has_units = continuous_units.check_whether_systemd_runs_services(data)
     former = _read_settings(data)
     if former is not None and _has_other_backups(data, former, plan, keys):
-        print_message(
+        dialog.report_progress(
             f"warning: this host keeps its own backups to {former.target}, which differ from the installation's",
             f"next: {_format_setup_command(data, plan, '--recovery-key', 'FILE')}",
         )
@@ -94,7 +96,7 @@ def _enable_backups(
     settings = former or continuous.build_settings(
         data, state_files.generate_stream_key(), plan.target, _store_certificates(data, plan), has_units=has_units
     )
-    problem = _prepare_target(data, settings, known_streams, is_restored=is_restored)
+    problem = _prepare_target(data, settings, known_streams, dialog, is_restored=is_restored)
     policy = continuous_files.read_policy(data)
     if former is None or policy is None:
         policy = BackupPolicy(keys.digest, keys.fingerprints, keep=plan.keep, keep_days=plan.keep_days)
@@ -106,12 +108,14 @@ def _enable_backups(
         continuous_units.enable_backup_writer()
     continuous.apply_settings(data, settings, has_units=has_units)
     if problem:
-        print_message(
+        dialog.report_progress(
             f"warning: this host cannot back up to {plan.target}: {problem}",
             f"correct that, and run {_format_setup_command(data, plan)}",
         )
     elif former is None:
-        notices.record_choices(data, None, settings, notices.build_choices(plan.target, keys, policy))
+        report_remarks(
+            dialog, notices.record_choices(data, None, settings, notices.build_choices(plan.target, keys, policy))
+        )
     return not problem
 
 
@@ -131,7 +135,9 @@ def _store_certificates(data: Path, plan: BackupPlan) -> S3Settings | None:
     return dataclasses.replace(plan.s3, ca_bundle=str(coordinator / state_files.CA_BUNDLE_FILE))
 
 
-def _prepare_target(data: Path, settings: BackupSettings, known_streams: Collection[str], *, is_restored: bool) -> str:
+def _prepare_target(
+    data: Path, settings: BackupSettings, known_streams: Collection[str], dialog: Dialog, *, is_restored: bool
+) -> str:
     """Create this host's directory in the target, or return why that is impossible."""
     try:
         target = open_target(settings.target, settings.s3, "")
@@ -144,7 +150,7 @@ def _prepare_target(data: Path, settings: BackupSettings, known_streams: Collect
         if settings.s3 is None and children.isdisjoint(known_streams):
             return "it lacks the installation's backups, so the share may not be mounted"
         if is_restored:
-            predecessors.require_stopped_predecessors(data, settings)
+            predecessors.require_stopped_predecessors(data, settings, dialog)
         if settings.s3 is None:
             create_stream_directory(Path(settings.target), settings.place.stream_id, coordinator)
     except PermissionError as error:

@@ -27,8 +27,8 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.history import lost_changes
@@ -107,13 +107,15 @@ def require_accepted_loss(data: Path, end: Checkpoint) -> None:
     )
 
 
-def record_choices(data: Path, former: BackupSettings | None, settings: BackupSettings, choices: BackupChoices) -> None:
+def record_choices(
+    data: Path, former: BackupSettings | None, settings: BackupSettings, choices: BackupChoices
+) -> list[Remark]:
     """Store notices of new choices, in the directory that the host now uses and in those that it has left.
 
-    Raises OSError.
+    Returns a warning for each target that lacks its notice. Raises OSError.
     """
     if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
-        return
+        return []
     in_use = [settings] if former is None else [former, settings]
     own = continuous_files.read_own_notices(data)
     found = filter(None, [continuous_files.read_newer_notice(data), *map(_read_notice, in_use)])
@@ -127,6 +129,7 @@ def record_choices(data: Path, former: BackupSettings | None, settings: BackupSe
         # This comes first, because the coordinator would take an unknown notice in the target for a revert.
         continuous_files.write_state_file(data, state_files.OWN_NOTICES_FILE, own)
     credentials = {used.target: used.s3 for used in in_use}
+    warnings = []
     for sealed_notice in own.sealed:
         target = sealed_notice.place.target
         try:
@@ -134,10 +137,9 @@ def record_choices(data: Path, former: BackupSettings | None, settings: BackupSe
         except (OSError, OperatorError, PeerUnavailable) as error:
             # Earlier targets are expected to disappear, and a first setup has no old settings.
             if target in credentials and (former is not None or revision):
-                print_message(
-                    f"cannot record this change in {target}: {error}",
-                    "if you revert this host to an earlier snapshot, it may use the old settings: then repeat this",
-                )
+                step = "if you revert this host to an earlier snapshot, it may use the old settings: then repeat this"
+                warnings.append(Remark(f"cannot record this change in {target}: {error}", [step]))
+    return warnings
 
 
 def _mark_end(data: Path) -> Checkpoint:

@@ -19,7 +19,7 @@ from keystead.backup.target.locations import open_target
 from keystead.backup.target.targets import format_segment_name, parse_segment_number
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, PeerUnavailable
-from keystead.host.terminal import confirm, print_message
+from keystead.output.result import Dialog
 
 
 def read_predecessors(data: Path) -> dict[str, int]:
@@ -57,7 +57,9 @@ def record_own_streams(data: Path, settings: state_files.BackupSettings) -> None
                     record_predecessors(data, {place.stream_id: max(numbers) + 1})
 
 
-def require_stopped_predecessors(data: Path, settings: state_files.BackupSettings, *, asks: bool = False) -> None:
+def require_stopped_predecessors(
+    data: Path, settings: state_files.BackupSettings, dialog: Dialog, *, asks: bool = False
+) -> None:
     """Raise ForbiddenError if a restore from the target could prefer this host to a predecessor that went on.
 
     ``asks`` is for a copy that has not taken over, whose original may only be stopped for a rehearsal.
@@ -83,10 +85,10 @@ def require_stopped_predecessors(data: Path, settings: state_files.BackupSetting
             )
         is_replacing = is_replacing or stream_id not in own_streams
     question = f"A restore from {settings.target} will then prefer this copy. Is the original permanently gone?"
-    if is_replacing and asks and confirm(question) is False:
+    if is_replacing and asks and dialog.confirm(question) is False:
         raise ForbiddenError("backups were not set up", "for a rehearsal, choose another directory or prefix with --to")
     if is_replacing:
-        print_message(
+        dialog.report_progress(  # before the first upload, which the operator may still want to prevent
             f"this host takes the place of the original in {settings.target}",
             "if the original still runs, set this host up with another target",
             "the original's backups stay until you delete them, and can bring back keys that you shred later",

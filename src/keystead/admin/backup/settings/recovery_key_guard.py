@@ -16,7 +16,7 @@ from keystead.backup.state.known_keys import list_known_fingerprints
 from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, RepositoryError, UnreachableError
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, DataDirectory, locate_repository
-from keystead.host.terminal import print_message
+from keystead.output.result import Dialog
 from keystead.persistence.domain.backups import read_last_test
 from keystead.persistence.engines.engine import open_database_context
 from keystead.primitives import age
@@ -36,25 +36,25 @@ def refuse_missing_file(data: Path, file: Path) -> None:
         raise ForbiddenError(f"there is no file {file}, but {data} already has a recovery key{names}", step)
 
 
-def refuse_missing_file_on_this_host(file: Path) -> None:
+def refuse_missing_file_on_this_host(file: Path, dialog: Dialog) -> None:
     """Like ``refuse_missing_file``, for a command that is given no data directory."""
     with suppress(OSError, UnreachableError):  # the command needs no access to an installation
         refuse_missing_file(STATE_DIRECTORY, file)
     # A directory that happens to be here may have nothing to do with the cluster that the key is for.
     with suppress(OSError, OperatorError):
         if not os.path.lexists(file) and _has_recovery_key(DEFAULT_DATA_DIRECTORY):
-            print_message(
+            dialog.report_progress(
                 f"warning: {DEFAULT_DATA_DIRECTORY} already has a recovery key, and {file} will be another one",
                 "to back up that installation, delete the new files, and use the key from your safe place",
             )
 
 
-def refuse_unrelated_key(data: Path, identity: age.Identity, target: ReplayOptions) -> None:
+def refuse_unrelated_key(data: Path, identity: age.Identity, target: ReplayOptions, dialog: Dialog) -> None:
     """Raise ForbiddenError if the first recipient of a restored or joined host opens none of the target's backups."""
     if not _has_recovery_key(data):
         return
     try:
-        survey = survey_target(target, identity)
+        survey = survey_target(target, identity, dialog)
     except (OSError, PeerUnavailable):  # the next step reports an unusable target
         survey = None
     if survey is not None and survey.streams:
@@ -63,7 +63,7 @@ def refuse_unrelated_key(data: Path, identity: age.Identity, target: ReplayOptio
     if survey is not None and survey.rejected:
         raise ForbiddenError(f"the recovery key {fingerprint} opens none of the backups in {target.target}", _NEXT_STEP)
     if fingerprint not in list_known_fingerprints(data):
-        print_message(
+        dialog.report_progress(
             f"warning: the domain has encrypted backups elsewhere, and only {fingerprint} will open those of this host",
             "check that this is the recovery key in your safe place",
         )

@@ -1,6 +1,7 @@
 """Handles ``keystead backup setup`` on a host whose backup settings were reverted to earlier ones."""
 
 import dataclasses
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,8 +16,8 @@ from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
 from keystead.core.backup.catalog import BackupPolicy
 from keystead.core.backup.notices import BackupChoices, Notice
 from keystead.errors import ForbiddenError, PeerUnavailable
-from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark
 from keystead.primitives import age
 
 
@@ -64,17 +65,17 @@ def record_abandoned_streams(data: Path, target: ReplayOptions, identity: age.Id
             predecessors.record_predecessors(data, followers)
 
 
-def describe_differences(data: Path, later: BackupChoices, chosen: BackupChoices) -> None:
-    """Say which of the settings from before the revert are not back."""
+def describe_differences(data: Path, later: BackupChoices, chosen: BackupChoices) -> Iterator[Remark]:
+    """Yield which of the settings from before the revert are not back."""
     if not later.recipients:
         return
     for fingerprint in sorted(set(later.recipients) - set(chosen.recipients)):
         command = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
-        print_message(f"the recovery key {fingerprint} opens no new backup; unless it was removed, run {command}")
+        yield Remark(f"the recovery key {fingerprint} opens no new backup; unless it was removed, run {command}")
     options = {
         "--with-root-slots": bool(later.root_secrets and not chosen.root_secrets),
         f"--keep {later.keep}": later.keep < chosen.keep,
         f"--keep-days {later.keep_days}": later.keep_days < chosen.keep_days,
     }
     if missing := " ".join(option for option, is_missing in options.items() if is_missing):
-        print_message(f"the target says that backups were set up with {missing}; if so, repeat this command with that")
+        yield Remark(f"the target says that backups were set up with {missing}; if so, repeat this command with that")

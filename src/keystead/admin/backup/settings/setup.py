@@ -3,11 +3,11 @@
 import asyncio
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import chdir
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup import advice, ways
 from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.settings import (
     continuous,
     continuous_units,
@@ -52,9 +53,10 @@ from keystead.host.data_directory import (
     find_shared_services_directory,
     locate_repository,
 )
+from keystead.host.exit_status import ExitStatus
 from keystead.host.service_user import act_as_owner
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
+from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives import age
@@ -64,6 +66,8 @@ from keystead.transport.unix import parse_socket_path
 BACKUP_TIMEOUT_SECONDS: Final = 3600.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
 _CHECK_INTERVAL_SECONDS: Final = 10.0
+_RegionAction: TypeAlias = Callable[[Path, ResultBuilder], BackupEntry | None]
+"""Ends with a full backup of a region, and returns it; None if the target got no segment."""
 
 
 class SetupOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,28 +110,27 @@ class _GivenKey(NamedTuple):
         return add_key_file(keys_file.add_recipient(keys, self.identity), self.file)
 
 
-def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
+def set_up_backups(data: Path, options: SetupOptions, dialog: Dialog) -> Result:
     """Start the continuous and the full backups of each region, and wait for the first ones; raises OperatorError."""
     require_encrypted_backups(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
     continuous.require_usable_target(data, options.target, options.s3_settings, has_units=has_units)
     _require_running_coordinator(data)
     target = ReplayOptions(options.target, continuous.read_s3_settings(options.s3_settings))
-    key = _load_setup_key(data, options, target)
-    further = regions.choose_regions_for_target(data, options.target)
-    for region in [data, *further]:
-        _apply_retention_to_failing_target(region, options)
+    key = _load_setup_key(data, options, target, dialog)
     action = partial(_set_up_region, options=options, target=target, key=key, has_units=has_units)
-    with unfinished_change.track_change([data, *further], options.list_words()):
-        status = _change_regions([data, *further], action, key, as_json=as_json)
-    if status == ExitStatus.DONE:
-        if (data / OBJECT_STORE_DIRECTORY).is_dir():
-            print_message("backups do not contain stored objects; see docs/how-to/store-objects.md")
-        print_message("changes now reach the target within seconds, and a full backup is taken and tested every day")
-    return status
+    with ResultBuilder(dialog) as builder:
+        directories = [data, *regions.choose_regions_for_target(data, options.target, builder)]
+        for region in directories:
+            _apply_retention_to_failing_target(region, options, dialog)
+        with unfinished_change.track_change(directories, options.list_words(), builder):
+            is_finished = _change_regions(directories, action, key, builder)
+        if is_finished and (data / OBJECT_STORE_DIRECTORY).is_dir():
+            builder.add_remarks([Remark("backups do not contain stored objects; see docs/how-to/store-objects.md")])
+    return builder.result
 
 
-def _apply_retention_to_failing_target(data: Path, options: SetupOptions) -> None:
+def _apply_retention_to_failing_target(data: Path, options: SetupOptions, dialog: Dialog) -> None:
     """Change the retention ahead of the other settings, which wait for an upload that a full target cannot accept."""
     former = continuous_files.read_policy(data)
     if former is None or not continuous_files.read_failure_reason(data):
@@ -135,10 +138,11 @@ def _apply_retention_to_failing_target(data: Path, options: SetupOptions) -> Non
     _, policy = _apply_options(options, WriterKeys(), former)
     if policy != former and _require_settings(data).has_target(options.target):
         continuous_files.write_policy(data, policy)
-        print_message(f"uploads are failing, so --keep {policy.keep} and --keep-days {policy.keep_days} apply at once")
+        limits = f"--keep {policy.keep} and --keep-days {policy.keep_days}"
+        dialog.report_progress(f"uploads are failing, so {limits} apply at once")
 
 
-def _load_setup_key(data: Path, options: SetupOptions, target: ReplayOptions) -> _GivenKey | None:
+def _load_setup_key(data: Path, options: SetupOptions, target: ReplayOptions, dialog: Dialog) -> _GivenKey | None:
     file = options.recovery_key
     if file is None:
         if options.is_new_key_wanted:
@@ -154,9 +158,11 @@ def _load_setup_key(data: Path, options: SetupOptions, target: ReplayOptions) ->
         return key
     if options.is_new_key_wanted:
         adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
-        print_message("warning: an earlier recovery key does not open this host's backups", f"to add it: {adding}")
+        dialog.report_progress(
+            "warning: an earlier recovery key does not open this host's backups", f"to add it: {adding}"
+        )
     else:
-        recovery_key_guard.refuse_unrelated_key(data, key.identity, target)
+        recovery_key_guard.refuse_unrelated_key(data, key.identity, target, dialog)
     return key
 
 
@@ -177,7 +183,13 @@ def _read_choices(data: Path) -> tuple[WriterKeys, BackupPolicy]:
 
 
 def _set_up_region(
-    data: Path, options: SetupOptions, target: ReplayOptions, key: _GivenKey | None, *, has_units: bool
+    data: Path,
+    builder: ResultBuilder,
+    *,
+    options: SetupOptions,
+    target: ReplayOptions,
+    key: _GivenKey | None,
+    has_units: bool,
 ) -> BackupEntry | None:
     require_encrypted_backups(data)
     _require_running_coordinator(data)
@@ -200,67 +212,62 @@ def _set_up_region(
     choices = notices.build_choices(options.target, keys, policy)
     is_removal_unfinished = newer is None and not set(policy.recipients) <= set(keys.fingerprints)
     replaces_key = has_ended or is_removal_unfinished
-    if not continuous.start_shipping(data, choices, target.s3, replaces_key=replaces_key).is_shipping:
+    if not continuous.start_shipping(data, choices, target.s3, builder, replaces_key=replaces_key).is_shipping:
         return None
     if has_units:
         continuous_units.enable_backup_writer()
     store_keys(data, keys)
     if newer is not None:
-        reverted_setup.describe_differences(data, newer.choices, choices)
-    return order_backup(data, _update_policy(policy, keys))
+        builder.add_remarks(reverted_setup.describe_differences(data, newer.choices, choices))
+    return order_backup(data, _update_policy(policy, keys), builder.dialog)
 
 
 def _change_regions(
-    directories: list[Path], action: Callable[[Path], BackupEntry | None], key: _GivenKey | None, *, as_json: bool
-) -> int:
-    """Like ``_back_up_regions``, for a change that ``unfinished_change`` tracks."""
-    status = _back_up_regions(directories[0], directories[1:], action, key, as_json=as_json)
-    if status == ExitStatus.DONE:
-        fingerprint = None if key is None else keys_file.compute_fingerprint(key.identity.recipient)
-        unfinished_change.finish_change(directories, fingerprint)
-    return status
+    directories: list[Path], action: _RegionAction, key: _GivenKey | None, builder: ResultBuilder
+) -> bool:
+    """Like ``_back_up_regions``, for a change that ``unfinished_change`` tracks. Returns whether it is finished."""
+    _back_up_regions(directories, action, key, builder)
+    if builder.result.status is not ExitStatus.DONE:
+        return False
+    fingerprint = None if key is None else keys_file.compute_fingerprint(key.identity.recipient)
+    unfinished_change.finish_change(directories, fingerprint)
+    return True
 
 
 def _back_up_regions(
-    data: Path,
-    further: list[Path],
-    action: Callable[[Path], BackupEntry | None],
-    key: _GivenKey | None,
-    *,
-    as_json: bool,
-) -> int:
-    """Run an action in each region, and print its backup. The action returns None if the target got no segment."""
+    directories: list[Path], action: _RegionAction, key: _GivenKey | None, builder: ResultBuilder
+) -> None:
+    """Run an action in each region, and add its backup to the result."""
 
-    def back_up(region: Path) -> StoredBackupReport | None:
-        entry = action(region)
+    def back_up(region: Path, own: ResultBuilder) -> StoredBackupReport | None:
+        entry = action(region, own)
         if entry is None:
-            continuous.report_idle_coordinator(region)
+            own.add_verdict(continuous.describe_idle_coordinator(region))
             return None
-        return _print_result(region, entry, as_json=as_json)
+        return _add_backup(region, entry, own)
 
+    data, *further = directories
     first = None
     try:
-        first = back_up(data)
+        first = back_up(data, builder)
     finally:
         if first is None and further:
-            print_message(f"nothing was done in {', '.join(region.name for region in further)}")
+            builder.add_remarks([Remark(f"nothing was done in {', '.join(region.name for region in further)}")])
     if first is None:
-        return ExitStatus.WAITING
-    if key is not None:
-        warn_about_recovery_key(data, key.file, keys_file.read_writer_keys(data / keys_file.KEYS_FILE))
-    others = regions.apply_to_regions(further, back_up)
-    warn_about_regions_without_backups(data)
-    if as_json:
-        reports = [replace(report, further_region=name) for name, report in others.items() if report is not None]
-        print_json(msgspec.structs.asdict(first) | {"further_regions": reports})
-    return ExitStatus.WAITING if None in others.values() else ExitStatus.DONE
+        return
+    if key is not None:  # a change counts as finished only after the operator has seen this
+        warn_about_recovery_key(data, key.file, builder.dialog)
+    others = regions.apply_to_regions(further, back_up, builder)
+    builder.add_remarks(find_regions_without_backups(data))
+    reports = [replace(report, further_region=name) for name, report in others.items() if report is not None]
+    builder.add(Result(report=msgspec.structs.asdict(first) | {"further_regions": reports}))
 
 
-def warn_about_regions_without_backups(data: Path) -> None:
-    """Name the additional regions that a command has left out."""
+def find_regions_without_backups(data: Path) -> Iterator[Remark]:
+    """Yield a warning for each additional region that a command has left out."""
     for region in regions.list_further_regions(data):
         if continuous_files.read_policy(region) is None:
-            print_message(f"the region {region.name} has no automatic backups", advice.format_setup_command(data))
+            yield Remark(f"the region {region.name} has no automatic backups", [advice.format_setup_command(data)])
 
 
 def _apply_options(options: SetupOptions, keys: WriterKeys, policy: BackupPolicy) -> tuple[WriterKeys, BackupPolicy]:
@@ -271,13 +278,15 @@ def _apply_options(options: SetupOptions, keys: WriterKeys, policy: BackupPolicy
     return keys, replace(policy, keep=options.keep or policy.keep)
 
 
-def take_backup_now(data: Path, *, as_json: bool) -> int:
+def take_backup_now(data: Path, dialog: Dialog) -> Result:
     """Have the coordinator of each region take a full backup, and wait for it; raises OperatorError."""
 
-    def order(region: Path) -> BackupEntry:
-        return order_backup(region, _require_working_backups(region))
+    def order(region: Path, _builder: ResultBuilder) -> BackupEntry:
+        return order_backup(region, _require_working_backups(region), dialog)
 
-    return _back_up_regions(data, regions.list_regions_with_backups(data), order, None, as_json=as_json)
+    with ResultBuilder(dialog) as builder:
+        _back_up_regions([data, *regions.list_regions_with_backups(data)], order, None, builder)
+    return builder.result
 
 
 def _require_working_backups(data: Path) -> BackupPolicy:
@@ -287,7 +296,7 @@ def _require_working_backups(data: Path) -> BackupPolicy:
     return policy
 
 
-def change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> int:
+def change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, dialog: Dialog) -> Result:
     """Add a recovery key, remove recipients, or both, and take a backup, in each region; raises OperatorError.
 
     ``removed`` lists fingerprints, and is None to remove all others.
@@ -300,18 +309,16 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
         raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(sorted(known))}")
     for region in [data, *further]:
         _require_reachable_target(region)
-    with unfinished_change.track_change([data, *further], _list_recipient_words(new_key, removed)):
-        key = None if new_key is None else _load_key(data, new_key, _require_settings(data).target)
-        chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
-        status = _change_regions(list(chosen), lambda region: _use_keys(region, chosen[region]), key, as_json=as_json)
-    is_removing = bool(known.difference(*(keys.fingerprints for keys in chosen.values())))
-    if is_removing and status == ExitStatus.DONE:
-        drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
-        print_message(
-            "a removed key still opens the earlier backups; if it was stolen, see docs/how-to/back-up-and-restore.md",
-            f"its last backup is kept until a drill succeeds; next: {drill}",
-        )
-    return status
+    with ResultBuilder(dialog) as builder:
+        with unfinished_change.track_change([data, *further], _list_recipient_words(new_key, removed), builder):
+            key = None if new_key is None else _load_key(data, new_key, _require_settings(data).target)
+            chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
+            is_finished = _change_regions(list(chosen), partial(_use_keys, chosen), key, builder)
+        if is_finished and known.difference(*(keys.fingerprints for keys in chosen.values())):
+            drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
+            what = "a removed key still opens the earlier backups, and its last backup is kept until a drill succeeds"
+            builder.add_remarks([Remark(f"{what}; next: {drill}")])
+    return builder.result
 
 
 def _list_recipient_words(new_key: Path | None, removed: list[str] | None) -> list[str]:
@@ -352,7 +359,8 @@ def _choose_recipients(data: Path, key: _GivenKey | None, removed: list[str] | N
     return keys
 
 
-def _use_keys(data: Path, keys: WriterKeys) -> BackupEntry | None:
+def _use_keys(chosen: dict[Path, WriterKeys], data: Path, builder: ResultBuilder) -> BackupEntry | None:
+    keys = chosen[data]
     policy = _require_working_backups(data)
     settings = _require_settings(data)
     is_removing = bool(_list_recipients(data) - set(keys.fingerprints))
@@ -362,7 +370,7 @@ def _use_keys(data: Path, keys: WriterKeys) -> BackupEntry | None:
     if is_removing:
         # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
         try:
-            if not continuous.start_shipping(data, choices, settings.s3, replaces_key=True).is_shipping:
+            if not continuous.start_shipping(data, choices, settings.s3, builder, replaces_key=True).is_shipping:
                 return None
         except BaseException:
             if _require_settings(data).stream_key == settings.stream_key:
@@ -370,8 +378,8 @@ def _use_keys(data: Path, keys: WriterKeys) -> BackupEntry | None:
             raise
         policy = replace(policy, drilled=())
     else:
-        notices.record_choices(data, settings, settings, choices)
-    return order_backup(data, _update_policy(policy, keys))
+        builder.add_remarks(notices.record_choices(data, settings, settings, choices))
+    return order_backup(data, _update_policy(policy, keys), builder.dialog)
 
 
 def require_encrypted_backups(data: Path) -> None:
@@ -403,19 +411,19 @@ def require_policy(data: Path) -> BackupPolicy:
     return policy
 
 
-def warn_about_recovery_key(data: Path, file: Path, keys: WriterKeys) -> None:
+def warn_about_recovery_key(data: Path, file: Path, dialog: Dialog) -> None:
     """Say what a recovery key opens, and where it belongs."""
+    keys = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
     state = create.verify_domain(data, create.require_installation(data).domain)
-    power = "it opens every key and credential, without a quorum"
+    power = "every key without a quorum"
     next_backup = Backup(state.version, includes_root_secrets(keys, state))
     if not has_way(find_ways_back(state, next_backup), WayKind.BACKUP):
-        power = "it opens every backup and its credentials without a quorum, but the root secrets are left out"
-    need = "no backup can be restored without it"
+        power = "their credentials without a quorum, but the root secrets are left out"
+    need = "No backup can be restored without it"
     if len(keys.recipients) > 1:
-        need = f"new backups open with each of the recovery keys {', '.join(keys.fingerprints)}; keep the earlier ones"
-    print_message(
-        f"move {file} off this host, and keep two copies apart from the backups",
-        f"{need}. With access to the backups, {power}",
+        need = "Also keep the earlier ones"
+    dialog.report_progress(
+        f"move {file} off this host, and keep two copies apart from the backups: with them, it opens {power}. {need}"
     )
 
 
@@ -463,7 +471,7 @@ def _update_policy(policy: BackupPolicy, keys: WriterKeys) -> BackupPolicy:
     return replace(policy, keys_digest=keys.digest, recipients=keys.fingerprints)
 
 
-def order_backup(data: Path, policy: BackupPolicy) -> BackupEntry:
+def order_backup(data: Path, policy: BackupPolicy, dialog: Dialog) -> BackupEntry:
     """Store the policy with a new order, and return the backup that fulfils it; raises OperatorError."""
     order = SystemRandomness().generate_bytes(16).hex()
     continuous_files.write_policy(data, replace(policy, order=order))
@@ -481,7 +489,7 @@ def order_backup(data: Path, policy: BackupPolicy) -> BackupEntry:
             _require_running_coordinator(data)
             if reason := continuous_files.read_failure_reason(data):
                 raise _build_backup_error(data, reason)
-            print_message(f"still taking the backup, after {checked - started:.0f} s")
+            dialog.report_progress(f"still taking the backup, after {checked - started:.0f} s")
         time.sleep(_POLL_INTERVAL_SECONDS)
     raise _build_backup_error(data, Failure("it is not finished after an hour"))
 
@@ -502,15 +510,19 @@ def require_passed_test(entry: BackupEntry) -> None:
         )
 
 
-def _print_result(data: Path, entry: BackupEntry, *, as_json: bool) -> StoredBackupReport:
+def describe_stored_backup(report: StoredBackupReport) -> str:
+    """Return the verdict on a new encrypted backup."""
+    return f"backup of {format_time(report.taken)}: encrypted, {report.proof} and stored as {report.file}"
+
+
+def _add_backup(data: Path, entry: BackupEntry, builder: ResultBuilder) -> StoredBackupReport:
     require_passed_test(entry)
     state = create.verify_domain(data, create.require_installation(data).domain)
-    location = f"{_require_settings(data).target.rstrip('/')}/{entry.stream_id}/{entry.name}"
-    if not as_json:
-        print_lines(f"backup of {format_time(entry.taken)}: encrypted, {entry.proof} and stored as {location}")
-    advice.print_further_needs(ways.read_ways_of_entry(data, state, entry))
-    for finding in target_status.find_rivals(data):
-        print_message(f"warning: {finding.format_line()}")
+    target = _require_settings(data).target
+    report = automatic_status.summarize_entry(entry, f"{target.rstrip('/')}/{entry.stream_id}/{entry.name}")
+    rivals = [Remark(f"warning: {finding.format_line()}") for finding in target_status.find_rivals(data)]
+    remarks = advice.describe_further_needs(ways.read_ways_of_entry(data, state, entry))
     if entry.is_on_host:
-        print_message(automatic_status.describe_target_on_host(_require_settings(data).target, data).format_line())
-    return automatic_status.summarize_entry(entry, location)
+        remarks.append(Remark(automatic_status.describe_target_on_host(target, data).format_line()))
+    builder.add(Result(headlines=rivals, lines=[describe_stored_backup(report)], remarks=remarks))
+    return report

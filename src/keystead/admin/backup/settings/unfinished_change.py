@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
@@ -20,7 +21,7 @@ from keystead.host.data_directory import find_shared_services_directory
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
-from keystead.host.terminal import print_message
+from keystead.output.result import Remark, Result
 
 _RECORD_FILE: Final = recovery_keys.WRITER_DIRECTORY / "unfinished-change"
 _CONFIRMING_COMMAND: Final = ("backup", "recipient", "add", "--recovery-key", "FILE")
@@ -33,7 +34,7 @@ class _Record(msgspec.Struct, frozen=True):
 
 
 @contextmanager
-def track_change(regions: Sequence[Path], command: Sequence[str]) -> Iterator[None]:
+def track_change(regions: Sequence[Path], command: Sequence[str], builder: ResultBuilder) -> Iterator[None]:
     """Run a change in the block, which calls ``finish_change`` if it succeeds. Otherwise say what has changed."""
     for region in regions:
         if find_unfinished_change(region) is None:
@@ -45,10 +46,10 @@ def track_change(regions: Sequence[Path], command: Sequence[str]) -> Iterator[No
     finally:
         for region in regions:
             if finding := find_unfinished_change(region):
-                print_message(finding.format_line())
+                builder.add(Result(headlines=[Remark(finding.format_line())]))
             elif _read_record(region) is not None:
                 _write_record(region, None)
-                print_message(f"the recovery keys and the backup target of {region} are unchanged")
+                builder.add_remarks([Remark(f"the recovery keys and the backup target of {region} are unchanged")])
 
 
 def finish_change(regions: Sequence[Path], given_key: str | None) -> None:

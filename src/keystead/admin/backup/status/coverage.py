@@ -16,8 +16,8 @@ from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY, DataDirectory
 from keystead.host.endpoint import Endpoint
 from keystead.host.system import HostDisk
-from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import read_data_format_level
 
 
@@ -42,17 +42,17 @@ def list_uncovered(
     return uncovered
 
 
-def print_limits_of_file(data: Path, file: Path) -> None:
-    """Say what a single backup file leaves out, and warn if it would be lost with the host."""
+def find_limits_of_file(data: Path, file: Path) -> Iterator[Remark]:
+    """Yield what a single backup file leaves out, and a warning if it would be lost with the host."""
     if (objects := data / OBJECT_STORE_DIRECTORY).is_dir():
-        print_message(
+        yield Remark(
             f"the backup does not contain stored objects, which are in {objects}; see docs/how-to/store-objects.md"
         )
     for region in DataDirectory(data).list_additional_regions():
         next_command = format_backup_command(data / REGIONS_DIRECTORY / region, region)
-        print_message(f"the backup does not contain the region {region}; next: {next_command}")
+        yield Remark(f"the backup does not contain the region {region}; next: {next_command}")
     if volumes.is_lost_with(file.parent, data):
-        print_message(f"{describe_target_on_host(str(file.parent), data).what}: copy the file to another disk or host")
+        yield Remark(f"{describe_target_on_host(str(file.parent), data).what}: copy the file to another disk or host")
 
 
 def _is_restored_with(region: AutomaticBackupReport | None, first: AutomaticBackupReport | None) -> bool:

@@ -1,7 +1,7 @@
 """``keystead backup drill --record`` and ``--interval-days``."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -17,8 +17,8 @@ from keystead.errors import NotFoundError, RepositoryError, UnreachableError
 from keystead.host.advice import format_command
 from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines
 from keystead.output.formatting import format_time
+from keystead.output.result import Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.drill_log import read_drill_log, update_drill_log
 
@@ -30,23 +30,23 @@ class DrillLogReport(msgspec.Struct, frozen=True):
     interval_days: int
 
 
-def change_drill_log(data: Path, declared: Sequence[str], interval_days: int | None, *, as_json: bool) -> int:
-    """Apply the changes, and print when each secret was last tried; raises OperatorError."""
+def change_drill_log(data: Path, declared: Sequence[str], interval_days: int | None) -> Result:
+    """Apply the changes, and return when each secret was last tried; raises OperatorError."""
     state = create.verify_domain(data, create.require_installation(data).domain)
     try:
         report = asyncio.run(_change_log(data, state, declared, interval_days))
     except RepositoryError as error:
         raise UnreachableError(f"cannot use the database: {error}", f"follow {format_command('status')}") from None
-    if as_json:
-        print_json(report)
-        return ExitStatus.DONE
+    return Result(report=report, lines=list(_describe_log(report)))
+
+
+def _describe_log(report: DrillLogReport) -> Iterator[str]:
     if not report.secrets:
-        print_lines("there is no encrypted backup that a drill could open")
+        yield "there is no encrypted backup that a drill could open"
     for trial in report.secrets:
-        print_lines(f"{describe_secret(trial)}: {'no drill yet' if trial.tried is None else format_time(trial.tried)}")
+        yield f"{describe_secret(trial)}: {'no drill yet' if trial.tried is None else format_time(trial.tried)}"
     if report.interval_days:
-        print_lines(f"the check fails after {report.interval_days} days without a drill")
-    return ExitStatus.DONE
+        yield f"the check fails after {report.interval_days} days without a drill"
 
 
 async def _change_log(

@@ -10,6 +10,7 @@ from keystead.admin.provision.setup.inherit import apply_settings
 from keystead.backup.settings.reading import read_settings
 from keystead.backup.settings.value import InstallationSettings
 from keystead.host.terminal import print_message
+from keystead.output.printing import TerminalDialog
 
 
 class Inheritance(msgspec.Struct, frozen=True):
@@ -30,4 +31,4 @@ def apply_inheritance(root: Path, inheritance: Inheritance) -> None:
     if inheritance.backups is None:
         print_message("warning: the sending host takes no automatic backups, so this host has inherited none")
     else:
-        enable_inherited_backups(find_state_directory(root), inheritance.backups)
+        enable_inherited_backups(find_state_directory(root), inheritance.backups, TerminalDialog())

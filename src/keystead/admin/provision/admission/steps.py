@@ -40,6 +40,7 @@ from keystead.host.config import production
 from keystead.host.data_directory import locate_repository
 from keystead.host.startup_time import extend_startup_timeout
 from keystead.host.terminal import ExitStatus, print_lines
+from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.domain_tokens import SqlTokenRepository
 from keystead.persistence.engines.engine import open_database_context
 from keystead.transport.clients import coordinator_client
@@ -307,7 +308,7 @@ class BackUp(_Step, frozen=True):
     def run(self, root: Path) -> None:
         """Run the step."""
         if root == _SYSTEM_ROOT and read_backup_plan(production.STATE_DIRECTORY) is not None:
-            wait_for_first_backup(production.STATE_DIRECTORY)
+            wait_for_first_backup(production.STATE_DIRECTORY, TerminalDialog())
 
 
 Step: TypeAlias = (

@@ -23,6 +23,7 @@ from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import pods
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.printing import TerminalDialog
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork, parse_socket_path
 
@@ -51,7 +52,9 @@ def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: in
         _install_changes(cluster, state, changes, approval, timeout_seconds)
         print_message("adding any new volumes to the backups; if this is interrupted, repeat the command")
         # An update that has waited for the admitted pod now restarts the others.
-        _repeat_until_reachable(cluster, workloads, timeout_seconds, partial(pin_new_volumes, cluster))
+        _repeat_until_reachable(
+            cluster, workloads, timeout_seconds, partial(pin_new_volumes, cluster, TerminalDialog())
+        )
     except SignaturesMissingError as missing:
         request = str(missing.request)
         missing.print_next_steps()

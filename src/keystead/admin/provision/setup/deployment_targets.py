@@ -28,6 +28,7 @@ from keystead.host.listener import format_url
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.system import HostClock, HostDisk
 from keystead.output import formatting
+from keystead.output.printing import TerminalDialog
 from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.copying import move_to_postgresql
 from keystead.primitives.randomness import SystemRandomness
@@ -301,7 +302,7 @@ class KubernetesTarget(DeploymentTarget):
         """Write the Kubernetes objects to one file, instead of installing files on a host."""
         modules = kubernetes.renumber_modules(incoming, tuple(settings.modules))
         settings = msgspec.structs.replace(settings, modules=dict(zip(modules, settings.modules.values(), strict=True)))
-        identities = list(map(load_recovery_key, options.recovery_keys))
+        identities = [load_recovery_key(file, TerminalDialog()) for file in options.recovery_keys]
         backup_objects = [prepare_backups(incoming, identities)] if identities else []
         if settings.audit_archives:
             (incoming / service_names.AUDIT_ARCHIVER_SERVICE).mkdir(exist_ok=True)

@@ -26,6 +26,7 @@ from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.service_names import AUDIT_ARCHIVER_SERVICE, STORAGE_SERVICE
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_message
+from keystead.output.printing import TerminalDialog
 from keystead.primitives import age
 
 _OPTION_BY_SERVICE: Final = {AUDIT_ARCHIVER_SERVICE: "--audit-archive", STORAGE_SERVICE: "--object-store"}
@@ -72,7 +73,7 @@ def start_and_take_over(options: HostOptions, identities: Sequence[age.Identity]
         raise
     production_host.start_services(options, wait=True)
     if has_backups and options.start:
-        inheritance.wait_for_first_backup(options.state_directory)
+        inheritance.wait_for_first_backup(options.state_directory, TerminalDialog())
         print_message("this host has stored its first backup", "delete its copy of the recovery key")
     if not any(_list_places(remainder)):
         return ExitStatus.DONE
@@ -170,7 +171,7 @@ def _enable_backups(held: InstallationSettings, options: HostOptions, identities
             f"for each that you still trust: {adding}",
         )
     try:
-        return inheritance.enable_restored_backups(data, plan, identities)
+        return inheritance.enable_restored_backups(data, plan, identities, TerminalDialog())
     except ForbiddenError:
         raise
     except OperatorError as error:

@@ -9,6 +9,7 @@ from keystead.admin.backup.pods import keys, objects, recipients
 from keystead.admin.backup.pods.recipients import pin_new_volumes
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog, print_result
 from tests.simulators.backup_host import site
 from tests.simulators.backup_pods import pods
 
@@ -20,7 +21,7 @@ SETUP = ("--namespace", "kms", "backup", "setup")
 
 def test_a_replacement_inherits_the_recipients(pods):
     pods.unpin("module-1")
-    pin_new_volumes(Cluster("kms"))
+    pin_new_volumes(Cluster("kms"), TerminalDialog())
     assert keys.read_pin(pods.host.data / "module-1") == pods.secret.build_pin("module-1")
 
 
@@ -28,7 +29,7 @@ def test_a_changed_secret_is_never_pinned(pods, site):
     pods.unpin("module-1")
     pods.put_secret(dataclasses.replace(pods.secret, keys=site.create_writer_keys("other.key")))
     pods.pin("authentication", "authentication-1")
-    pin_new_volumes(Cluster("kms"))
+    pin_new_volumes(Cluster("kms"), TerminalDialog())
     site.run_command(*SETUP, status=ExitStatus.REFUSED)
     assert keys.read_pin(pods.host.data / "module-1") is None
 
@@ -38,7 +39,7 @@ def test_the_pins_of_authentication_services_alone_choose_no_recipient(pods, sit
         pods.unpin(module)
     pods.put_secret(dataclasses.replace(pods.secret, keys=site.create_writer_keys("other.key")))
     pods.pin("authentication", "authentication-1")
-    pin_new_volumes(Cluster("kms"))
+    pin_new_volumes(Cluster("kms"), TerminalDialog())
     assert keys.read_pin(pods.host.data / "module-1") is None
 
 
@@ -74,7 +75,9 @@ def test_an_interrupted_change_is_the_writers_problem_until_it_is_repeated(pods,
         with monkeypatch.context() as patch:
             patch.setattr(owner, step, press_ctrl_c)
             with pytest.raises(KeyboardInterrupt):
-                recipients.change_recipients(Cluster("kms"), Path("new.key"), None, as_json=True)
+                print_result(
+                    recipients.change_recipients(Cluster("kms"), Path("new.key"), None, TerminalDialog(), as_json=True)
+                )
         return read_problem()
 
     def read_problem():
@@ -88,5 +91,10 @@ def test_an_interrupted_change_is_the_writers_problem_until_it_is_repeated(pods,
     monkeypatch.setattr(recipients, "_deliver_secret", lambda *_: "")  # there is no kubelet
     for status in (ExitStatus.UNREACHABLE, ExitStatus.DONE):
         monkeypatch.setattr(recipients, "run_in_pod", lambda *_, status=status: status)
-        assert recipients.change_recipients(Cluster("kms"), Path("new.key"), None, as_json=True) == status
+        assert (
+            print_result(
+                recipients.change_recipients(Cluster("kms"), Path("new.key"), None, TerminalDialog(), as_json=True)
+            )
+            == status
+        )
         assert bool(read_problem()) == (status != ExitStatus.DONE)

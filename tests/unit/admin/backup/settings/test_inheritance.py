@@ -12,6 +12,7 @@ from keystead.backup.state.plan import read_backup_plan
 from keystead.core.backup.notices import BackupChoices, Notice
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.system import HostDisk
+from keystead.output.printing import TerminalDialog
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators import backup_host
@@ -27,7 +28,7 @@ def take_over(site, restored, plan):
         "operator_key", OperatorKey.generate(SystemRandomness(), "").dump()
     )
     identity = recovery_keys.read_recovery_key(site.folder / "recovery.key")
-    return inheritance.enable_restored_backups(restored.data, plan, [identity])
+    return inheritance.enable_restored_backups(restored.data, plan, [identity], TerminalDialog())
 
 
 def test_the_first_recovery_key_restores_a_host_that_an_admitted_host_has_admitted(site, host):
@@ -41,13 +42,15 @@ def test_the_first_recovery_key_restores_a_host_that_an_admitted_host_has_admitt
 
 def test_a_repeated_admission_keeps_the_stream(site, host):
     second = host.admit("second")
-    assert inheritance.enable_inherited_backups(second.data, inheritance.export_backups(host.data))
+    assert inheritance.enable_inherited_backups(second.data, inheritance.export_backups(host.data), TerminalDialog())
     assert set(site.target.iterdir()) == {host.stream, second.stream}
 
 
 def test_an_admission_does_not_bring_back_a_recovery_key_that_the_host_has_replaced(host, capsys):
     second = host.copy("second").set_up("new.key")
-    assert not inheritance.enable_inherited_backups(second.data, inheritance.export_backups(host.data))
+    assert not inheritance.enable_inherited_backups(
+        second.data, inheritance.export_backups(host.data), TerminalDialog()
+    )
     assert recovery_keys.read_writer_keys(second.data / recovery_keys.KEYS_FILE) == second.keys
     assert "keeps its own backups" in capsys.readouterr().err
 
@@ -56,11 +59,11 @@ def test_nothing_is_written_into_an_empty_mount_point(site, host, capsys):
     inherited = inheritance.export_backups(host.data)
     second = host.copy("second")
     unmounted = host.stream.rename(site.folder / "unmounted")
-    assert not inheritance.enable_inherited_backups(second.data, inherited)
+    assert not inheritance.enable_inherited_backups(second.data, inherited, TerminalDialog())
     assert not list(site.target.iterdir())
     assert "may not be mounted" in capsys.readouterr().err
     unmounted.rename(host.stream)
-    assert inheritance.enable_inherited_backups(second.data, inherited)
+    assert inheritance.enable_inherited_backups(second.data, inherited, TerminalDialog())
 
 
 def test_a_copy_passes_on_no_backups(site, host):
@@ -104,4 +107,6 @@ def test_a_restored_host_stays_out_of_the_target_while_any_host_of_the_original_
 
 def test_a_restored_host_needs_a_recovery_key(site, host):
     with pytest.raises(OperatorError, match="need a recovery key"):
-        inheritance.enable_restored_backups(site.restore_host("restored").data, read_backup_plan(host.data), [])
+        inheritance.enable_restored_backups(
+            site.restore_host("restored").data, read_backup_plan(host.data), [], TerminalDialog()
+        )

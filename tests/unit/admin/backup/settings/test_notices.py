@@ -20,6 +20,7 @@ from keystead.core.backup.catalog import BackupPolicy
 from keystead.core.backup.notices import BackupChoices, Notice, open_notice, seal_notice
 from keystead.core.journal import Checkpoint
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, SealError
+from keystead.output.printing import TerminalDialog, print_result
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.persistence.history import lost_changes
 from keystead.primitives import age
@@ -117,7 +118,7 @@ def test_forgotten_choices_stop_only_the_full_backups(host, snapshot, change):
     notices.record_choices(host.data, host.settings, host.settings, replace(snapshot, **change))
     host.return_to_snapshot()
     with pytest.raises(ForbiddenError, match="gone back in time"):
-        continuous.enable_continuous_backup(host.data, str(host.target), None, as_json=False)
+        print_result(continuous.enable_continuous_backup(host.data, str(host.target), None, TerminalDialog()))
     host.ship_each("b")
     assert (host.restore()[0], host.shipper.was_rolled_back) == ("ab", True)
     host.run(FullBackups(None, None, host.context).run_round(host.shipper, BackupPolicy("", ("old",), order="now")))
@@ -153,13 +154,13 @@ def test_a_notice_under_another_key_is_ignored(host, snapshot):
     assert not host.shipper.was_rolled_back
 
 
-def test_a_notice_that_cannot_be_stored_matters_only_if_there_are_old_settings(host, capsys):
+def test_a_notice_that_cannot_be_stored_matters_only_if_there_are_old_settings(host):
     publish_data_format_level(host.documents, 5)
     shutil.rmtree(host.target)
-    notices.record_choices(host.data, None, host.settings, BackupChoices(str(host.target)))
-    assert capsys.readouterr().err == ""
-    notices.record_choices(host.data, host.settings, host.settings, BackupChoices(str(host.target), ("new",)))
-    message = capsys.readouterr().err
+    assert not notices.record_choices(host.data, None, host.settings, BackupChoices(str(host.target)))
+    choices = BackupChoices(str(host.target), ("new",))
+    (warning,) = notices.record_choices(host.data, host.settings, host.settings, choices)
+    message = " ".join([warning.text, *warning.details])
     assert "old settings" in message
     assert "delete" not in message
 

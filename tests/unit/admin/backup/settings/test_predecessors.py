@@ -2,9 +2,11 @@
 
 import pytest
 
-from keystead.admin.backup.settings import continuous, notices, predecessors
+from keystead.admin.backup.result_builder import ResultBuilder
+from keystead.admin.backup.settings import continuous, notices
 from keystead.backup.state import copy_mark
 from keystead.errors import ForbiddenError
+from keystead.output.printing import TerminalDialog
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow
@@ -15,11 +17,11 @@ def test_a_copy_asks_before_it_backs_up_to_the_target_of_a_stopped_original(site
     copy = site.restore_host("copy")
     choices = notices.build_choices(str(site.target), host.keys, None)
     monkeypatch.setattr(continuous, "FIRST_SEGMENT_TIMEOUT_SECONDS", 0)
-    monkeypatch.setattr(predecessors, "confirm", lambda _: False)
+    monkeypatch.setattr(TerminalDialog, "confirm", lambda *_: False)
     with pytest.raises(ForbiddenError, match="backups were not set up"):
-        continuous.start_shipping(copy.data, choices, None)
+        continuous.start_shipping(copy.data, choices, None, ResultBuilder(TerminalDialog()))
     assert list(site.target.iterdir()) == [host.stream]
 
     copy_mark.take_over(copy.data)
-    continuous.start_shipping(copy.data, choices, None)
+    continuous.start_shipping(copy.data, choices, None, ResultBuilder(TerminalDialog()))
     assert len(list(site.target.iterdir())) == 2

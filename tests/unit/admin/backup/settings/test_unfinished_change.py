@@ -9,28 +9,15 @@ import pytest
 from keystead.admin.backup.settings import continuous, notices, predecessors, setup
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.backup.full import recovery_keys
-from keystead.backup.state import continuous_files
+from keystead.output.printing import TerminalDialog, print_result
 from tests.simulators import backup_host
+from tests.unit.admin.backup import commanded_host
 
 pytestmark = pytest.mark.slow
 site = backup_host.site
 
 
-@pytest.fixture
-def host(site, monkeypatch):
-    """A host whose coordinator runs whenever a command waits for it."""
-    host = site.create_host().set_up()
-    monkeypatch.setattr(setup, "_require_running_coordinator", lambda _: None)
-    monkeypatch.setattr(setup, "store_keys", recovery_keys.write_writer_keys)
-    monkeypatch.setattr(continuous, "_wait_for_first_segment", lambda *_: bool(host.start_backups()))
-
-    def order_backup(data, policy):
-        continuous_files.write_policy(data, policy)
-        host.start_backups().back_up()
-        return host.run_round()[-1]
-
-    monkeypatch.setattr(setup, "order_backup", order_backup)
-    return host
+host = commanded_host.host
 
 
 def press_ctrl_c(*_, **__):
@@ -40,7 +27,7 @@ def press_ctrl_c(*_, **__):
 def interrupt(host, monkeypatch, module, step, new_key, removed):
     with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
         patch.setattr(module, step, press_ctrl_c)
-        setup.change_recipients(host.data, new_key, removed, as_json=True)
+        print_result(setup.change_recipients(host.data, new_key, removed, TerminalDialog()))
 
 
 def list_problems(host):
@@ -86,8 +73,8 @@ def test_a_later_interruption_fails_the_check_until_the_advice_is_followed(site,
 
 
 def test_an_interrupted_removal_can_be_repeated(host, monkeypatch):
-    setup.change_recipients(host.data, Path("new.key"), [], as_json=True)
-    interrupt(host, monkeypatch, setup, "_print_result", None, list(host.keys.fingerprints))
+    print_result(setup.change_recipients(host.data, Path("new.key"), [], TerminalDialog()))
+    interrupt(host, monkeypatch, setup, "_add_backup", None, list(host.keys.fingerprints))
     follow_advice(host)
 
 
@@ -95,7 +82,7 @@ def test_a_command_without_the_new_key_does_not_confirm_it(site, host, monkeypat
     interrupt(host, monkeypatch, setup, "order_backup", Path("new.key"), None)
     site.run_command("backup", "setup", "--to", site.target, "--data", host.data)
     assert list_problems(host)
-    setup.change_recipients(host.data, Path("recovery.key"), None, as_json=True)
+    print_result(setup.change_recipients(host.data, Path("recovery.key"), None, TerminalDialog()))
     assert not list_problems(host)
 
 
@@ -104,5 +91,5 @@ def test_an_interrupted_change_of_the_target_fails_the_check(site, host, monkeyp
     site.target.mkdir()
     with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
         patch.setattr(notices, "record_choices", press_ctrl_c)
-        continuous.enable_continuous_backup(host.data, "second", None, as_json=True)
+        print_result(continuous.enable_continuous_backup(host.data, "second", None, TerminalDialog()))
     follow_advice(host)

@@ -23,6 +23,7 @@ from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, Ret
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import ChangesStopped, KeysteadError, OperatorError
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog, print_result
 from keystead.persistence.domain.domain_directory import DomainTokenFiles, publish_data_format_level
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
@@ -347,7 +348,7 @@ def test_a_target_that_hangs_shows_in_the_status_and_can_be_switched_off(host, m
         report = continuous_status.summarize_continuous_backup(MonitoringReport("", tuple(backup.collect_samples())))
         *_, problem = continuous_status.find_continuous_backup_problems(report, host.data, "keystead backup")
         assert "lacks the changes of the last 1 min" in problem.what
-        continuous.disable_continuous_backup(host.data, as_json=False)
+        print_result(continuous.disable_continuous_backup(host.data, TerminalDialog()))
         while list(backup.collect_samples()):  # noqa: ASYNC110 - the service polls a file
             await asyncio.sleep(0)
         running.cancel()
@@ -404,14 +405,14 @@ def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
 
 
 def test_turning_off_says_if_the_backup_was_not_on(host, capsys):
-    continuous.disable_continuous_backup(host.data, as_json=False)
+    print_result(continuous.disable_continuous_backup(host.data, TerminalDialog()))
     assert "already off" not in capsys.readouterr().err
-    continuous.disable_continuous_backup(host.data, as_json=False)
+    print_result(continuous.disable_continuous_backup(host.data, TerminalDialog()))
     assert "already off" in capsys.readouterr().err
 
 
 def test_a_backup_from_before_continuous_backup_was_enabled_cannot_be_continued(host):
-    continuous.disable_continuous_backup(host.data, as_json=False)
+    print_result(continuous.disable_continuous_backup(host.data, TerminalDialog()))
     host.back_up("without")
     with pytest.raises(OperatorError, match="continuous backup was off"):
         host.restore("without")

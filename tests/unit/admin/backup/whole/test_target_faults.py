@@ -27,6 +27,7 @@ from keystead.core.keys.record import KeyTransaction
 from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog, print_result
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
@@ -198,7 +199,7 @@ def test_a_copy_is_refused_the_target_once_the_original_has_gone_on(host, kind, 
         shutil.copytree(host.data, copy)
         write_state_file(copy, state_files.SETTINGS_FILE, replace(host.settings, origin=host.context.origin))
     if kind == "copy that was switched off":
-        continuous.disable_continuous_backup(copy, as_json=False)
+        print_result(continuous.disable_continuous_backup(copy, TerminalDialog()))
     (host.stream / full_files.format_backup_name(1, 1)).touch()
     (host.folder / "own").mkdir()
 
@@ -250,7 +251,7 @@ def test_a_restored_host_warns_until_an_operator_decides_about_continuous_backup
     host.restore()
     restored = host.folder / "restored"
     assert "is off since" in continuous_status.find_continuous_backup_warnings(restored)[0].what
-    continuous.disable_continuous_backup(restored, as_json=False)
+    print_result(continuous.disable_continuous_backup(restored, TerminalDialog()))
     assert continuous_status.find_continuous_backup_warnings(restored) == []
 
 
