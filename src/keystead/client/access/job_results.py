@@ -188,7 +188,8 @@ def _warn_of_other_access(revocation: Revocation, roles: Sequence[str], around: 
     if (identity.certificates or may_have_certificates) and not revocation.kept:
         command = format_command("kmip", "revoke", identity.arn, "--all")
         yield Remark(f"warning: its KMIP certificates stay valid; to revoke them, run on the host: {command}")
-    if revocation.is_total and (identity.certificates or not revocation.outcome.has_ended_sessions):
+    may_have_credentials = identity.certificates or not revocation.outcome.has_ended_sessions
+    if may_have_credentials and (revocation.is_total or ALL_KEYS in resources):
         yield Remark(
             f"the policies and grants of other keys were not checked; on the host, see {format_who_command([])}"
         )

@@ -11,7 +11,7 @@ from keystead.client.access.store import Outcome
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.access.roles import RoleChains
-from keystead.core.identities.access_jobs import Scope, replace_access
+from keystead.core.identities.access_jobs import ALL_KEYS, Scope, replace_access
 from keystead.core.identities.principals import AccessKey, Identity
 from keystead.core.identities.store import IdentityStore
 from keystead.core.policy.grants import Grant
@@ -60,13 +60,13 @@ def grant(key, user=USER, jobs=DECRYPT, root=ROOT):
     return list_lines(describe_grant(user, jobs, surround(key, user, root=root), None, ()))
 
 
-def revoke(key, *roles, user=USER, keys=(KEY,)):
+def revoke(key, *roles, user=USER, keys=(KEY,), revoked=DECRYPT):
     revocation = Revocation(
         keys=keys,
         jobs=() if keys else ("decrypt",),
         context=frozenset(),
         outcome=Outcome(user, AccessKey("", b"")),
-        revoked=DECRYPT,
+        revoked=revoked,
         kept={},
         coverage=Coverage(""),
     )
@@ -148,6 +148,12 @@ def test_a_key_policy_that_names_the_user_is_in_the_verdict():
 
 def test_roles_are_named_if_the_revocation_is_about_all_keys():
     assert "can still assume role/app" in revoke(build_key(), build_role("app", USER.unique_id), keys=())[-1]
+
+
+def test_a_former_admin_may_keep_access_through_keys_that_were_not_read():
+    lines = revoke(build_key(), keys=(), revoked={Scope(ALL_KEYS): ["admin"]})
+    assert lines[0].endswith("but other access may remain:")
+    assert "grants of other keys were not checked" in lines[-1]
 
 
 def test_an_identity_provider_is_among_those_who_can_assume_a_role():
