@@ -47,7 +47,7 @@ def test_the_check_fails_while_the_identity_trail_cannot_be_opened(tmp_path: Pat
 
     def is_reported():
         report = json.loads(run_keystead_command("status", "--data", str(data), "--check", "--json").stdout)
-        return any("cannot open its audit trail" in failure for failure in report["failed_checks"])
+        return any("cannot write its audit trail" in failure for failure in report["failed_checks"])
 
     with running_keystead(data):
         trail = data / "authentication" / get_current_trail_name(data)

@@ -25,7 +25,8 @@ SYMPTOMS_BY_CAUSES: Final = {
     "database-unreadable database-no-primary": f"""database-not-checked loss-detection-failing background-work-failing
         continuous-backup-failing:other full-backup-failing:other {_DEPENDENT_SERVICES}""",
     "pod-failing:module pod-not-ready:module": "no-module",
-    "no-module": f"module-unreachable pod-failing:authentication authentication-unreachable {_DEPENDENT_SERVICES}",
+    "module-trail-failing": "no-module",
+    "no-module": f"module-unreachable:all pod-failing:authentication authentication-unreachable {_DEPENDENT_SERVICES}",
     "identity-store-key-missing": "identity-store-outdated",
     "identity-store-missing identity-store-outdated": "authentication-unreachable process-failing:authentication",
     "pod-failing:authentication pod-not-ready:authentication": "authentication-unreachable",
@@ -39,6 +40,7 @@ SYMPTOMS_BY_CAUSES: Final = {
 """Names are separated by spaces. Each is a code, or ``code:subject`` for only some findings with that code.
 
 Of several possible causes, the first counts. The subject of a host that is not connected is ``disconnected``.
+That of an unreachable module is ``all`` if no other is reachable either.
 """
 
 

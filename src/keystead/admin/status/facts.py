@@ -135,6 +135,12 @@ class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
         """The names of the other hosts that this one does not reach."""
         return [host.name for host in self.hosts if not host.connected]
 
+    @property
+    def module_reports(self) -> dict[str, MonitoringReport]:
+        """The reports of this host's security modules, by service."""
+        modules = (service for service in self.processes if service.startswith("module-"))
+        return {module: report for module in modules if (report := self.get_report(module))}
+
     def get_report(self, service: str) -> MonitoringReport | None:
         """Return the report of a service's first process."""
         return self.processes.get(service, {}).get(service)

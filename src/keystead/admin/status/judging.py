@@ -76,7 +76,7 @@ def build_report(facts: HostFacts) -> StatusReport:
         automatic_rotation=facts.schedule,
         events_since=find_start_of_events(services.list_reports(service_names.EVENT_READER_SERVICE)),
         volumes=services.volumes,
-        backup_gap=_describe_backup_gap(facts),
+        gap=next((failure.what for failure in _find_check_failures(facts, ())), None),
     )
 
 
@@ -181,6 +181,8 @@ def _find_problems(facts: HostFacts) -> Iterator[Finding]:
     yield from volumes.find_space_problems(services.volumes)
     if any(volume.is_full and volume.name != volumes.ARCHIVE_VOLUME_NAME for volume in services.volumes):
         components.pop("modules", None)  # they answer, but cannot write their audit trails
+    else:
+        yield from service_warnings.find_failing_module_trails(services.module_reports)
     yield from facts.unit_findings
     if facts.domain_state is not None:
         yield from next_steps.find_active_recovery_members(facts.domain_state, facts.recovery_members, facts.data)
@@ -220,7 +222,7 @@ def _find_hidden_causes(facts: HostFacts, found: Mapping[str, Finding]) -> Itera
         yield Finding("host-cut-off", Severity.PROBLEM, "this host reaches no other host, so it may be cut off", step)
     # All regions share one front end, whose health check does not say which of them fails.
     has_other_regions = facts.further_regions or facts.main_data
-    has_module = services.domain is not None and any(module.reachable for module in services.domain.modules)
+    has_module = any(not report.problem for report in services.module_reports.values())
     works_here = has_module and facts.database.error is None and not facts.database.key_problems
     if has_other_regions and works_here and found.keys() & {"no-module", "database-unreadable"}:
         what = "the shared front end is not ready, although this region's modules and database answer"

@@ -269,9 +269,9 @@ def _find_module_problems(module: ModuleStatus, domain: DomainStatus, data: Path
         lost = format_command("domain", "request", "remove-module", "--lost", name, data=data)
         log = get_layout().locate_log(ALL_MODULES)
         step = f"start it, and read its log if it stops again ({log}); only if it is permanently lost: {lost}"
-        yield Finding(
-            "module-unreachable", Severity.PROBLEM, f"{name} cannot be reached", step if module.name else "start it"
-        )
+        step = step if module.name else "start it"
+        subject = name if any(other.reachable for other in domain.modules) else "all"
+        yield Finding("module-unreachable", Severity.PROBLEM, f"{name} cannot be reached", step, subject=subject)
     elif module.version is None:
         step = "have a quorum add it (docs/how-to/add-and-remove-modules.md)"
         yield Finding("module-not-member", Severity.PROBLEM, f"{name} belongs to no domain yet", step)

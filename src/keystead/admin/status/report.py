@@ -126,5 +126,5 @@ class StatusReport(msgspec.Struct, frozen=True):
     layout: LayoutName | None = None
     findings: list[FindingReport] = []
     """All that needs attention, most urgent first. ``--check`` adds the findings that only it looks for."""
-    backup_gap: str | None = None
-    """Why the backups do not protect the present keys, if no finding but those of ``--check`` says so."""
+    gap: str | None = None
+    """The first of the findings that only ``--check`` lists: a lack of backups, or of an answer."""

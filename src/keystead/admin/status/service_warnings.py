@@ -33,6 +33,7 @@ _CERTIFICATE_WARNING_SECONDS: Final = 14 * _SECONDS_PER_DAY
 """Warn at most this long before a certificate expires, as the Prometheus rules do."""
 _MAX_EVENT_LAG_SECONDS: Final = 600
 _TAMPER_ALARM_SECONDS: Final = 600
+_TRAIL_ADVICE: Final = "check that its disk is writable, and that its user owns all files in its directory"
 
 
 def find_faults(facts: HostFacts) -> Iterator[Finding]:
@@ -68,6 +69,15 @@ def list_modules_without_hsm(facts: HostFacts) -> Iterator[str]:
         report = facts.services.get_report(service)
         if report is not None and _read_maximum(report, module_metrics.HSM_UNAVAILABLE_METRIC):
             yield service
+
+
+def find_failing_module_trails(reports: Mapping[str, MonitoringReport]) -> Iterator[Finding]:
+    """Yield one problem for the modules that the coordinator sees as live, although they serve nothing."""
+    names = [name for name, report in reports.items() if FailureCode.TRAIL_UNWRITABLE in report.list_problem_codes()]
+    if names:
+        what = f"the audit trail of {' and '.join(names)} cannot be written, so requests there are refused"
+        step = f"{_TRAIL_ADVICE}; for the error, {get_layout().advise_log(names[0])}"
+        yield Finding("module-trail-failing", Severity.PROBLEM, what, step)
 
 
 def _find_lost_hsms(facts: HostFacts) -> Iterator[Finding]:
@@ -211,9 +221,8 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> Itera
         step = "remove users, roles or policies that are no longer needed"
         yield Finding("identity-store-nearly-full", Severity.WARNING, what, step)
     if _read_maximum(report, metrics.IDENTITY_TRAIL_FAILING_METRIC):
-        what = "the authentication service cannot open its audit trail, so it refuses new sessions and changes of users"
-        step = "check that its disk is writable, and that its user owns all files in its directory"
-        yield Finding("identity-trail-failing", Severity.WARNING, what, step)
+        what = "the authentication service cannot write its audit trail, so it refuses new sessions and user changes"
+        yield Finding("identity-trail-failing", Severity.WARNING, what, _TRAIL_ADVICE)
     yield from kmip_status.find_client_warnings(report, now)
     yield from kmip_status.find_permission_warnings(report)
     for url, cause in list_issuer_key_download_failures(report.samples).items():

@@ -75,7 +75,7 @@ def _describe_verdict(report: StatusReport, problem_count: int) -> str:
         return f"keys cannot be used; {attention}"
     if problem_count:
         return f"{usable}, but {attention}"
-    return f"{usable}, but {report.backup_gap}" if report.backup_gap else f"{usable}, and nothing needs attention"
+    return f"{usable}, but {report.gap}" if report.gap else f"{usable}, and nothing needs attention"
 
 
 def _has_finding(report: StatusReport, code: str) -> bool:

@@ -9,7 +9,9 @@ from typing import Final
 
 from keystead.core import common_metrics, module_metrics
 from keystead.core.common_metrics import Sample
+from keystead.core.failures import FailureCode
 from keystead.core.ports import Clock, Disk
+from keystead.core.protocols import monitoring
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import DeviceUnavailable, NotWrittenDown
 from keystead.primitives.secret import get_arena
@@ -51,19 +53,20 @@ class HsmMonitor:
 
 def build_report(module: SecurityModule) -> MonitoringReport:
     """Return the health and the metrics of a module."""
-    return MonitoringReport(_find_problem(module), tuple(_collect_samples(module)))
+    problem, codes = _find_problem(module)
+    return monitoring.build_report(problem, codes, _collect_samples(module))
 
 
-def _find_problem(module: SecurityModule) -> str:
+def _find_problem(module: SecurityModule) -> tuple[str, list[FailureCode]]:
     if module.device_problem:
-        return module.device_problem
+        return module.device_problem, []
     if not module.is_in_service:
-        return "the module is not an active member of its domain"
+        return "the module is not an active member of its domain", []
     try:
         module.trail.require_writable_disk()  # tries again, because a module that is not ready may get no requests
     except NotWrittenDown as refusal:
-        return f"the module refuses all requests until its disk is writable: {refusal}"
-    return ""
+        return f"the module refuses all requests until its disk is writable: {refusal}", [FailureCode.TRAIL_UNWRITABLE]
+    return "", []
 
 
 def _collect_samples(module: SecurityModule) -> Iterator[Sample]:

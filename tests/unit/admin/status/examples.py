@@ -69,7 +69,7 @@ from keystead.core.identities.fetch_report import DOWNLOAD_FAILED_METRIC_NAME
 from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM, OUTDATED_STORE_PROBLEM
 from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, ModuleStatus
-from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.core.synchronous_commits import ReplicationState
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.host.advice import Selection, format_command, select_cluster, select_installation
@@ -85,6 +85,7 @@ DATA = Path("DATA")
 NOW = 20_000 * DAY_MS
 CLUSTER = Cluster("kms")
 READY = MonitoringReport("", ())
+NO_TRAIL = build_report("REASON", [FailureCode.TRAIL_UNWRITABLE])
 MODULE = ModuleStatus(bytes(16), "module-1", reachable=True, version=2)
 DOMAIN = DomainStatus(bytes(32), 2, bytes(32), None, "", (MODULE,))
 SOUND = HostFacts(
@@ -94,7 +95,7 @@ SOUND = HostFacts(
     services=ServiceFacts(
         components={"modules": True, "repository": True},
         identity_components={"authentication": True},
-        processes={name: {name: READY} for name in ("cryptography", "authentication", "coordinator")},
+        processes={name: {name: READY} for name in ("cryptography", "authentication", "coordinator", "module-1")},
         domain=DOMAIN,
     ),
     database=DatabaseFacts(keys=1, last_backup=full_status.BackupReport(NOW, restorable=True, encrypted=True)),
@@ -193,6 +194,7 @@ def misconfigure_standbys() -> Iterator[Finding]:
 @occurs_in(UP, SYSTEMD, COMPOSE)
 def overload_host() -> Iterator[Finding]:
     yield from judge_services(components={}, domain=None, slow={"service"})
+    yield from judge_services(processes={**SOUND.services.processes, "module-1": {"module-1": NO_TRAIL}})
     yield from judge_services(domain=replace(DOMAIN, modules=(replace(MODULE, reachable=False),)), slow={"module-1"})
     front_ends = {"cryptography": READY, "cryptography-2": None, "cryptography-3": READY}
     processes = {**SOUND.services.processes, "cryptography": front_ends}

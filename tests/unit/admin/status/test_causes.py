@@ -84,6 +84,37 @@ def test_the_verdict_does_not_overlook_that_there_is_no_backup():
     assert describe(report)[0] == "keys can be used, but there is no backup"
 
 
+def test_the_verdict_does_not_overlook_what_could_not_be_checked():
+    report = judging.build_report(change_services(silent=["events"]))
+    assert describe(report)[0] == "keys can be used, but the events service sent no report"
+    report = judging.build_report(replace(SOUND, database=DatabaseFacts(error=RepositoryUnavailable("denied"))))
+    assert describe(report)[0] == "keys can be used, but the keys and backups could not be checked: denied"
+
+
+def test_a_module_that_cannot_write_its_trail_is_named():
+    facts = change_services({"module-2": examples.NO_TRAIL})
+    verdict, problem, *_ = describe(judging.build_report(facts))
+    assert verdict == "keys can be used, but 1 problem needs attention"
+    assert problem.startswith("problem: the audit trail of module-2 cannot be written")
+    assert judging.list_failed_checks(facts)
+
+
+def test_a_region_whose_modules_cannot_write_their_trails_does_not_blame_another():
+    facts = change_services({"module-1": examples.NO_TRAIL}, components={"modules": False})
+    report = judging.build_report(replace(facts, further_regions=["eu-west-1"]))
+    assert describe(report)[0] == "keys cannot be used; 1 problem needs attention"
+    assert list_roots(report) == ["module-trail-failing"]
+
+
+def test_a_stopped_module_does_not_follow_from_the_fault_of_another_region():
+    stopped = replace(examples.MODULE, name="module-2", reachable=False)
+    facts = change_services(
+        components={"modules": False}, domain=replace(examples.DOMAIN, modules=(examples.MODULE, stopped))
+    )
+    report = judging.build_report(replace(facts, further_regions=["eu-west-1"]))
+    assert list_roots(report) == ["other-region-failing", "module-unreachable"]
+
+
 def test_a_missing_target_is_named_first_and_is_no_way_back():
     last = replace(SOUND.database.last_backup, ways_back=[WayBack(WayKind.BACKUP)])
     failure = Failure("no such directory: /mnt/backup", FailureCode.TARGET_MISSING)
@@ -192,7 +223,8 @@ def test_the_fault_of_one_region_is_not_blamed_on_another(regions):
     assert (list_roots(result.report), result.status) == (["other-region-failing"], ExitStatus.UNREACHABLE)
 
     stopped = replace(examples.DOMAIN, modules=(replace(examples.MODULE, reachable=False),))
-    report = judging.build_report(replace(facts, services=replace(facts.services, domain=stopped)))
+    services = change_services({"module-1": None}, components=facts.services.components, domain=stopped).services
+    report = judging.build_report(replace(facts, services=services))
     assert describe(report)[:2] == [
         "keys cannot be used; 1 problem needs attention",
         "problem: no security module answers",

@@ -108,7 +108,9 @@ def test_a_module_is_not_ready_until_it_can_write_its_trail_again(used_module: U
     """It needs neither a request nor a restart to notice that."""
     used_module.log.is_broken = True
     used_module.get_frame_refusal()
-    assert "refuses all requests" in build_report(used_module.host.module).problem
+    report = build_report(used_module.host.module)
+    assert "refuses all requests" in report.problem
+    assert report.list_problem_codes() == ["trail-unwritable"]
     used_module.log.is_broken = False
     assert build_report(used_module.host.module).problem == ""
 
