@@ -1,4 +1,4 @@
-"""The ways in which a backup gives its keys back. Every command and alert that speaks of a restore asks this file."""
+"""The ways in which a backup gives its keys back, and when a drill last tried each of them."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
