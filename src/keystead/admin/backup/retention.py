@@ -35,7 +35,7 @@ from keystead.output.result import Remark, Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.history import journal, lost_changes, rolled_back_keys
 from keystead.persistence.history.journal_pending import has_journal
-from keystead.persistence.stores.drill_log import read_drill_log, read_job_backups, write_job_backups
+from keystead.persistence.stores import drill_log
 from keystead.primitives.digest import sha256
 
 BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
@@ -227,14 +227,18 @@ async def _update_records(files: BackupFiles, new: BackupSecrets | None) -> list
     job = sha256(files.own_ending.encode(), bytes(files.directory.resolve())).hex()
     present = {file.name for file in files.list_own()}
     async with open_database_context(locate_repository(files.data)) as database:
-        log, _ = await read_drill_log(database)
-        recorded = [*await read_job_backups(database, job), *filter(None, [new])]
+        log, _ = await drill_log.read_drill_log(database)
+        # A directory that has moved has its records under its former path.
+        known = [backup for backup in await drill_log.read_backups_of_all_jobs(database) if backup.file in present]
+        by_name = {backup.file: backup for backup in (*known, *await drill_log.read_job_backups(database, job))}
+        earlier = [by_name[name] for name in sorted(by_name)]
+        recorded = earlier if new is None else [*earlier, new]
         kept = select_last_backups([backup for backup in recorded if backup.file in present], log.drills)
         # Files that are absent now may only be on a disk that is not mounted.
         needed = {backup.file for backup in (*kept, *select_last_backups(recorded, log.drills))}
         needed.update(backup.file for backup in recorded[-_MAX_RECENT_RECORDS:])
         if new is not None:
-            await write_job_backups(database, job, [backup for backup in recorded if backup.file in needed])
+            await drill_log.write_job_backups(database, job, [backup for backup in recorded if backup.file in needed])
     return kept
 
 

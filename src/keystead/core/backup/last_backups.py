@@ -27,6 +27,8 @@ class KeptBackup(NamedTuple):
     file: str
     awaited: tuple[str, ...] = ()
     """A drill with one of these secrets is the next step to release it. Empty if it needs a newer way back."""
+    recipients: tuple[str, ...] = ()
+    """The recovery keys that open it."""
 
 
 def select_last_backups(backups: Sequence[BackupSecrets], drills: Sequence[Drill]) -> list[KeptBackup]:
@@ -35,9 +37,14 @@ def select_last_backups(backups: Sequence[BackupSecrets], drills: Sequence[Drill
     ``backups`` are in the order in which they were taken. The newest one is never returned, and must stay too.
     """
     with_way_back = [backup for backup in backups if backup.has_way_back]
-    kept = [KeptBackup(backup.file) for backup in with_way_back[-1:] if backup is not backups[-1]]
-    recovery_keys = [[(recipient,) for recipient in backup.recipients] for backup in backups]
-    kept += _find_undrilled_changes(backups, recovery_keys, drills)
+    kept = [
+        KeptBackup(backup.file, (), backup.recipients) for backup in with_way_back[-1:] if backup is not backups[-1]
+    ]
+    restorable = [backup for backup in backups if backup.has_way_back or backup is backups[-1]]
+    # A backup without a way back must not stand for a recovery key that also opens a better one.
+    for candidates in (backups, restorable):
+        recovery_keys = [[(recipient,) for recipient in backup.recipients] for backup in candidates]
+        kept += _find_undrilled_changes(candidates, recovery_keys, drills)
     kept += _find_undrilled_changes(backups, [backup.openers for backup in backups], drills)
     return list(dict.fromkeys(kept))
 
@@ -61,7 +68,7 @@ def _find_undrilled_changes(
         drilled = _collect_drilled_secrets(drills, since)
         for way in successors or [any_remaining]:
             if drilled.isdisjoint(way):
-                yield KeptBackup(backups[index].file, way)
+                yield KeptBackup(backups[index].file, way, backups[index].recipients)
 
 
 def _collect_drilled_secrets(drills: Sequence[Drill], since: int) -> set[str]:

@@ -50,6 +50,12 @@ async def read_job_backups(database: Queries, job: str = "%") -> list[BackupSecr
     return max(filter(None, jobs), key=lambda backups: backups[-1].taken, default=[])
 
 
+async def read_backups_of_all_jobs(database: Queries) -> list[BackupSecrets]:
+    """Return every recorded file; raises RepositoryError."""
+    jobs = await _read_rows(database, "job/%", list[BackupSecrets])
+    return [backup for backups in jobs for backup in backups]
+
+
 async def write_job_backups(database: Database, job: str, backups: Sequence[BackupSecrets]) -> None:
     """Replace the record of a job's files; raises RepositoryError."""
     values = (f"job/{job}", msgspec.json.encode(backups))

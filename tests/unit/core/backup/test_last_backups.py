@@ -54,3 +54,13 @@ def test_a_declared_drill_does_not_replace_a_real_one():
 def test_a_drill_still_counts_when_the_backup_that_it_opened_has_expired():
     backups = [BackupSecrets(key, taken, has_way_back=True, recipients=(key,)) for key, taken in (("a", 1), ("b", 17))]
     assert select_last_backups(backups, [Drill("", 1, 5, "b")]) == []
+
+
+def test_a_backup_without_a_way_back_does_not_stand_for_its_removed_recovery_key():
+    backups = [
+        BackupSecrets("opens", 1, has_way_back=True, recipients=("old",), openers=((ROOT_SECRETS,),)),
+        BackupSecrets("closed", 2, has_way_back=False, recipients=("old",)),
+        BackupSecrets("newest", 3, has_way_back=True, recipients=("new",), openers=((ROOT_SECRETS,),)),
+    ]
+    assert "opens" in {kept.file for kept in select_last_backups(backups, [])}
+    assert select_last_backups(backups, [Drill("", 1, 4, "new")]) == []

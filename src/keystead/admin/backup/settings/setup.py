@@ -316,7 +316,10 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
             is_finished = _change_regions(list(chosen), partial(_use_keys, chosen), key, builder)
         if is_finished and known.difference(*(keys.fingerprints for keys in chosen.values())):
             drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
-            what = "a removed key still opens the earlier backups, and its last backup is kept until a drill succeeds"
+            what = (
+                "a removed key still opens the earlier backups, and its last backup is kept until a drill succeeds. "
+                f"Keep that key as long as {format_command('status', data=data)} names it"
+            )
             builder.add_remarks([Remark(f"{what}; next: {drill}")])
     return builder.result
 

@@ -57,15 +57,18 @@ def find_kept_backups(facts: DrillFacts, state: DomainState, data: Path) -> Iter
 
 def explain_release(kept: KeptBackup, facts: DrillFacts, state: DomainState, data: Path) -> tuple[str, str]:
     """Return what a kept backup waits for, and the next step."""
+    removed = " and ".join(key for key in kept.recipients if key not in facts.recipients)
+    reminder = f" (until then, keep the removed recovery key {removed})" if removed and facts.recipients else ""
     if not kept.awaited:
-        return "a newer one has a way back", "see docs/reference/backups.md#ways-back"
+        return f"a newer one has a way back{reminder}", "see docs/reference/backups.md#ways-back"
     members = [member for member in state.members if member.id.hex() in kept.awaited]
     if members and ROOT_SECRETS not in kept.awaited:
         kind = WayKind.RECOVERY_MEMBER if members[0].role is MemberRole.RECOVERY else WayKind.HSM
         trial = Trial(kind, [members[0].name])
     else:
         trial = Trial(WayKind.BACKUP, [name for name in kept.awaited if name in facts.recipients])
-    return f"a drill passes here with {describe_secret(trial)}", _format_drill_command(trial.kind, facts, data)
+    condition = f"a drill passes here with {describe_secret(trial)}{reminder}"
+    return condition, _format_drill_command(trial.kind, facts, data)
 
 
 def describe_secret(trial: Trial) -> str:

@@ -6,9 +6,11 @@ from msgspec.structs import replace
 from keystead.admin.backup.status import drill_status
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.erasure import copies
+from keystead.backup.full import create
 from keystead.backup.state.drill_facts import DrillFacts, read_drill_facts
 from keystead.core.backup.catalog import DAY_MS
-from keystead.core.backup.drills import Drill, DrillLog
+from keystead.core.backup.drills import NO_MEMBER, Drill, DrillLog
+from keystead.core.backup.last_backups import ROOT_SECRETS, BackupSecrets, select_last_backups
 from keystead.core.backup.ways_back import WayBack, WayKind
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.host.system import HostDisk
@@ -129,3 +131,31 @@ def test_a_job_keeps_the_last_file_of_a_replaced_key_until_a_drill(site):
 def test_no_drill_is_recorded_for_a_forged_domain(site, host):
     backup_host.forge_domain(host.data)
     site.run_command("backup", "drill", "--record", *host.keys.fingerprints, "--data", host.data, status=3)
+
+
+def test_a_job_keeps_the_last_file_of_a_replaced_key_after_its_directory_has_moved(site):
+    host = site.create_host()
+    old = site.target / host.run_job("--keep", 1, recovery_key="old.key")["file"]
+    host.run_job("--keep", 1)
+    site.target = site.target.rename(site.folder / "moved")
+    host.run_job("--keep", 1)
+    assert f"kept: {site.target / old.name}, until a drill" in site.messages
+    assert [kept.file for kept in read_facts(host).kept] == [old.name]
+    site.drill("--data", host.data)
+    host.run_job("--keep", 1)
+    assert len(list(site.target.iterdir())) == 1
+
+
+def test_a_kept_backup_names_the_removed_key_that_it_needs(site):
+    """The new key has passed its drill, so nothing else keeps the operator from destroying the old one."""
+    host = site.create_host()
+    backups = [
+        BackupSecrets("first", 1, has_way_back=True, recipients=("old", "spare"), openers=((ROOT_SECRETS,),)),
+        BackupSecrets("second", 2, has_way_back=True, recipients=("old", "spare"), openers=(("medium",),)),
+        BackupSecrets("third", 3, has_way_back=True, recipients=("new",), openers=(("medium",),)),
+    ]
+    kept = select_last_backups(backups, [Drill(NO_MEMBER, 1, 4, "new")])
+    state = create.verify_domain(host.data, create.require_installation(host.data).domain)
+    for recipients, is_named in ((["new"], True), (["spare"], True), (["new", "old"], False), ([], False)):
+        (note,) = drill_status.find_kept_backups(DrillFacts(recipients=recipients, kept=kept), state, host.data)
+        assert ("keep the removed recovery key old" in note.what) is is_named
