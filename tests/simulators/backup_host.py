@@ -162,7 +162,9 @@ class BackupHost:
 
     def run_job(self, *options, recovery_key="recovery.key", status=0):
         """Take a backup as a scheduled job does."""
-        recovery_keys.write_writer_keys(self.data, self.site.create_writer_keys(recovery_key))
+        keys = self.site.create_writer_keys(recovery_key)
+        if keys.fingerprints != recovery_keys.read_writer_keys(self.data / recovery_keys.KEYS_FILE).fingerprints:
+            recovery_keys.write_writer_keys(self.data, keys)
         words = ("--to", self.site.target, "--encrypt-with", self.data / recovery_keys.KEYS_FILE, "--data", self.data)
         return self.site.run_command("backup", *words, *options, status=status)
 

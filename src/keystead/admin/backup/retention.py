@@ -18,7 +18,8 @@ from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.status.drill_status import explain_release
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import archive, create
-from keystead.backup.full.encrypted_file import DOMAIN_PREFIX_CHARACTERS
+from keystead.backup.full.encrypted_file import DOMAIN_PREFIX_CHARACTERS, read_salts
+from keystead.backup.full.recovery_keys import Recipient
 from keystead.backup.full.scratch import create_temporary_directory
 from keystead.backup.state.continuous_files import read_journal_checkpoint
 from keystead.backup.state.copy_mark import is_known_copy
@@ -46,6 +47,8 @@ _HOST_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.AUTHE
 """Tells hosts apart that have no machine ID, as in containers."""
 _PLACE_CHARACTERS: Final = 8
 _MAX_RECENT_RECORDS: Final = 100
+_UNKNOWN_RECIPIENT: Final = "of that file"
+"""Stands in messages for the fingerprint of a removed recovery key, which no header shows."""
 
 
 class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,6 +64,8 @@ class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
     """None to delete nothing."""
     has_known_losses: bool
     has_modules: bool
+    recipients: Sequence[Recipient] = ()
+    """Those of the next backup."""
 
     def list_all(self) -> list[Path]:
         """Return the backups of every writer, oldest first."""
@@ -90,7 +95,9 @@ class RetentionPlan(msgspec.Struct, frozen=True, kw_only=True):
     """Why nothing is deleted."""
 
 
-def read_backup_files(data: Path, directory: Path, suffix: str, keep: int | None) -> BackupFiles:
+def read_backup_files(
+    data: Path, directory: Path, suffix: str, keep: int | None, recipients: Sequence[Recipient] = ()
+) -> BackupFiles:
     """Gather what the retention must know before a backup is taken; raises OperatorError."""
     has_known_losses = bool(keep) and asyncio.run(_has_known_losses(locate_repository(data)))
     domain = create.require_installation(data).domain
@@ -116,6 +123,7 @@ def read_backup_files(data: Path, directory: Path, suffix: str, keep: int | None
         keep=keep,
         has_known_losses=has_known_losses,
         has_modules=any(data.glob("module-*")),
+        recipients=recipients,
     )
 
 
@@ -223,7 +231,7 @@ def _find_last_backups(
 
 
 async def _update_records(files: BackupFiles, new: BackupSecrets | None) -> list[KeptBackup]:
-    """Record what opens a new encrypted file, which no job can read from it, and return the files that stay."""
+    """Record what opens a new encrypted file, which its header shows only in part, and return the files that stay."""
     job = sha256(files.own_ending.encode(), bytes(files.directory.resolve())).hex()
     present = {file.name for file in files.list_own()}
     async with open_database_context(locate_repository(files.data)) as database:
@@ -231,6 +239,8 @@ async def _update_records(files: BackupFiles, new: BackupSecrets | None) -> list
         # A directory that has moved has its records under its former path.
         known = [backup for backup in await drill_log.read_backups_of_all_jobs(database) if backup.file in present]
         by_name = {backup.file: backup for backup in (*known, *await drill_log.read_job_backups(database, job))}
+        unrecorded = present - by_name.keys() - {new and new.file}
+        by_name |= {name: _infer_secrets(files.directory / name, files.recipients) for name in unrecorded}
         earlier = [by_name[name] for name in sorted(by_name)]
         recorded = earlier if new is None else [*earlier, new]
         kept = select_last_backups([backup for backup in recorded if backup.file in present], log.drills)
@@ -240,6 +250,13 @@ async def _update_records(files: BackupFiles, new: BackupSecrets | None) -> list
         if new is not None:
             await drill_log.write_job_backups(database, job, [backup for backup in recorded if backup.file in needed])
     return kept
+
+
+def _infer_secrets(file: Path, recipients: Sequence[Recipient]) -> BackupSecrets:
+    """Return what the header says of a file that no job has recorded, such as one of version 0.9."""
+    fingerprints = {recipient.salt: recipient.fingerprint for recipient in recipients}
+    names = tuple(fingerprints.get(salt, _UNKNOWN_RECIPIENT) for salt in read_salts(file))
+    return BackupSecrets(file.name, int(file.stat().st_mtime * 1000), has_way_back=False, recipients=names)
 
 
 def _list_backups(directory: Path, suffix: str) -> list[Path]:

@@ -56,7 +56,7 @@ def take_encrypted_backup(
     data = data.resolve()
     installation = create.require_installation(data)
     root_slots = root_slots or writer.includes_root_secrets(keys, create.verify_domain(data, installation.domain))
-    files = retention.read_backup_files(data, directory.absolute(), CIPHERTEXT_SUFFIX, keep)
+    files = retention.read_backup_files(data, directory.absolute(), CIPHERTEXT_SUFFIX, keep, keys.recipients)
     with ResultBuilder(dialog) as builder:
         with create_scratch() as copy, open_directory(directory.absolute()) as directory_fd:
             taken = create.copy_snapshot(data, installation.domain, *copy, root_slots=root_slots)

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.backup import retention
 from keystead.admin.backup.status import drill_status
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.erasure import copies
@@ -159,3 +160,17 @@ def test_a_kept_backup_names_the_removed_key_that_it_needs(site):
     for recipients, is_named in ((["new"], True), (["spare"], True), (["new", "old"], False), ([], False)):
         (note,) = drill_status.find_kept_backups(DrillFacts(recipients=recipients, kept=kept), state, host.data)
         assert ("keep the removed recovery key old" in note.what) is is_named
+
+
+def test_a_job_keeps_the_last_file_that_version_0_9_wrote_for_a_replaced_key(site, monkeypatch):
+    host = site.create_host()
+    with monkeypatch.context() as patch:
+        patch.setattr(retention, "apply_retention", lambda *_: None)  # which records the files
+        host.run_job(recovery_key="old.key")
+        old = site.target / host.run_job(recovery_key="old.key")["file"]
+    host.run_job("--keep", 1)
+    newest = site.target / host.run_job("--keep", 1)["file"]
+    assert set(site.target.iterdir()) == {old, newest}
+    site.drill("--data", host.data)
+    host.run_job("--keep", 1)
+    assert len(list(site.target.iterdir())) == 1
