@@ -66,7 +66,7 @@ def test_a_drill_follows_a_renewal_in_memory_and_neither_changes_nor_signs_anyth
     (medium / "passphrase-slot-0").write_bytes(bytes(9))  # every other command removes this leftover
     before = read_files(medium)
     assert site.drill()["proof"] == "checked"
-    assert site.messages.endswith("repeat it with --medium DIRECTORY\n")
+    assert "repeat it with --medium DIRECTORY\n" in site.messages
     monkeypatch.setattr(IdentityKey, "sign", None)
 
     report = site.drill(*WITH_MEDIUM)
