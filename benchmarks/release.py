@@ -15,6 +15,7 @@ from benchmarks.rotation import measure_rotation, sign_encrypt_requests
 from benchmarks.service import make_root_signer, run_temporary_keystead
 from tests.acceptance.service import REPOSITORY, Service
 from tests.postgresql import running_server
+from tests.release_files import find_last_release_file
 
 
 def measure(options: Options) -> list[Figure]:
@@ -40,7 +41,7 @@ def measure(options: Options) -> list[Figure]:
 def _read_program(commit: str | None) -> bytes:
     """Return a tar archive of the program at a commit, or of the last release."""
     if commit is None:
-        return max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz")).read_bytes()
+        return find_last_release_file("*/program.tar.xz").read_bytes()
     return subprocess.check_output(["git", "archive", f"{commit}:src", "keystead"], cwd=REPOSITORY)
 
 

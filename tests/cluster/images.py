@@ -16,9 +16,10 @@ from typing import Any
 import msgspec
 
 from tests.acceptance.service import REPOSITORY
+from tests.release_files import find_last_release_file
 
 PROGRAM_0_2 = Path(__file__).with_name("program-0.2.tar.xz")
-LAST_RELEASE = max((Path(__file__).parents[1] / "releases").glob("*/chart.tar.xz")).parent
+LAST_RELEASE = find_last_release_file("*/chart.tar.xz").parent
 _CACHE = REPOSITORY / "build" / "cluster"
 _CONTAINERFILE = "deploy/container/Containerfile"
 _PACKAGE_PATH = "opt/keystead/lib/python3.13/site-packages/keystead"

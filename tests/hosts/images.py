@@ -13,6 +13,7 @@ from pathlib import Path
 from tests.acceptance.service import REPOSITORY
 from tests.hosts.machines import ControlGroup, Disk
 from tests.postgresql import find_program_directory
+from tests.release_files import find_last_release_file
 
 CHECKOUT = "/srv/keystead"
 """The path of this version's source files on each machine."""
@@ -73,7 +74,7 @@ def build_release_image(folder: Path, base: Disk, release: str = "*") -> Disk:
     """Return a disk with a release, by default the last, in place of this version, installed as its docs describe."""
     disk = Disk(folder, base)
     for name in ("program", "units"):
-        shutil.copy(max((REPOSITORY / "tests" / "releases").glob(f"{release}/{name}.tar.xz")), disk.files)
+        shutil.copy(find_last_release_file(f"{release}/{name}.tar.xz"), disk.files)
     run_on_disk(disk, _INSTALL_RELEASE_SCRIPT)
     return disk
 

@@ -8,6 +8,7 @@ import pytest
 
 from tests.acceptance.service import REPOSITORY
 from tests.acceptance.service_processes import find_free_port
+from tests.release_files import find_last_release_file
 from tests.selection import choose_target
 
 
@@ -127,3 +128,10 @@ def test_a_failure_is_reported_even_if_its_worker_then_crashes(tmp_path):
     output = run_in_workers(CRASH_AFTER_FAILURE, tmp_path)
     assert "assert (1 + 1) == 3" in output
     assert "crashed" in output
+
+
+def test_release_10_is_later_than_release_9(tmp_path: Path) -> None:
+    for release in ("9", "10"):
+        (tmp_path / release).mkdir()
+        (tmp_path / release / "program.tar.xz").touch()
+    assert find_last_release_file("*/program.tar.xz", tmp_path).parent.name == "10"

@@ -9,7 +9,8 @@ import pytest
 
 from keystead.cli.app import run_cli
 from keystead.host.terminal import ExitStatus
-from tests.acceptance.service import REPOSITORY, only_sqlite, running_keystead
+from tests.acceptance.service import only_sqlite, running_keystead
+from tests.release_files import find_last_release_file
 
 pytestmark = [pytest.mark.slow, only_sqlite("copies of the directory would share one database")]
 
@@ -36,7 +37,7 @@ def test_a_restored_directory_is_trusted_and_a_copy_after_one_start(tmp_path: Pa
 @pytest.mark.soak
 @pytest.mark.parametrize("release", ["4", "*"], ids=["without a stamp", "last"])
 def test_the_directory_of_a_release_is_trusted(tmp_path: Path, release: str) -> None:
-    program = max((REPOSITORY / "tests" / "releases").glob(f"{release}/program.tar.xz"))
+    program = find_last_release_file(f"{release}/program.tar.xz")
     subprocess.run(["tar", "-xf", program], check=True)
     command = [sys.executable, "-m", "keystead", "up", "--port", "0"]
     environment = {"PYTHONPATH": str(tmp_path)}

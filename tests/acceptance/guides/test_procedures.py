@@ -15,11 +15,12 @@ import pytest
 
 from tests.acceptance.guides.transcripts import read_transcript_steps, run_in_one_shell
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import REPOSITORY, only_sqlite, running_keystead
+from tests.acceptance.service import only_sqlite, running_keystead
 from tests.hosts import pages
+from tests.release_files import find_last_release_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), only_sqlite("the procedures replace the database file")]
-LAST_RELEASE = max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz"))
+LAST_RELEASE = find_last_release_file("*/program.tar.xz")
 LOST_CHANGES_PAGE = "recover-lost-changes.md"
 SET_UP_BACKUPS = "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key"
 

@@ -46,12 +46,13 @@ from tests.acceptance.service import (
 )
 from tests.acceptance.shifted_clock import shift_clock
 from tests.postgresql import running_server
+from tests.release_files import find_last_release_file
 from tests.simulators.soft_hsm import LIBRARY, require_soft_hsm
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 RELEASES = REPOSITORY / "tests" / "releases"
-LAST_ARCHIVE = max(RELEASES.glob("*/installation.tar.xz"), key=lambda path: int(path.parent.name))
+LAST_ARCHIVE = find_last_release_file("*/installation.tar.xz")
 SINGLE_HOST_ARCHIVES = ("installation", "dropped", "unfinished", "finished", "development")
 JOURNAL_ARCHIVE = RELEASES / "4" / "installation.tar.xz"
 TARGET_ARCHIVE = RELEASES / "5" / "installation.tar.xz"

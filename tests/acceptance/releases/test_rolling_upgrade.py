@@ -25,8 +25,9 @@ from keystead.transport.clients.coordinator_client import fetch_format_levels, f
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.released import ReleasedInstallation
 from tests.acceptance.service import REPOSITORY, only_sqlite
+from tests.release_files import find_last_release_file
 
-RELEASE = max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz")).parent
+RELEASE = find_last_release_file("*/program.tar.xz").parent
 REGION = "us-east-1"
 MODULE_NAMES = ("module-1", "module-2")
 """The members of the domain in the release's data."""

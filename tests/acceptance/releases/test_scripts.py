@@ -20,11 +20,11 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, only_sqlite, running_keystead, send_raw_request
 from tests.acceptance.shifted_clock import shift_clock
 from tests.forking.programs import get_keystead_command
+from tests.release_files import find_last_release_file
 
 pytestmark = only_sqlite("both versions start from a copy of one directory")
 
-PROGRAMS = (REPOSITORY / "tests" / "releases").glob("*/program.tar.xz")
-LAST_PROGRAM = max(PROGRAMS, key=lambda path: int(path.parent.name))
+LAST_PROGRAM = find_last_release_file("*/program.tar.xz")
 SCRIPTS = tomllib.loads(Path(__file__).with_name("scripts.toml").read_text())
 DAY_SECONDS = 86400
 EXIT_STATUS = "exits"

@@ -2,14 +2,13 @@
 
 import json
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
 from keystead.core.protocols.module_session import messages, work
+from tests.release_files import find_last_release_file
 
-RELEASES = Path(__file__).parents[4] / "releases"
-RELEASED_MESSAGES = json.loads(max(RELEASES.glob("*/messages.json")).read_text())
+RELEASED_MESSAGES = json.loads(find_last_release_file("*/messages.json").read_text())
 DECODERS: dict[str, Callable[[bytes], object]] = {
     "calls": messages.decode_call,
     "replies": messages.decode_reply,
