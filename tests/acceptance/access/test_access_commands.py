@@ -198,7 +198,7 @@ def test_credentials_are_replaced_as_advised(run, key: str, user: str) -> None:
     retired = run(find_advice(issued))
     assert f"{old} may still be in use" in retired
     assert "no use of the new access key" in retired
-    assert "works" in run(issued.partition("on another computer: keystead ")[2].splitlines()[0])
+    assert "works" in run(re.search(r"keystead (access import .*)", issued)[1])
     after = json.loads(run(f"principal show {user} --json"))
     assert after["policies"] == before["policies"]
     assert old not in after["access_keys"]

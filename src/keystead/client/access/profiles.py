@@ -164,23 +164,24 @@ def read_certificates(ca_bundle: str) -> bytes:
 def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> Iterator[Remark]:
     """Say how to use a new profile. ``replaces`` means that clients have an older one with the same name."""
     options = ("--force",) if replaces else ()
+    is_in_container = get_layout().name is LayoutName.COMPOSE
+    place = "on another computer"
+    if urlsplit(profile.endpoint).hostname in {"localhost", "127.0.0.1", "::1"}:
+        page = "containers.md#serve-other-computers" if is_in_container else "tls.md"
+        place = f"for a person, only on this host (for other computers, see docs/how-to/{page})"
     yield Remark(
         f"wrote {path}, which contains a secret access key: pass it on privately",
         [
             f"for an application: {format_switch_command(profile, path)}",
-            f"on another computer: {format_command('access', 'import', path.name, *options)}",
+            f"{place}: {format_command('access', 'import', path.name, *options)}",
         ],
     )
     yield from warn_of_installed_access_key(profile)
-    is_in_container = get_layout().name is LayoutName.COMPOSE
     if is_in_container and profile.certificates and not is_mounted_under_own_name(path):
         yield Remark(
             f"warning: {path.absolute()} is a path in this container, so on the host you must import the profile",
             [f"for profiles that applications read directly, begin with: {get_layout().format_program(['access'])}"],
         )
-    if urlsplit(url := profile.endpoint).hostname in {"localhost", "127.0.0.1", "::1"}:
-        page = "containers.md#serve-other-computers" if is_in_container else "tls.md"
-        yield Remark(f"{url} can be reached only from this host; for other computers, see docs/how-to/{page}")
 
 
 def _is_revoked_profile(store: AccessStore, path: Path, new: Profile) -> bool:

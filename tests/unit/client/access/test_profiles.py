@@ -1,8 +1,11 @@
-"""The certificates that go into a profile."""
+"""The certificates that go into a profile, and the advice on using it."""
 
 import subprocess
 
-from keystead.client.access.profiles import read_certificates
+import pytest
+
+from keystead.client.access.profiles import explain_profile, read_certificates
+from keystead.client.profile_file import Profile
 
 
 def test_an_authority_with_the_serial_number_zero_is_read_without_a_warning(tmp_path, recwarn):
@@ -10,3 +13,14 @@ def test_an_authority_with_the_serial_number_zero_is_read_without_a_warning(tmp_
     subprocess.run(["openssl", "req", *options.split()], cwd=tmp_path, capture_output=True, check=True)
     assert read_certificates(str(tmp_path / "bundle.pem")) == (tmp_path / "bundle.pem").read_bytes()
     assert not recwarn
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "place"), [("https://keys.example", "on another computer"), ("http://[::1]:80", "only on this host")]
+)
+def test_two_lines_say_how_and_where_a_profile_works(endpoint, place, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    profile = Profile(name="app", region="us-east-1", endpoint=endpoint, services={}, certificates=b"")
+    (remark,) = explain_profile(tmp_path / "app.profile", profile)
+    _, importing = remark.details
+    assert place in importing
