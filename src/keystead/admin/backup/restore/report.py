@@ -58,8 +58,8 @@ class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
 
 def describe_report(report: RestoreReport, now: int) -> Result:
     """Name all that is wrong, and then what was restored."""
-    problems = [Remark(f"gap: {gap}") for gap in report.gaps]
-    problems += [Remark(f"unusable: {damage}") for damage in report.damaged]
+    problems = [Remark(f"unusable: {damage}") for damage in report.damaged]  # the cause of most gaps
+    problems += [Remark(f"gap: {gap}") for gap in report.gaps]
     lines: list[str] = []
     for region in [report, *report.regions]:
         lines += _describe_region(region, now, has_users=region is report)
