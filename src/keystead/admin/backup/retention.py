@@ -234,12 +234,14 @@ async def _update_records(files: BackupFiles, new: BackupSecrets | None) -> list
     """Record what opens a new encrypted file, which its header shows only in part, and return the files that stay."""
     job = sha256(files.own_ending.encode(), bytes(files.directory.resolve())).hex()
     present = {file.name for file in files.list_own()}
+    # Another job may have given the name of the new file to one in another directory.
+    older = present - {new.file} if new else present
     async with open_database_context(locate_repository(files.data)) as database:
         log, _ = await drill_log.read_drill_log(database)
         # A directory that has moved has its records under its former path.
-        known = [backup for backup in await drill_log.read_backups_of_all_jobs(database) if backup.file in present]
+        known = [backup for backup in await drill_log.read_backups_of_all_jobs(database) if backup.file in older]
         by_name = {backup.file: backup for backup in (*known, *await drill_log.read_job_backups(database, job))}
-        unrecorded = present - by_name.keys() - {new and new.file}
+        unrecorded = older - by_name.keys()
         by_name |= {name: _infer_secrets(files.directory / name, files.recipients) for name in unrecorded}
         earlier = [by_name[name] for name in sorted(by_name)]
         recorded = earlier if new is None else [*earlier, new]
@@ -256,7 +258,7 @@ def _infer_secrets(file: Path, recipients: Sequence[Recipient]) -> BackupSecrets
     """Return what the header says of a file that no job has recorded, such as one of version 0.9."""
     fingerprints = {recipient.salt: recipient.fingerprint for recipient in recipients}
     names = tuple(fingerprints.get(salt, _UNKNOWN_RECIPIENT) for salt in read_salts(file))
-    return BackupSecrets(file.name, int(file.stat().st_mtime * 1000), has_way_back=False, recipients=names)
+    return BackupSecrets(file.name, int(file.lstat().st_mtime * 1000), has_way_back=False, recipients=names)
 
 
 def _list_backups(directory: Path, suffix: str) -> list[Path]:

@@ -1,5 +1,7 @@
 """Only a drill tries a secret, and only a drill on the host releases a backup."""
 
+from pathlib import Path
+
 import pytest
 from msgspec.structs import replace
 
@@ -174,3 +176,21 @@ def test_a_job_keeps_the_last_file_that_version_0_9_wrote_for_a_replaced_key(sit
     site.drill("--data", host.data)
     host.run_job("--keep", 1)
     assert len(list(site.target.iterdir())) == 1
+
+
+def test_a_job_expires_an_unrecorded_link_whose_file_is_gone(site):
+    host = site.create_host()
+    ending = host.run_job()["file"].partition("Z.")[2]
+    (site.target / f"keystead-20200101T000000Z.{ending}").symlink_to("archived")
+    host.run_job("--keep", 1)
+    assert len(list(site.target.iterdir())) == 1
+
+
+def test_a_job_does_not_take_the_record_of_another_that_ran_in_the_same_second(site, monkeypatch):
+    host = site.create_host()
+    name = Path(host.run_job(recovery_key="other.key")["file"]).name
+    site.target = site.folder / "second"
+    site.target.mkdir()
+    monkeypatch.setattr(retention, "choose_new_file", lambda files: files.directory / name)
+    host.run_job()
+    assert not read_facts(host).kept
