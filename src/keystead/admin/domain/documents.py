@@ -45,14 +45,25 @@ def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
     return _verify_documents(source.directory, parse_domain_id(source.domain), is_own=False)
 
 
-def require_not_installed(domain: DomainDirectory, request: bytes) -> None:
-    """Raise ForbiddenError if the domain's history has this encoded request, so that nobody writes it again."""
+def require_current_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> None:
+    """Raise ForbiddenError unless a request was written for this version of this domain."""
+    if request.domain != domain.state.domain:
+        raise ForbiddenError(
+            "the request is for another domain", "point --data or --domain-directory at that domain's files"
+        )
+    if request.predecessor == domain.hash:
+        return
     for _, successor in domain.iter_verified_tokens():
-        if change_request.CODEC.encode(successor.request) == request:
+        if change_request.CODEC.encode(successor.request) == change_request.CODEC.encode(request):
             raise ForbiddenError(
                 f"this request is already installed, as version {successor.state.version}",
                 f"{format_command('domain', 'history')} shows who signed it, and what has changed since",
             )
+    raise ForbiddenError(
+        f"the request is not for version {domain.state.version} of the domain",
+        "if the domain has changed since the request was written, write a new request; "
+        "if you use --domain-directory, refresh that copy from a Keystead host",
+    )
 
 
 def enter_data_directory(data: Path) -> None:

@@ -51,14 +51,12 @@ def install_request_file(
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
     try:
         decoded = change_request.CODEC.decode(approved.request)
+        documents.require_current_request(domain, decoded)
         now = system.HostClock().now()
         progress = approval.compute_approval_progress(domain.state, domain.hash, decoded, approved, now)
     except Refusal as refusal:
-        documents.require_not_installed(domain, approved.request)
         raise ForbiddenError(
-            f"the request cannot be installed: {refusal}",
-            f"run {format_command('operator', 'gather')} to see who has signed, "
-            f"and {format_command('domain', 'history')} to see whether the domain has changed",
+            f"the request cannot be installed: {refusal}", "omit any invalid signature, or write a new request"
         ) from None
     if not progress.has_quorum:
         rules = ", and under the new rules also ".join(approval.describe_required_rules(domain.state, decoded))

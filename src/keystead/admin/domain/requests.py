@@ -291,17 +291,7 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
 
     Raises OperatorError if the request is invalid, or was written for another domain or another domain version.
     """
-    if request.domain != domain.state.domain:
-        raise ForbiddenError(
-            "the request is for another domain", "point --data or --domain-directory at that domain's files"
-        )
-    if request.predecessor != domain.hash:
-        documents.require_not_installed(domain, change_request.CODEC.encode(request))
-        raise ForbiddenError(
-            f"the request is not for version {domain.state.version} of the domain",
-            "if you use --domain-directory, refresh that copy from a Keystead host; "
-            "if the domain has changed since the request was written, write a new request",
-        )
+    documents.require_current_request(domain, request)
     removes_hosts = isinstance(request.change, change_request.RemoveHost)
     try:
         history = host_removal.read_host_history(domain) if removes_hosts else EMPTY_HOST_HISTORY

@@ -61,6 +61,14 @@ def test_an_installed_request_is_recognized(setup, command, capsys) -> None:
     assert "already installed, as version 3" in capsys.readouterr().err
 
 
+def test_an_outdated_request_must_be_written_again(setup, capsys) -> None:
+    Path("approved").write_bytes(setup.domain.make_approved_request(change_request.RemoveOperator(ADA.operator.id)))
+    Path("key").write_bytes(ADA.key.dump())
+    setup.install(setup.domain.make_approved_request(change_request.AddDomainKey()))
+    assert run_cli(["domain", "install", "approved", "--key", "key", "--data", "."]) == ExitStatus.REFUSED
+    assert "write a new request" in capsys.readouterr().err
+
+
 def test_the_removal_of_an_operator_names_the_other_regions(setup, monkeypatch, capsys) -> None:
     async def confirm(*_):
         return InstalledDomainVersion(3, bytes(32))
