@@ -1,4 +1,4 @@
-"""What a command returns, and how it reaches its user while it runs. ``output.printing`` puts both on the terminal."""
+"""The result of a command, and its dialog with the user. ``output.printing`` puts both on the terminal."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -43,7 +43,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Dialog(Protocol):
-    """What cannot wait for the result of a command."""
+    """Progress and questions, which cannot wait for the result of a command."""
 
     def report_progress(self, text: str, *details: str) -> None:
         """Say what is happening, or what the user must know before the next step, which may fail."""

@@ -62,7 +62,7 @@ def report_remarks(dialog: Dialog, remarks: Iterable[Remark]) -> None:
 
 
 def join_results(first: Result, second: Result) -> Result:
-    """Return the texts of both results in order, with the later report and the first status that is no success."""
+    """Return the texts of both results in order, with the later report and the first status other than DONE."""
     return Result(
         report=first.report if second.report is None else second.report,
         headlines=[*first.headlines, *second.headlines],

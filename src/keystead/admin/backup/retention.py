@@ -52,7 +52,7 @@ _UNKNOWN_RECIPIENT: Final = "of that file"
 
 
 class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
-    """What tells the backups of one data directory that have one suffix from the other files in their directory."""
+    """The backups of one data directory that have one suffix, in a directory that others may share."""
 
     data: Path
     directory: Path
@@ -85,7 +85,7 @@ class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RetentionPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """What ``--keep`` does with the backups in a directory."""
+    """The decision of ``--keep`` about the backups in a directory."""
 
     delete: Sequence[Path] = ()
     kept: Sequence[KeptBackup] = ()
@@ -255,7 +255,7 @@ async def _update_records(files: BackupFiles, new: BackupSecrets | None) -> list
 
 
 def _infer_secrets(file: Path, recipients: Sequence[Recipient]) -> BackupSecrets:
-    """Return what the header says of a file that no job has recorded, such as one of version 0.9."""
+    """Read the recovery keys from the header of a file that no job has recorded, such as one of version 0.9."""
     fingerprints = {recipient.salt: recipient.fingerprint for recipient in recipients}
     names = tuple(fingerprints.get(salt, _UNKNOWN_RECIPIENT) for salt in read_salts(file))
     return BackupSecrets(file.name, int(file.lstat().st_mtime * 1000), has_way_back=False, recipients=names)

@@ -1,4 +1,4 @@
-"""What ``keystead shred finish`` has done and what is left, from which its output and exit status follow."""
+"""The outcome of ``keystead shred finish``, from which its output and exit status follow."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -65,7 +65,7 @@ def require_original(directory: Path) -> None:
 
 
 def read_standing(data: Path) -> Standing:
-    """Return what this user can see of whether a region's data directory is the original."""
+    """Return whether a region's data directory is the original, as far as this user can see."""
     if any(map(_describe_copied_directory, _list_service_directories(data))):
         return Standing.COPY
     return Standing.HIDDEN if is_hidden(data) else Standing.ORIGINAL

@@ -1,4 +1,4 @@
-"""What a principal can do after ``keystead access`` has changed its jobs, by the evaluation of ``access who``."""
+"""Evaluates a principal's access after ``keystead access`` has changed its jobs, as ``access who`` does."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
@@ -20,7 +20,7 @@ from keystead.core.policy.condition_keys import group_by_condition_key
 
 
 class Surroundings(msgspec.Struct, frozen=True):
-    """What decides a principal's access, apart from its jobs."""
+    """The facts that decide a principal's access, apart from its jobs."""
 
     directory: CallerDirectory
     left_out: list[str]
@@ -47,7 +47,7 @@ class Obstacle(msgspec.Struct, frozen=True):
 
 
 class RemainingAccess(msgspec.Struct, frozen=True):
-    """What a principal can still do after a revocation."""
+    """The access that a principal keeps after a revocation."""
 
     by_key: dict[str, list[PrincipalAccess]]
     """Its own access to each evaluated key, and that of the roles that it can assume."""

@@ -35,7 +35,7 @@ _SESSIONS_BY_KIND: Final = {
 
 
 class Revocation(msgspec.Struct, frozen=True, kw_only=True):
-    """What was asked of ``keystead access revoke``, and what it did."""
+    """The request to ``keystead access revoke``, and its outcome."""
 
     keys: Sequence[str]
     jobs: Sequence[str]

@@ -87,7 +87,8 @@ def run_drill(
                 builder.add(record_drill(directories[domain], fingerprint, drill))
         for directory in shipping:
             doubt = "warning: the drill may have opened another host's backup, because"
-            builder.add(Result(headlines=[Remark(f"{doubt} {one.format_line()}") for one in find_rivals(directory)]))
+            warnings = [Remark(f"{doubt} {rival.format_line()}") for rival in find_rivals(directory)]
+            builder.add(Result(headlines=warnings))
     return builder.result
 
 

@@ -256,7 +256,7 @@ def _select_readable(
     readable = {key_id: whole for key_id, whole in found.items() if whole.key.head_domain_key in held}
     dropped = sorted(found.keys() - readable.keys())
     warnings = [Remark(f"the current record of key {key} is under a domain key that was dropped") for key in dropped]
-    needed = [one.key.head_domain_key for one in readable.values()]
+    needed = [entry.key.head_domain_key for entry in readable.values()]
     for problem, next_step in report_unreadable_keys(needed, state, format_command):
         warnings.append(Remark(f"{problem}; to use them: {next_step}"))
     return readable, warnings

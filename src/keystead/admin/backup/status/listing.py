@@ -42,7 +42,7 @@ def _describe_backups(reports: Sequence[StoredBackupReport], problems: Sequence[
     verdicts = []
     if not reports:
         verdicts.append(Remark(f"no automatic backup is stored yet; {status} shows why"))
-    if unusable := sum(one.is_damaged or one.is_unreadable or one.proof is Proof.FAILED for one in reports):
+    if unusable := sum(file.is_damaged or file.is_unreadable or file.proof is Proof.FAILED for file in reports):
         what = f"missing, damaged, unreadable or failed backups: {unusable} of {len(reports)}"
         verdicts.append(Remark(f"warning: {what}; see {status}"))
     remarks = []
