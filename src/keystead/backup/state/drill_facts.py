@@ -27,6 +27,8 @@ class DrillFacts(msgspec.Struct, frozen=True):
     """Empty if they are not known, as to a user who may not read the coordinator's files."""
     kept: Sequence[KeptBackup] = ()
     is_automatic: bool = False
+    reverted_at: int = 0
+    """When the data last went back in time. Only known for automatic backups."""
 
 
 async def read_drill_facts(data: Path, database: Queries) -> DrillFacts:
@@ -42,7 +44,7 @@ async def read_drill_facts(data: Path, database: Queries) -> DrillFacts:
     if policy is not None:
         # Only the host's own record releases its backups, because many services can write to the database.
         kept = select_kept(catalog.entries if catalog else (), own_drills)
-        return DrillFacts(log, policy.recipients, kept, is_automatic=True)
+        return DrillFacts(log, policy.recipients, kept, is_automatic=True, reverted_at=reverted_at)
     files = await read_job_backups(database)
     _, last_taken = await read_last_test(database) or (None, 0)
     if not files or files[-1].taken < last_taken:  # the last backup is not of a job that keeps this record

@@ -139,6 +139,9 @@ def _build_report(
         return None, []
     keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
     drilled = {drill.recipient for drill in drills.log.drills}
+    # Earlier versions recorded no time with a drill, but it was after its recovery key was added.
+    added_since_revert = {key.fingerprint for key in keys.recipients if key.added >= drills.reverted_at}
+    drilled |= added_since_revert.intersection(policy.drilled)
     recipients = [
         RecipientReport(recipient.fingerprint, recipient.added, recipient.fingerprint in drilled)
         for recipient in keys.recipients

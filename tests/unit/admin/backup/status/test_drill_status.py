@@ -10,6 +10,7 @@ from keystead.admin.backup.status import drill_status
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.erasure import copies
 from keystead.backup.full import create
+from keystead.backup.state.continuous_files import write_policy
 from keystead.backup.state.drill_facts import DrillFacts, read_drill_facts
 from keystead.core.backup.catalog import DAY_MS
 from keystead.core.backup.drills import NO_MEMBER, Drill, DrillLog
@@ -49,6 +50,20 @@ def test_a_drill_from_before_a_revert_does_not_count(site, host):
     site.drill("--data", host.data)
     host.run(record_restore(host.database, host.clock.now() + 1))
     assert list_due(host) == ["no-drill"]
+
+
+def test_an_undated_drill_of_an_earlier_version_is_reported_until_a_revert(host):
+    def is_drilled():
+        (recipient,) = check_automatic_backups(host.data, None, drills=read_facts(host))[0].recipients
+        return recipient.drilled
+
+    host.run(record_restore(host.database, host.clock.now()))
+    host.set_up("new.key")
+    write_policy(host.data, replace(host.policy, drilled=host.policy.recipients))
+    assert is_drilled()
+    assert list_due(host) == ["no-drill"]
+    host.run(record_restore(host.database, host.clock.now() + 1))
+    assert not is_drilled()
 
 
 def test_a_domain_that_went_back_requires_a_drill_with_its_medium(host):
