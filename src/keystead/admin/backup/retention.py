@@ -5,6 +5,7 @@ replaced by a backup of this one.
 """
 
 import asyncio
+import os
 import shutil
 from collections.abc import Collection, Sequence
 from contextlib import suppress
@@ -258,11 +259,12 @@ def _infer_secrets(file: Path, recipients: Sequence[Recipient]) -> BackupSecrets
     """Read the recovery keys from the header of a file that no job has recorded, such as one of version 0.9."""
     fingerprints = {recipient.salt: recipient.fingerprint for recipient in recipients}
     names = tuple(fingerprints.get(salt, _UNKNOWN_RECIPIENT) for salt in read_salts(file))
-    return BackupSecrets(file.name, int(file.lstat().st_mtime * 1000), has_way_back=False, recipients=names)
+    return BackupSecrets(file.name, int(file.stat().st_mtime * 1000), has_way_back=False, recipients=names)
 
 
 def _list_backups(directory: Path, suffix: str) -> list[Path]:
-    return sorted(directory.glob(f"{_BACKUP_NAME_GLOB}*{suffix}"))
+    """Leave out links whose files are out of reach, which must not take the place of a backup that can be read."""
+    return sorted(filter(os.path.isfile, directory.glob(f"{_BACKUP_NAME_GLOB}*{suffix}")))
 
 
 def _is_own_unencrypted_file(file: Path, data: Path, domain: str, epoch: int) -> bool:

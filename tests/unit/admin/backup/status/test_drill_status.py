@@ -193,12 +193,26 @@ def test_a_job_keeps_the_last_file_that_version_0_9_wrote_for_a_replaced_key(sit
     assert len(list(site.target.iterdir())) == 1
 
 
-def test_a_job_expires_an_unrecorded_link_whose_file_is_gone(site):
+@pytest.mark.parametrize("year", [2020, 2090], ids=["oldest", "newest"])
+def test_a_job_ignores_a_link_whose_file_is_gone(site, year):
     host = site.create_host()
     ending = host.run_job()["file"].partition("Z.")[2]
-    (site.target / f"keystead-20200101T000000Z.{ending}").symlink_to("archived")
+    link = site.target / f"keystead-{year}0101T000000Z.{ending}"
+    link.symlink_to("archived")
+    newest = site.target / host.run_job("--keep", 1)["file"]
+    assert set(site.target.iterdir()) == {link, newest}
+
+
+def test_a_link_whose_file_is_gone_is_not_the_last_file_of_a_replaced_key(site):
+    host = site.create_host()
+    readable = site.target / host.run_job(recovery_key="old.key")["file"]
+    link = site.target / host.run_job(recovery_key="old.key")["file"]
+    host.run_job()
+    link.unlink()
+    link.symlink_to("archived")
     host.run_job("--keep", 1)
-    assert len(list(site.target.iterdir())) == 1
+    assert f"kept: {readable}, until a drill" in site.messages
+    assert readable.exists()
 
 
 def test_a_job_does_not_take_the_record_of_another_that_ran_in_the_same_second(site, monkeypatch):
