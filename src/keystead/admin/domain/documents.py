@@ -48,9 +48,7 @@ def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
 def require_current_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> None:
     """Raise ForbiddenError unless a request was written for this version of this domain."""
     if request.domain != domain.state.domain:
-        raise ForbiddenError(
-            "the request is for another domain", "point --data or --domain-directory at that domain's files"
-        )
+        raise ForbiddenError("the request is for another domain", "use that domain's files, or write a new request")
     if request.predecessor == domain.hash:
         return
     for _, successor in domain.iter_verified_tokens():
@@ -62,7 +60,7 @@ def require_current_request(domain: DomainDirectory, request: change_request.Cha
     raise ForbiddenError(
         f"the request is not for version {domain.state.version} of the domain",
         "if the domain has changed since the request was written, write a new request; "
-        "if you use --domain-directory, refresh that copy from a Keystead host",
+        "if you use a copy of the domain's files, refresh it from a Keystead host",
     )
 
 

@@ -66,7 +66,9 @@ def test_an_outdated_request_must_be_written_again(setup, capsys) -> None:
     Path("key").write_bytes(ADA.key.dump())
     setup.install(setup.domain.make_approved_request(change_request.AddDomainKey()))
     assert run_cli(["domain", "install", "approved", "--key", "key", "--data", "."]) == ExitStatus.REFUSED
-    assert "write a new request" in capsys.readouterr().err
+    advice = capsys.readouterr().err
+    assert "write a new request" in advice
+    assert "--domain-directory" not in advice, "domain install has no such option"
 
 
 def test_the_removal_of_an_operator_names_the_other_regions(setup, monkeypatch, capsys) -> None:
