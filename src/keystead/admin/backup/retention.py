@@ -5,7 +5,6 @@ replaced by a backup of this one.
 """
 
 import asyncio
-import os
 import shutil
 from collections.abc import Collection, Sequence
 from contextlib import suppress
@@ -263,8 +262,17 @@ def _infer_secrets(file: Path, recipients: Sequence[Recipient]) -> BackupSecrets
 
 
 def _list_backups(directory: Path, suffix: str) -> list[Path]:
-    """Leave out links whose files are out of reach, which must not take the place of a backup that can be read."""
-    return sorted(filter(os.path.isfile, directory.glob(f"{_BACKUP_NAME_GLOB}*{suffix}")))
+    return sorted(filter(_has_own_content, directory.glob(f"{_BACKUP_NAME_GLOB}*{suffix}")))
+
+
+def _has_own_content(entry: Path) -> bool:
+    """Whether an entry may count as a backup. Otherwise ``--keep`` could spare it, and delete a real one instead."""
+    try:
+        if not entry.is_file() or entry.stat().st_size == 0:
+            return False
+    except OSError:  # such as a link into a directory that this user may not read
+        return False
+    return not entry.is_symlink() or entry.resolve().parent != entry.parent.resolve()
 
 
 def _is_own_unencrypted_file(file: Path, data: Path, domain: str, epoch: int) -> bool:

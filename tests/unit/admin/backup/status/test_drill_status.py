@@ -193,26 +193,52 @@ def test_a_job_keeps_the_last_file_that_version_0_9_wrote_for_a_replaced_key(sit
     assert len(list(site.target.iterdir())) == 1
 
 
+@pytest.fixture(params=["dangling link", "link to a sibling", "empty file", "directory"])
+def create_false_backup(request):
+    def create_entry(path, sibling):
+        match request.param:
+            case "dangling link":
+                path.symlink_to("archived")
+            case "link to a sibling":
+                path.symlink_to(sibling.name)
+            case "empty file":
+                path.touch()
+            case "directory":
+                path.mkdir()
+
+    return create_entry
+
+
 @pytest.mark.parametrize("year", [2020, 2090], ids=["oldest", "newest"])
-def test_a_job_ignores_a_link_whose_file_is_gone(site, year):
+def test_a_job_does_not_count_an_entry_that_holds_no_backup(site, year, create_false_backup):
     host = site.create_host()
-    ending = host.run_job()["file"].partition("Z.")[2]
-    link = site.target / f"keystead-{year}0101T000000Z.{ending}"
-    link.symlink_to("archived")
-    newest = site.target / host.run_job("--keep", 1)["file"]
-    assert set(site.target.iterdir()) == {link, newest}
+    first = site.target / host.run_job()["file"]
+    entry = site.target / f"keystead-{year}0101T000000Z.{first.name.partition('Z.')[2]}"
+    create_false_backup(entry, first)
+    newest = site.target / host.run_job("--keep", 2)["file"]
+    assert set(site.target.iterdir()) == {first, entry, newest}
 
 
-def test_a_link_whose_file_is_gone_is_not_the_last_file_of_a_replaced_key(site):
+def test_an_entry_that_holds_no_backup_is_not_the_last_file_of_a_replaced_key(site, create_false_backup):
     host = site.create_host()
     readable = site.target / host.run_job(recovery_key="old.key")["file"]
-    link = site.target / host.run_job(recovery_key="old.key")["file"]
+    entry = site.target / host.run_job(recovery_key="old.key")["file"]
     host.run_job()
-    link.unlink()
-    link.symlink_to("archived")
+    entry.unlink()
+    create_false_backup(entry, readable)
     host.run_job("--keep", 1)
     assert f"kept: {readable}, until a drill" in site.messages
     assert readable.exists()
+
+
+def test_a_job_counts_a_link_to_a_backup_in_another_directory(site):
+    host = site.create_host()
+    link = site.target / host.run_job()["file"]
+    archived = link.rename(site.folder / link.name)
+    link.symlink_to(archived)
+    newest = site.target / host.run_job("--keep", 1)["file"]
+    assert list(site.target.iterdir()) == [newest]
+    assert archived.exists()
 
 
 def test_a_job_does_not_take_the_record_of_another_that_ran_in_the_same_second(site, monkeypatch):
