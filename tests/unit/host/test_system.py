@@ -17,6 +17,7 @@ import pytest
 from keystead.core.ports import FileUnchanged
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.host.system import HostClock, HostDisk, HostLog, read_cpu_run_and_wait_seconds
+from tests.open_files import list_open_files
 
 
 def test_a_file_is_replaced_and_removed(tmp_path: Path) -> None:
@@ -248,11 +249,10 @@ def test_a_fifo_does_not_block_a_reader(tmp_path: Path) -> None:
     """The coordinator and the link can write into the domain's directory, which every role reads."""
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "folder").mkdir()
-    before = len(list(Path("/proc/self/fd").iterdir()))
     for name in ("pipe", "folder"):
         with pytest.raises(OSError, match="not a regular file"):
             HostDisk(tmp_path).read(name)
-    assert len(list(Path("/proc/self/fd").iterdir())) == before
+    assert [path for path in list_open_files() if path.is_relative_to(tmp_path)] == []
 
 
 def test_a_failed_lock_attempt_does_not_release_the_existing_lock(tmp_path: Path) -> None:

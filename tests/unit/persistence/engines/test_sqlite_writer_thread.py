@@ -22,6 +22,7 @@ from keystead.persistence.engines.sqlite import (
     connect_to_write,
     upgrade,
 )
+from tests.open_files import list_open_files
 
 
 @pytest.fixture
@@ -216,7 +217,7 @@ def test_savepoint_journals_stay_in_memory(database: Path) -> None:
 
     def change_all(connection: Connection) -> list[str]:
         connection.execute("UPDATE domain_keys SET added = 2")
-        return [str(one.readlink()) for one in Path("/proc/self/fd").iterdir() if one.is_symlink()]
+        return [str(path) for path in list_open_files()]
 
     page = "INSERT INTO domain_keys VALUES (randomblob(1000), 1, 1)"
 

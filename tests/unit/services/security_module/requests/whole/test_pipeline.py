@@ -1,8 +1,8 @@
 """Requests in a real module, including those of a malicious front end, authentication service or repository."""
 
 import base64
-import gc
 import json
+import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -496,11 +496,11 @@ def test_a_symmetric_key_is_prepared_once_per_frame(service: Service, monkeypatc
 @pytest.mark.slow
 def test_a_private_key_is_prepared_once_per_frame(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     """And dropped afterwards, even if a request fails."""
-    made: list[str] = []
+    made: list[weakref.ref[PrivateKey]] = []
 
     class Counted(PrivateKey):
         def __init__(self, spec: str, material: Buffer) -> None:
-            made.append(spec)
+            made.append(weakref.ref(self))
             super().__init__(spec, material)
 
     monkeypatch.setattr(vault, "PrivateKey", Counted)
@@ -513,7 +513,7 @@ def test_a_private_key_is_prepared_once_per_frame(service: Service, monkeypatch:
         outcomes = service.front_end.submit(*items, _make_item_without_token(service))
         assert [outcome.code for outcome in outcomes] == ["", "", "", INTERNAL_ERROR_CODE]
         assert len(made) == frame
-        assert not [one for one in gc.get_objects() if isinstance(one, Counted)]
+        assert made[-1]() is None
 
 
 def test_responses_of_a_failed_frame_are_wiped(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
