@@ -11,6 +11,7 @@ import stat
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import IO
 
 from keystead.errors import ForbiddenError
 from keystead.host.access_lists import copy_access_list
@@ -69,16 +70,11 @@ def move_file_into_directory(directory: int, source: Path, name: str) -> None:
 
 def write_owner_only_file(directory: int, name: str, content: bytes) -> None:
     """Replace a file in an open directory, atomically and durably. Only the directory's owner can read it."""
-    temporary_name, owner = f".keystead-{name}.new", os.fstat(directory)
-    with suppress(FileNotFoundError):
-        os.unlink(temporary_name, dir_fd=directory)
-    with os.fdopen(os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory), "wb") as file:
+    owner = os.fstat(directory)
+    with _replace_file(directory, name) as file:
         if owner.st_uid != os.geteuid():
             os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
         file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    os.rename(temporary_name, name, src_dir_fd=directory, dst_dir_fd=directory)
     os.fsync(directory)
 
 
@@ -92,19 +88,30 @@ def remove_files(directory: int, names: Iterable[str]) -> None:
 
 def _copy_into_directory(directory: int, source: Path, name: str) -> None:
     """Copy a file with its owner and permissions, completely or not at all."""
-    temporary_name, status = f".keystead-{name}.new", source.stat()
-    with suppress(FileNotFoundError):
-        os.unlink(temporary_name, dir_fd=directory)
-    with (
-        source.open("rb") as reading,
-        os.fdopen(os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory), "wb") as writing,
-    ):
+    status = source.stat()
+    with source.open("rb") as reading, _replace_file(directory, name) as writing:
         shutil.copyfileobj(reading, writing)
         # A private file needs none of these calls, and may be a backup for a share that refuses them.
         if (status.st_uid, stat.S_IMODE(status.st_mode)) != (os.geteuid(), 0o600):
             os.fchown(writing.fileno(), status.st_uid, status.st_gid)
             copy_access_list(reading.fileno(), writing.fileno())
             os.fchmod(writing.fileno(), stat.S_IMODE(status.st_mode))
-        writing.flush()
-        os.fsync(writing.fileno())
-    os.rename(temporary_name, name, src_dir_fd=directory, dst_dir_fd=directory)
+
+
+@contextmanager
+def _replace_file(directory: int, name: str) -> Iterator[IO[bytes]]:
+    """Yield a private temporary file, which gets the name if the block succeeds, and is removed otherwise."""
+    temporary_name = f".keystead-{name}.new"
+    with suppress(FileNotFoundError):
+        os.unlink(temporary_name, dir_fd=directory)  # left by a killed process
+    descriptor = os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            yield file
+            file.flush()
+            os.fsync(descriptor)
+        os.rename(temporary_name, name, src_dir_fd=directory, dst_dir_fd=directory)
+    except BaseException:
+        with suppress(OSError):  # the first error is the one to report
+            os.unlink(temporary_name, dir_fd=directory)
+        raise

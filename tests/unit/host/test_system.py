@@ -3,12 +3,8 @@
 import errno
 import fcntl
 import os
-import resource
-import signal
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +13,7 @@ import pytest
 from keystead.core.ports import FileUnchanged
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.host.system import HostClock, HostDisk, HostLog, read_cpu_run_and_wait_seconds
-from tests.open_files import list_open_files
+from tests.process_files import limit_file_size, list_open_files
 
 
 def test_a_file_is_replaced_and_removed(tmp_path: Path) -> None:
@@ -94,19 +90,6 @@ def test_a_removed_file_is_overwritten_in_place(tmp_path: Path) -> None:
     (tmp_path / "another name").hardlink_to(tmp_path / "one")
     disk.remove("one")
     assert (tmp_path / "another name").read_bytes() == bytes(6)
-
-
-@contextmanager
-def limit_file_size(size: int) -> Iterator[None]:
-    """Limit the size of files, as a full disk does."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-    ignored = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-        signal.signal(signal.SIGXFSZ, ignored)
 
 
 def test_a_write_to_a_full_disk_keeps_the_previous_file(tmp_path: Path) -> None:

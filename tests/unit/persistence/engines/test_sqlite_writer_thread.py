@@ -22,7 +22,7 @@ from keystead.persistence.engines.sqlite import (
     connect_to_write,
     upgrade,
 )
-from tests.open_files import list_open_files
+from tests.process_files import list_open_files
 
 
 @pytest.fixture
