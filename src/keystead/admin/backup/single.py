@@ -16,7 +16,7 @@ from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
 from keystead.core.backup.catalog import Proof
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
-from keystead.host.open_directories import move_file_into_directory, open_directory
+from keystead.host.open_directories import open_directory
 from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives.process_hardening import disable_memory_dumps
 
@@ -71,8 +71,7 @@ def take_encrypted_backup(
                 target = target.with_name(f"failed-{target.name}")
             elif files.can_replace_earlier(ways_back):
                 retention.make_room(files, builder)
-            move_file_into_directory(directory_fd, file, target.name)
-            os.fsync(directory_fd)
+            create.store_backup(directory_fd, file, target)
         if has_failed:
             raise OperatorError(
                 f"{target} is written, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE

@@ -22,6 +22,7 @@ from keystead.backup.full.archive import (
     write_archive,
 )
 from keystead.backup.full.recovery_keys import WRITER_DIRECTORY
+from keystead.backup.full.scratch import create_work_directory
 from keystead.backup.settings.reading import add_settings_to_copy
 from keystead.backup.state import continuous_files, full_files, state_files, verification_cache
 from keystead.backup.state.copy_mark import PUBLIC_PLACE_FILE
@@ -110,10 +111,11 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
     try:
         with (
             open_directory(target.parent) as directory_fd,
-            TemporaryDirectory(prefix=".keystead-", dir=work_parent) as work,
+            # Leftovers stay, because on a share, a lock does not show whether another host still uses them.
+            create_work_directory(work_parent, ".keystead-") as work,
         ):
             _require_unused_name(target, directory_fd)
-            backup = Path(work) / "backup"
+            backup = work / "backup"
             with TemporaryDirectory(dir=work) as copy:
                 manifest, state, record = _write_backup(
                     data, installation.domain, Path(copy) / "data", backup, root_slots=root_slots
@@ -121,8 +123,7 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
             with TemporaryDirectory(dir=work) as verification_directory:
                 unpack_archive(backup, Path(verification_directory))
             _require_unused_name(target, directory_fd)  # checked again, since large databases take minutes
-            move_file_into_directory(directory_fd, backup, target.name)
-            os.fsync(directory_fd)
+            store_backup(directory_fd, backup, target)
             if _is_readable_by_others(os.lstat(target.name, dir_fd=directory_fd)):
                 print_message(
                     f"warning: the file system lets other users read {target}, which is not encrypted",
@@ -137,6 +138,20 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
     if record is not None:
         _save_last_full_backup_record(data, record)
     return manifest, state
+
+
+def store_backup(directory_fd: int, backup: Path, target: Path) -> None:
+    """Durably move a finished backup into the open directory of ``target``; raises OperatorError if that is full."""
+    try:
+        move_file_into_directory(directory_fd, backup, target.name)
+        os.fsync(directory_fd)
+    except OSError as error:
+        if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+            raise
+        raise OperatorError(
+            f"cannot write {target}: {error.strerror}",
+            f"free some space in {target.parent}, or lower --keep if you use it",
+        ) from None
 
 
 def require_installation(data: Path) -> Installation:

@@ -64,12 +64,14 @@ def create_temporary_directory(parent: Path) -> Iterator[Path]:
         with suppress(OSError), _lock(leftover):
             if leftover.lstat().st_uid == os.geteuid() and any(leftover.iterdir()):
                 shutil.rmtree(leftover)
-    with (
-        _exit_on_signals(),
-        TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=parent) as name,
-        _lock(Path(name), wait=True),
-        _remove_after_kill(name),
-    ):
+    with create_work_directory(parent, SCRATCH_PREFIX) as directory, _lock(directory, wait=True):
+        yield directory
+
+
+@contextmanager
+def create_work_directory(parent: Path, prefix: str) -> Iterator[Path]:
+    """Yield a private directory in ``parent`` that is removed afterwards, even after a signal."""
+    with _exit_on_signals(), TemporaryDirectory(prefix=prefix, dir=parent) as name, _remove_after_kill(name):
         yield Path(name)
 
 

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from keystead.admin.backup import single, writer
+from keystead.admin.backup import writer
 from keystead.backup.full import create
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import PeerUnavailable
@@ -84,7 +84,7 @@ def test_a_lower_keep_frees_the_full_directory_of_a_job(site, monkeypatch):
     def refuse(*_):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(single, "move_file_into_directory", refuse)
+    monkeypatch.setattr(create, "move_file_into_directory", refuse)
     host.run_job("--keep", 1, status=ExitStatus.FAILED)
     assert list(map(str, site.target.iterdir())) == [newest]
 
