@@ -14,6 +14,7 @@ from keystead.admin.backup.status import automatic_status, coverage
 from keystead.backup.full import create, recovery_keys
 from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
+from keystead.client.output_file import require_unused_path
 from keystead.core.backup.catalog import Proof
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host.open_directories import open_directory
@@ -65,6 +66,7 @@ def take_encrypted_backup(
             manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
             test = partial(prove_backup, dialog=dialog)
             entry, _, file = writer.encrypt_and_prove(copy, manifest, data, keys, target.name, None, test)
+            require_unused_path(target, "another job chose the same name; run this one again")
             has_failed = entry.proof is Proof.FAILED
             ways_back = ways.find_ways_of_manifest(state, manifest, entry.proof)
             if has_failed:  # its other keys are of use, but it must not count as a backup

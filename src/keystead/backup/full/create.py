@@ -111,7 +111,7 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
     try:
         with (
             open_directory(target.parent) as directory_fd,
-            # Leftovers stay, because on a share, a lock does not show whether another host still uses them.
+            # Other jobs' directories are left alone: on a share, a lock does not show whether a host uses them.
             create_work_directory(work_parent, ".keystead-") as work,
         ):
             _require_unused_name(target, directory_fd)

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from keystead.admin.backup import writer
+from keystead.admin.backup import retention, writer
 from keystead.backup.full import create
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import PeerUnavailable
@@ -104,3 +104,11 @@ def test_setup_checks_the_target_before_it_needs_the_service(site):
     words = ("--to", "ftp://backups", "--recovery-key", "new.key", "--data", site.create_host().data)
     site.run_command("backup", "setup", *words, status=ExitStatus.USAGE)
     assert "neither a directory nor" in site.messages
+
+
+def test_a_job_does_not_replace_the_file_of_another_that_started_in_the_same_second(site, host, monkeypatch):
+    other = site.target / host.run_job()["file"]
+    content = other.read_bytes()
+    monkeypatch.setattr(retention, "choose_new_file", lambda _: other)
+    host.run_job(status=ExitStatus.REFUSED)
+    assert other.read_bytes() == content
