@@ -29,8 +29,10 @@ FOLDER_PLACEHOLDER = "/RELEASE-FOLDER"
 FILES_WITH_PLACEHOLDER = (
     "coordinator/continuous-backup.*",
     "coordinator/full-backups/catalog",
+    "coordinator/full-backups/comparison",
     "coordinator/place.json",
     "backup-writer/keys",
+    "backup-writer/unfinished-change",
     "run/setup.json",
     "run/audit.toml",
     ".*.acknowledged.json",

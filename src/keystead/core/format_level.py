@@ -10,7 +10,7 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 MIN_SUPPORTED_FORMAT_LEVEL: Final = 1
 """The formats of version 0.1.0, which predates format levels."""
-MAX_SUPPORTED_FORMAT_LEVEL: Final = 10
+MAX_SUPPORTED_FORMAT_LEVEL: Final = 11
 """The newest level that this version reads."""
 VERSION_BY_LEVEL: Final = {
     1: "0.1.0",
@@ -23,6 +23,7 @@ VERSION_BY_LEVEL: Final = {
     8: "0.8.0",
     9: "0.9.0",
     10: "0.10.0",
+    11: "0.11.0",
 }
 """The Keystead version that introduced each format level."""
 _FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {
@@ -35,6 +36,7 @@ _FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {
     8: "0017",
     9: "0018",
     10: "0019",
+    11: "0020",
 }
 """The first database schema revision of each format level above the oldest."""
 

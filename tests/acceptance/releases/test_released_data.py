@@ -26,6 +26,7 @@ from tests.acceptance.kmip_setup import KMIP_OPTIONS
 from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success
 from tests.acceptance.released import (
+    DAY_SECONDS,
     ReleasedInstallation,
     assert_audit_trails_are_intact,
     assert_complete,
@@ -60,6 +61,8 @@ TOMBSTONE_ARCHIVE = RELEASES / "6" / "installation.tar.xz"
 CLOCK_ARCHIVE = RELEASES / "7" / "installation.tar.xz"
 BOUNDED_ARCHIVE = RELEASES / "8" / "installation.tar.xz"
 SALTED_ARCHIVE = RELEASES / "9" / "installation.tar.xz"
+DRILLED_ARCHIVE = RELEASES / "10" / "installation.tar.xz"
+STATEMENT_ARCHIVE = RELEASES / "10" / "finished.tar.xz"
 RECOVERY_ARCHIVES = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
 
@@ -195,7 +198,8 @@ def test_a_released_continuous_backup_is_restored(released: ReleasedInstallation
         pytest.param(TARGET_ARCHIVE, "job", id="5-job", marks=pytest.mark.soak),
         pytest.param(CLOCK_ARCHIVE, "newest", id="7-newest", marks=pytest.mark.soak),
         pytest.param(BOUNDED_ARCHIVE, "newest", id="8-newest"),
-        pytest.param(SALTED_ARCHIVE, "newest", id="9-newest", marks=pytest.mark.essential),
+        pytest.param(SALTED_ARCHIVE, "newest", id="9-newest"),
+        pytest.param(DRILLED_ARCHIVE, "newest", id="10-newest", marks=pytest.mark.essential),
         pytest.param(RELEASES / "9" / "database.tar.xz", "job", id="9-job", marks=pytest.mark.soak),
     ],
     indirect=["released"],
@@ -279,7 +283,12 @@ def test_a_new_host_takes_released_settings_and_finishes_their_certificate_renew
 
 
 @parametrize_archives(
-    CLOCK_ARCHIVE, BOUNDED_ARCHIVE, SALTED_ARCHIVE, RELEASES / "9" / "finished.tar.xz", soak=("8-installation",)
+    CLOCK_ARCHIVE,
+    BOUNDED_ARCHIVE,
+    SALTED_ARCHIVE,
+    RELEASES / "9" / "finished.tar.xz",
+    STATEMENT_ARCHIVE,
+    soak=("8-installation",),
 )
 def test_released_audit_archives_and_receipts_keep_their_verdicts(released, monkeypatch):
     monkeypatch.chdir(released.folder)
@@ -357,6 +366,73 @@ def test_released_places_tell_a_copy_from_the_original(released, monkeypatch):
     with run_service(released):
         monkeypatch.setattr("os.access", lambda *_: False)  # permissions would not stop tests that run as root
         assert not is_hidden(released.data)
+
+
+def list_finding_codes(status):
+    return {finding["code"] for finding in status["findings"]}
+
+
+@parametrize_archives(DRILLED_ARCHIVE)
+def test_a_released_drill_counts_until_its_interval_ends(released, monkeypatch):
+    """The interval is 90 days."""
+
+    def read_status_after(days):
+        offset_seconds = int(released.then["stopped_at"]["data"] + days * DAY_SECONDS - time.time())
+        environment = shift_clock(released.folder / f"clock-{days}", offset_seconds, monkeypatch)
+        monkeypatch.setenv("PYTHONPATH", environment["PYTHONPATH"])
+        return json.loads(run_keystead_command("status", "--json", "--data", released.data).stdout)
+
+    early, late = read_status_after(80), read_status_after(100)
+    assert list(find_differences(released.then["drilled"], early["automatic_backup"])) == []
+    assert "backups-unrecorded" in list_finding_codes(early)
+    assert "drill-required" in list_finding_codes(late) - list_finding_codes(early)
+
+
+@parametrize_archives(DRILLED_ARCHIVE)
+@only_sqlite("the target belongs to the installation on SQLite")
+def test_released_access_is_listed_and_a_released_member_joins_the_backups(released, monkeypatch):
+    monkeypatch.setenv("KEYSTEAD_DATA", str(released.data))
+    run = partial(run_keystead_command, cwd=released.folder)
+    add_member = ("domain", "request", "--sign-with=data/operator/operator_key", "add-module", "recovery", "--offline")
+    by_principal = partial(sorted, key=lambda access: access["principal"])
+    with run_service(released):
+        listed = json.loads(run_successfully("access", "list", "--json"))
+        assert list(find_differences(by_principal(released.then["access"]), by_principal(listed))) == []
+        assert run(*add_member, "file:foreign.identity").returncode == ExitStatus.REFUSED
+        assert run(*add_member, "file:recovery.identity").returncode == ExitStatus.DONE
+        run_successfully("backup", "now")
+        medium = ("--medium=medium", "--passphrase-file=passphrase")
+        drill = run("backup", "drill", "--recovery-key=recovery.key", *medium, "--json")
+    assert json.loads(drill.stdout)["proof"] == "proved"
+    assert (released.folder / "backups" / released.then["unrecorded"]).exists()
+
+
+@parametrize_archives(RELEASES / "10" / "troubled.tar.xz")
+@only_sqlite("the target belongs to the installation on SQLite")
+def test_a_released_unfinished_change_of_the_backups_is_finished(released):
+    data, second_key = f"--data={released.data}", f"--recovery-key={released.folder / 'second.key'}"
+    stopped = json.loads(run_keystead_command("status", "--json", data).stdout)
+    assert "backup-change-unfinished" in list_finding_codes(stopped)
+    with run_service(released) as service:
+        assert_responses_are_unchanged(released, service, released.then["calls"])
+        run_successfully("backup", "recipient", "add", second_key, data)
+        assert "backup-change-unfinished" not in list_finding_codes(read_status_json(released.data))
+        drill = json.loads(run_successfully("backup", "drill", second_key, data, "--json"))
+    assert (drill["proof"], drill["opened_keys"]) == ("proved", 8)
+
+
+@parametrize_archives(STATEMENT_ARCHIVE)
+@only_sqlite("the release's records are in SQLite")
+def test_a_released_receipt_and_the_drills_of_a_job_are_kept(released):
+    """A module was lost after the erasure, so only the kept receipt shows that the erasure is complete."""
+    data, receipts = f"--data={released.data}", released.folder / "receipts"
+    (secret,) = released.then["drills"]["secrets"]
+    with run_service(released):
+        # Modules inspect no erasure before the coordinator has told them the format level.
+        retry_until_success(lambda: run_successfully("shred", "finish", "--yes", "-o", receipts, data))
+        run_successfully("shred", "verify", receipts / f"{released.then['key_ids']['erased']}.receipt", data)
+        drills = json.loads(run_successfully("backup", "drill", "--record", *secret["names"], data, "--json"))
+    assert drills["interval_days"] == released.then["drills"]["interval_days"]
 
 
 def assert_held_key_is_revived(released: ReleasedInstallation, service: Service, held: Mapping[str, Any]) -> None:

@@ -30,10 +30,11 @@ from keystead.errors import NeedsHigherLevel, NotReady
         ("0017", 8),
         ("0018", 9),
         ("0019", 10),
+        ("0020", 11),
     ],
 )
 def test_the_oldest_usable_revision_has_the_level(revision: str, level: int) -> None:
-    """The last revisions that versions 0.1.0 to 0.9.0 know are 0006, 0008, 0009, 0011, and 0014 to 0018."""
+    """The last revisions that versions 0.1.0 to 0.10.0 know are 0006, 0008, 0009, 0011, and 0014 to 0019."""
     assert get_level_of_schema_revision(revision) == level
 
 

@@ -1,0 +1,4 @@
+-- Running upgrade 0019 -> 0020
+
+UPDATE alembic_version SET version_num='0020' WHERE alembic_version.version_num = '0019';
+
