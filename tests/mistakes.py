@@ -306,10 +306,10 @@ _PERMISSION_MISTAKES = {
 _FULL_STORE = "backup/target/full_store.py"
 _FULL_BACKUPS = "backup/shipping/full_backups.py"
 _FULL_BACKUP_TESTS = "unit/backup/shipping/test_full_backups.py"
-_BACKUP_PROOF_TESTS = "unit/admin/backup/test_proof.py"
+_BACKUP_PROOF_TESTS = "unit/admin/backup/common/test_proof.py"
 _BACKUP_MISTAKES = {
     "a backup whose keys do not open is proved": Mistake(
-        "admin/backup/proof.py", "if output.unreadable:", "if False:", _BACKUP_PROOF_TESTS
+        "admin/backup/common/proof.py", "if output.unreadable:", "if False:", _BACKUP_PROOF_TESTS
     ),
     "a backup is opened without confinement": Mistake(
         "bootstrap/backup_proof.py", "        confine_process()\n", "", _BACKUP_PROOF_TESTS
@@ -331,7 +331,7 @@ _BACKUP_MISTAKES = {
         "backup/state/full_files.py", "self.origin.is_same_place(origin)", "True", _FULL_BACKUP_TESTS
     ),
     "a backup of a job is displaced by a failed one": make_disabled_condition(
-        "admin/backup/single.py", "entry.proof is Proof.FAILED", "unit/admin/backup/test_writer.py"
+        "admin/backup/files/single.py", "entry.proof is Proof.FAILED", "unit/admin/backup/common/test_writer.py"
     ),
 }
 

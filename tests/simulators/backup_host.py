@@ -12,7 +12,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import single, writer
+from keystead.admin.backup.common import writer
+from keystead.admin.backup.files import single
 from keystead.admin.backup.restore import from_target, single_keys
 from keystead.admin.backup.settings import inheritance
 from keystead.backup.full import recovery_keys

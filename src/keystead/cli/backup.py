@@ -93,12 +93,12 @@ def backup(
             f"specify one with --to, or set up automatic backups with {format_command('backup', 'setup')}",
         )
     if encrypt_with is not None:
-        from keystead.admin.backup.single import take_encrypted_backup
+        from keystead.admin.backup.files.single import take_encrypted_backup
 
         _finish(
             take_encrypted_backup(data, to, encrypt_with, keep, _DIALOG, root_slots=with_root_slots), as_json=as_json
         )
-    from keystead.admin.backup.commands import take_backup
+    from keystead.admin.backup.files.commands import take_backup
 
     _finish(take_backup(data, to, _DIALOG, keep=keep, root_slots=with_root_slots), as_json=as_json)
 
@@ -179,7 +179,7 @@ def list_retained(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOpt
 
     Each backup also brings back the keys that were shredded or suspended after the newest one.
     """
-    from keystead.admin.backup.status.listing import list_backups
+    from keystead.admin.backup.settings.listing import list_backups
 
     _finish(list_backups(data), as_json=as_json)
 
@@ -332,7 +332,7 @@ def write_keys(
     as_json: JsonOption = False,
 ) -> None:
     """Write the file for --encrypt-with, with which a scheduled job takes backups."""
-    from keystead.admin.backup.single import write_keys_file
+    from keystead.admin.backup.files.single import write_keys_file
 
     _finish(write_keys_file(recovery_key, output, _DIALOG, is_new_key_wanted=new_recovery_key), as_json=as_json)
 
@@ -340,7 +340,7 @@ def write_keys(
 @app.command("write", hidden=True)
 def write_requested(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> None:
     """Write the backup that the coordinator has asked for. Only systemd and keystead up run this."""
-    from keystead.admin.backup.writer import serve_requests
+    from keystead.admin.backup.common.writer import serve_requests
 
     serve_requests(data, _DIALOG)
 
@@ -348,7 +348,7 @@ def write_requested(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> None:
 @app.command()
 def verify(archive: BackupFileArgument, *, as_json: JsonOption = False) -> None:
     """Verify a backup's checksums, domain documents and database."""
-    from keystead.admin.backup.commands import verify_backup
+    from keystead.admin.backup.files.commands import verify_backup
 
     _finish(verify_backup(archive), as_json=as_json)
 
@@ -474,7 +474,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
             "options are missing or conflict", "use --from TARGET --recovery-key FILE, or only a backup file"
         )
     if changes_from is not None:
-        from keystead.admin.backup.commands import restore_with_continuous_backup
+        from keystead.admin.backup.files.commands import restore_with_continuous_backup
         from keystead.admin.backup.settings.continuous import parse_replay_options
 
         replay = parse_replay_options(changes_from, s3_settings, until)
@@ -485,7 +485,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         raise UsageError(
             "--until and --s3-settings apply only to a continuous backup", "specify its target with --changes-from"
         )
-    from keystead.admin.backup.commands import restore_backup, restore_with_database
+    from keystead.admin.backup.files.commands import restore_backup, restore_with_database
 
     if survivor is not None:
         _finish(restore_with_database(archive, data, survivor, _DIALOG, dry_run=dry_run), as_json=as_json)

@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from keystead.admin.backup import progress
-from keystead.admin.backup.proof import prove_backup
+from keystead.admin.backup.common import progress
+from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.restore import from_target
 from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.backup.target.locations import open_target

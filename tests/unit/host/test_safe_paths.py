@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup.commands import inspect_backup, restore_to_directory, take_backup
+from keystead.admin.backup.files.commands import inspect_backup, restore_to_directory, take_backup
 from keystead.admin.domain.operators import generate_key
 from keystead.admin.domain.signing import load_submitter_key
 from keystead.admin.provision.setup.production_host import lock_state_directory

@@ -12,8 +12,8 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead import errors
-from keystead.admin.backup.advice import format_backup_command
-from keystead.admin.backup.result_builder import report_remarks
+from keystead.admin.backup.common.advice import format_backup_command
+from keystead.admin.backup.common.result_builder import report_remarks
 from keystead.admin.backup.settings.setup import take_backup_now
 from keystead.admin.domain import changes, documents, installation, rotation
 from keystead.admin.domain.approval import Approval, SignaturesMissingError

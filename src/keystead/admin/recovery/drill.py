@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.admin.backup import proof
+from keystead.admin.backup.common import proof
 from keystead.admin.recovery import commands, following
 from keystead.admin.recovery.member import RecoveryMember, read_medium
 from keystead.bootstrap.device import HSM_KEY_NAME_FILE, require_pkcs11

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
-from keystead.admin.backup.advice import format_backup_command
+from keystead.admin.backup.common.advice import format_backup_command
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.admin.backup import stored_objects
-from keystead.admin.backup.advice import BackupCommand, choose_backup_command, suggest_proved_backup
+from keystead.admin.backup.common import stored_objects
+from keystead.admin.backup.common.advice import BackupCommand, choose_backup_command, suggest_proved_backup
 from keystead.admin.backup.restore.start_advice import has_waiting_restore
 from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport

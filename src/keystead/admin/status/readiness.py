@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from keystead.admin.backup.advice import suggest_proved_backup
+from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.changes import disk_encryption, operator_keys

@@ -6,8 +6,8 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin.backup.common.ways import describe_way
 from keystead.admin.backup.status import automatic_status, continuous_status, full_status
-from keystead.admin.backup.ways import describe_way
 from keystead.admin.common.finding import Severity
 from keystead.admin.domain.rotation_schedule import describe_schedule
 from keystead.admin.provision.database import database_servers

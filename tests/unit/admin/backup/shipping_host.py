@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from keystead.admin.backup.commands import restore_to_directory
+from keystead.admin.backup.files.commands import restore_to_directory
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.backup.full.create import create_backup
 from keystead.backup.shipping import shipper

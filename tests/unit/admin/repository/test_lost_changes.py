@@ -10,7 +10,7 @@ from contextlib import chdir, closing
 
 import pytest
 
-from keystead.admin.backup.commands import inspect_backup
+from keystead.admin.backup.files.commands import inspect_backup
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.backup.full.create import copy_repository
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key

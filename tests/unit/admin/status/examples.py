@@ -18,8 +18,7 @@ from unittest.mock import AsyncMock, Mock, patch
 
 from msgspec.structs import replace
 
-from keystead.admin.backup import advice, stored_objects
-from keystead.admin.backup.settings import unfinished_change
+from keystead.admin.backup.common import advice, stored_objects, unfinished_change
 from keystead.admin.backup.status import (
     automatic_status,
     continuous_status,

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.admin.backup.commands import (
+from keystead.admin.backup.files.commands import (
     find_lost_versions,
     inspect_backup,
     preview_restore,

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup.status.listing import find_recoverable_keys
+from keystead.admin.backup.settings.listing import find_recoverable_keys
 from keystead.backup.full import archive, encrypted_file, recovery_keys
 from keystead.backup.full.scratch import create_temporary_directory
 from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT

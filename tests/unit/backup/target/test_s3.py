@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from keystead.admin.backup.bucket_advice import probe_bucket, suggest_removing_delete_markers
+from keystead.admin.backup.common.bucket_advice import probe_bucket, suggest_removing_delete_markers
 from keystead.backup.state.state_files import S3Settings
 from keystead.backup.target.locations import open_target
 from keystead.errors import PeerUnavailable

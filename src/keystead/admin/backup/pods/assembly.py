@@ -7,12 +7,12 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.admin.backup import proof, writer
+from keystead.admin.backup.common import proof, writer
+from keystead.admin.backup.common.proof import ProofResult
 from keystead.admin.backup.pods import objects
 from keystead.admin.backup.pods.channel import Part, PartRequest, open_channel
 from keystead.admin.backup.pods.keys import WriterSecret
 from keystead.admin.backup.pods.part_server import IDENTITY_STORE_FILE
-from keystead.admin.backup.proof import ProofResult
 from keystead.admin.cluster.mirror import read_documents
 from keystead.backup.full import create, parts
 from keystead.backup.full.scratch import Scratch

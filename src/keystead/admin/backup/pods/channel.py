@@ -8,7 +8,7 @@ from typing import IO, Final, TypeVar, cast
 
 import msgspec
 
-from keystead.admin.backup.proof import ProofResult
+from keystead.admin.backup.common.proof import ProofResult
 from keystead.admin.cluster.pipe import Pipe
 from keystead.core.domain.history_size import MAX_HISTORY_BYTES
 from keystead.errors import FormatError

@@ -7,12 +7,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
-from keystead.admin.backup.proof import KeyOpener
+from keystead.admin.backup.common.proof import KeyOpener
+from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.restore import drill
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.region import HostKnowledge
 from keystead.admin.backup.restore.replay import ReplayOptions
-from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message, Pipe
 from keystead.backup.full import recovery_keys

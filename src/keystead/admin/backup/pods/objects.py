@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import msgspec
 
+from keystead.admin.backup.common.predecessors import read_predecessors
 from keystead.admin.backup.pods import keys
-from keystead.admin.backup.settings.predecessors import read_predecessors
 from keystead.admin.common import kubernetes
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import recovery_keys

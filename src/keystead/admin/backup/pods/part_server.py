@@ -9,11 +9,11 @@ from pathlib import Path
 from socketserver import BaseRequestHandler, UnixStreamServer
 from typing import Final
 
-from keystead.admin.backup import proof
+from keystead.admin.backup.common import proof
+from keystead.admin.backup.common.proof import ProofResult
+from keystead.admin.backup.common.writer import includes_root_secrets
 from keystead.admin.backup.pods import keys
 from keystead.admin.backup.pods.channel import Channel, Part, PartRequest, open_channel
-from keystead.admin.backup.proof import ProofResult
-from keystead.admin.backup.writer import includes_root_secrets
 from keystead.backup.full import create, parts
 from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.full.scratch import SHARED_MEMORY_DIRECTORY, create_temporary_directory

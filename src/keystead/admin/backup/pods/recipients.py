@@ -10,8 +10,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.pods import keys, objects
-from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.settings.setup import SetupOptions
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message

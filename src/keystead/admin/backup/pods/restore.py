@@ -11,8 +11,8 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.pods import objects
-from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.common import kubernetes

@@ -9,10 +9,9 @@ from typing import IO, Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup import writer
+from keystead.admin.backup.common import predecessors, writer
 from keystead.admin.backup.pods import keys, objects
 from keystead.admin.backup.pods.assembly import Assembly, Contents
-from keystead.admin.backup.settings import predecessors
 from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.backup.full import create, parts, recovery_keys
 from keystead.backup.full.scratch import Scratch

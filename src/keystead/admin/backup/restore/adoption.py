@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.restore.database_differences import compare_with_backup
-from keystead.admin.backup.result_builder import ResultBuilder
 from keystead.admin.database_options import build_pgpass_content, check_database_url
 from keystead.admin.domain.files import read_document
 from keystead.backup.full.create import require_installation

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.progress import show_progress
+from keystead.admin.backup.common.progress import show_progress
 from keystead.admin.backup.restore.replay_files import ENCRYPTION_LABEL_BY_STORE
 from keystead.backup.full.create import copy_repository
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.backup.proof import prove_backup
+from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.restore.replay_files import BackupFileUpdater, ReplayStoppedError
 from keystead.backup.full.create import require_installation
 from keystead.backup.state.continuous_files import read_journal_checkpoint

@@ -7,14 +7,15 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.admin.backup import commands, stored_objects
-from keystead.admin.backup.restore import adoption, contents, destination, survey
+from keystead.admin.backup.common import stored_objects, survey
+from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
+from keystead.admin.backup.files import commands
+from keystead.admin.backup.restore import adoption, contents, destination
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
 from keystead.admin.backup.restore.region import HostKnowledge, RegionRestore
 from keystead.admin.backup.restore.report import RestoreReport, describe_report
 from keystead.admin.backup.restore.start_advice import advise_start
 from keystead.admin.backup.restore.unpacking import Candidate, Unpacker
-from keystead.admin.backup.result_builder import ResultBuilder, join_results
 from keystead.backup.full import create, recovery_keys
 from keystead.backup.full.scratch import Scratch, create_scratch
 from keystead.backup.settings.value import InstallationSettings, read_settings_file, write_settings_file

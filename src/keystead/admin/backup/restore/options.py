@@ -5,11 +5,11 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.admin.backup.bucket_advice import suggest_removing_delete_markers
-from keystead.admin.backup.proof import KeyOpener
+from keystead.admin.backup.common.bucket_advice import suggest_removing_delete_markers
+from keystead.admin.backup.common.proof import KeyOpener
+from keystead.admin.backup.common.survey import FoundBackup, Stream, Survey
 from keystead.admin.backup.restore.adoption import Survivor
 from keystead.admin.backup.restore.replay import ReplayOptions
-from keystead.admin.backup.restore.survey import FoundBackup, Stream, Survey
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host.advice import format_remote_command
 from keystead.output.formatting import format_time

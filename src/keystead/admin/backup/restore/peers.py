@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from keystead.admin.backup.common.survey import Stream
 from keystead.admin.backup.restore import contents, replay
-from keystead.admin.backup.restore.survey import Stream
 from keystead.admin.backup.restore.unpacking import Candidate
 from keystead.backup.full.create import find_needed_domain_keys, verify_domain
 from keystead.backup.state.continuous_files import read_encrypted_store_files

@@ -6,14 +6,15 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from keystead.admin.backup import commands, stored_objects, ways
-from keystead.admin.backup.proof import ProofResult, prove_backup
+from keystead.admin.backup.common import stored_objects, ways
+from keystead.admin.backup.common.predecessors import record_predecessors
+from keystead.admin.backup.common.proof import ProofResult, prove_backup
+from keystead.admin.backup.common.survey import Stream, Survey, is_single_file
+from keystead.admin.backup.files import commands
 from keystead.admin.backup.restore import contents, peers, replay_files, unreadable
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.report import RestoreReport
-from keystead.admin.backup.restore.survey import Stream, Survey, is_single_file
 from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Unpacker
-from keystead.admin.backup.settings.predecessors import record_predecessors
 from keystead.core.backup import histories
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.histories import HostHistory, HostSettings

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from keystead.admin.backup.progress import show_progress
+from keystead.admin.backup.common.predecessors import record_predecessors
+from keystead.admin.backup.common.progress import show_progress
 from keystead.admin.backup.restore.replay_files import BackupFileUpdater, ReplayStoppedError
-from keystead.admin.backup.settings.predecessors import record_predecessors
 from keystead.backup.full.archive import Manifest
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_state_file

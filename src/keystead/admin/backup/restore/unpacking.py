@@ -5,13 +5,13 @@ from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
-from keystead.admin.backup import commands
-from keystead.admin.backup.commands import BackupSummary
-from keystead.admin.backup.progress import show_progress
-from keystead.admin.backup.proof import prove_backup
+from keystead.admin.backup.common.progress import show_progress
+from keystead.admin.backup.common.proof import prove_backup
+from keystead.admin.backup.common.survey import FoundBackup, Stream, build_target_error
+from keystead.admin.backup.files import commands
+from keystead.admin.backup.files.commands import BackupSummary
 from keystead.admin.backup.restore import contents
 from keystead.admin.backup.restore.replay import ReplayOptions, convert_target_errors
-from keystead.admin.backup.restore.survey import FoundBackup, Stream, build_target_error
 from keystead.backup.full import encrypted_file
 from keystead.backup.full.parts import open_parts
 from keystead.backup.full.scratch import Scratch

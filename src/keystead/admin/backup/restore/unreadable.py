@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Final
 
-from keystead.admin.backup.restore.survey import Stream, Survey
-from keystead.admin.backup.retention import BACKUP_NAME_FORMAT
+from keystead.admin.backup.common.survey import Stream, Survey
+from keystead.admin.backup.files.retention import BACKUP_NAME_FORMAT
 from keystead.backup.state import full_files
 from keystead.backup.target.targets import format_segment_name
 

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.admin.backup.result_builder import report_remarks
-from keystead.admin.backup.settings import continuous, continuous_units, notices, predecessors, setup
+from keystead.admin.backup.common import predecessors
+from keystead.admin.backup.common.result_builder import report_remarks
+from keystead.admin.backup.settings import continuous, continuous_units, notices, setup
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.recovery_keys import Recipient, WriterKeys

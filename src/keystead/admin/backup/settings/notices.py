@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from keystead.admin.backup import advice
+from keystead.admin.backup.common import advice
 from keystead.backup.full import recovery_keys
 from keystead.backup.shipping.shipper import run_in_thread
 from keystead.backup.state import continuous_files, state_files

@@ -13,21 +13,13 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
-from keystead.admin.backup import advice, ways
+from keystead.admin.backup.common import advice, regions, unfinished_change, ways
+from keystead.admin.backup.common.result_builder import ResultBuilder
+from keystead.admin.backup.common.writer import includes_root_secrets
 from keystead.admin.backup.restore.replay import ReplayOptions
-from keystead.admin.backup.result_builder import ResultBuilder
-from keystead.admin.backup.settings import (
-    continuous,
-    continuous_units,
-    notices,
-    recovery_key_guard,
-    regions,
-    reverted_setup,
-    unfinished_change,
-)
+from keystead.admin.backup.settings import continuous, continuous_units, notices, recovery_key_guard, reverted_setup
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
-from keystead.admin.backup.writer import includes_root_secrets
 from keystead.backup.full import create
 from keystead.backup.full import recovery_keys as keys_file
 from keystead.backup.full.recovery_keys import WriterKeys

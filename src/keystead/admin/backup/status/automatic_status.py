@@ -6,8 +6,8 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.backup import advice, bucket_advice, stored_objects, ways
-from keystead.admin.backup.settings.unfinished_change import find_unfinished_change
+from keystead.admin.backup.common import advice, bucket_advice, stored_objects, ways
+from keystead.admin.backup.common.unfinished_change import find_unfinished_change
 from keystead.admin.backup.status import target_status
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.admin.common.finding import Finding, Severity

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.backup.advice import describe_newer_notice, format_setup_command, suggest_recreating_target
+from keystead.admin.backup.common.advice import describe_newer_notice, format_setup_command, suggest_recreating_target
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.common.monitoring import query_first_process
 from keystead.backup.state import state_files

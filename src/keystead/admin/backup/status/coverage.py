@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from keystead.admin.backup.advice import format_backup_command, format_setup_command
+from keystead.admin.backup.common.advice import format_backup_command, format_setup_command
 from keystead.admin.backup.status.automatic_status import AutomaticBackupReport, describe_target_on_host
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.settings.value import MIN_FORMAT_LEVEL_FOR_SETTINGS

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from keystead.admin.backup import advice, ways
+from keystead.admin.backup.common import advice, ways
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.core.backup.catalog import Proof

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from keystead.admin.backup.settings.predecessors import record_predecessors
+from keystead.admin.backup.common.predecessors import record_predecessors
 from keystead.backup.target.targets import DirectoryTarget
 from keystead.core.domain.change_request import AddOperator, RemoveOperator
 from keystead.core.identities.principals import Identity

@@ -7,7 +7,7 @@ from contextlib import chdir
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import advice
+from keystead.admin.backup.common import advice
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.settings import continuous, notices, reverted_setup
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport, find_continuous_backup_problems

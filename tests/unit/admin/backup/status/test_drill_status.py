@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import retention
+from keystead.admin.backup.files import retention
 from keystead.admin.backup.status import drill_status
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.erasure import copies

@@ -13,7 +13,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import msgspec
 import pytest
 
-from keystead.admin.backup.commands import restore_to_directory
+from keystead.admin.backup.files.commands import restore_to_directory
 from keystead.admin.backup.settings import continuous
 from keystead.admin.backup.status import continuous_status
 from keystead.backup.shipping import gaps, service, shipper

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup import retention, stored_objects
-from keystead.admin.backup.result_builder import ResultBuilder
+from keystead.admin.backup.common import stored_objects
+from keystead.admin.backup.common.result_builder import ResultBuilder
+from keystead.admin.backup.files import retention
 from keystead.cli import backup as backup_cli
 from keystead.cli.app import run_cli
 from keystead.core.backup.last_backups import KeptBackup

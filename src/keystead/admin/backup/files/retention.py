@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.backup.result_builder import ResultBuilder
+from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.status.drill_status import explain_release
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import archive, create

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.admin.backup import advice, retention, ways, writer
-from keystead.admin.backup.proof import prove_backup
-from keystead.admin.backup.result_builder import ResultBuilder
+from keystead.admin.backup.common import advice, ways, writer
+from keystead.admin.backup.common.proof import prove_backup
+from keystead.admin.backup.common.result_builder import ResultBuilder
+from keystead.admin.backup.files import retention
 from keystead.admin.backup.settings import recovery_key_guard, setup
 from keystead.admin.backup.status import automatic_status, coverage
 from keystead.backup.full import create, recovery_keys

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.result_builder import ResultBuilder
+from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import ways
-from keystead.admin.backup.advice import BackupCommand
+from keystead.admin.backup.common import ways
+from keystead.admin.backup.common.advice import BackupCommand
 from keystead.admin.backup.status import full_status
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport

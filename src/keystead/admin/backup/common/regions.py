@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from keystead.admin.backup.result_builder import ResultBuilder
+from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.backup.state.continuous_files import read_policy, read_state_file
 from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
 from keystead.errors import OperatorError

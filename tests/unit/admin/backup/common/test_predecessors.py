@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.admin.backup.result_builder import ResultBuilder
+from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.settings import continuous, notices
 from keystead.backup.state import copy_mark
 from keystead.errors import ForbiddenError

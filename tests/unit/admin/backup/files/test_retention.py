@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import retention, ways, writer
+from keystead.admin.backup.common import ways, writer
+from keystead.admin.backup.files import retention
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import copy_mark, origin
 from keystead.core.journal import Checkpoint

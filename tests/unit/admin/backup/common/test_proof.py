@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from keystead.admin.backup.proof import prove_backup
+from keystead.admin.backup.common.proof import prove_backup
 from keystead.bootstrap import backup_proof
 from keystead.core.backup.catalog import Proof
 from keystead.errors import RecordError

@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import stored_objects
+from keystead.admin.backup.common import stored_objects
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.backup.state import continuous_files, state_files

@@ -11,8 +11,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import advice, ways
-from keystead.admin.backup.commands import take_backup, verify_backup
+from keystead.admin.backup.common import advice, ways
+from keystead.admin.backup.files.commands import take_backup, verify_backup
 from keystead.admin.backup.status import full_status
 from keystead.cli.app import run_cli
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS

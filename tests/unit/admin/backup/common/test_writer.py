@@ -5,7 +5,8 @@ import shutil
 
 import pytest
 
-from keystead.admin.backup import retention, writer
+from keystead.admin.backup.common import writer
+from keystead.admin.backup.files import retention
 from keystead.backup.full import create
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import PeerUnavailable

@@ -7,7 +7,7 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from keystead.admin.backup.ways import describe_needed_secrets
+from keystead.admin.backup.common.ways import describe_needed_secrets
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.state import state_files

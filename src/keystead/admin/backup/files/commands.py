@@ -9,7 +9,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup import advice, retention, stored_objects, ways
+from keystead.admin.backup.common import advice, stored_objects, ways
+from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
+from keystead.admin.backup.common.survey import DirectorySnapshot
+from keystead.admin.backup.files import retention
 from keystead.admin.backup.restore import adoption, contents
 from keystead.admin.backup.restore.destination import create_data_directory
 from keystead.admin.backup.restore.replay import (
@@ -22,8 +25,6 @@ from keystead.admin.backup.restore.replay import (
 )
 from keystead.admin.backup.restore.report import describe_lost_revocations
 from keystead.admin.backup.restore.start_advice import advise_start
-from keystead.admin.backup.restore.survey import DirectorySnapshot
-from keystead.admin.backup.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.status import coverage
 from keystead.backup.full.archive import Manifest, unpack_archive
 from keystead.backup.full.create import create_backup, find_needed_domain_keys, record_restored_backup, verify_domain

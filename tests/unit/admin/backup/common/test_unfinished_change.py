@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup.settings import continuous, notices, predecessors, setup
+from keystead.admin.backup.common import predecessors
+from keystead.admin.backup.settings import continuous, notices, setup
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.backup.full import recovery_keys
 from keystead.output.printing import TerminalDialog, print_result

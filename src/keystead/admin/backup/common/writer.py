@@ -14,9 +14,9 @@ from typing import IO, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from keystead.admin.backup.proof import ProofResult, fail_if_incomplete, prove_backup
-from keystead.admin.backup.settings.predecessors import read_predecessors
-from keystead.admin.backup.ways import add_ways_to_entry, find_ways_of_manifest
+from keystead.admin.backup.common.predecessors import read_predecessors
+from keystead.admin.backup.common.proof import ProofResult, fail_if_incomplete, prove_backup
+from keystead.admin.backup.common.ways import add_ways_to_entry, find_ways_of_manifest
 from keystead.backup.full import archive, create, encrypted_file, recovery_keys
 from keystead.backup.full.parts import PART_FILE
 from keystead.backup.full.recovery_keys import WriterKeys

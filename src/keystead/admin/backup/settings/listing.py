@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.admin.backup.bucket_advice import describe_retention_failure
-from keystead.admin.backup.settings.regions import list_regions_with_backups
+from keystead.admin.backup.common.bucket_advice import describe_retention_failure
+from keystead.admin.backup.common.regions import list_regions_with_backups
 from keystead.admin.backup.settings.setup import find_regions_without_backups, require_policy
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport

@@ -1,0 +1,1 @@
+"""Code that several parts of ``admin.backup`` share."""

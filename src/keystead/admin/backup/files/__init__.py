@@ -1,0 +1,1 @@
+"""``keystead backup --to`` and ``keystead restore FILE``: backups that a person or a scheduled job takes."""
