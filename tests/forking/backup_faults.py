@@ -13,8 +13,8 @@ def install_faults() -> None:
     if file := os.environ.get("KEYSTEAD_TEST_TARGET_FAULTS_FILE"):
         _break_target(Path(file))
     if step := os.environ.get("KEYSTEAD_TEST_INTERRUPT_AT"):
-        module, function = step.split(".")
-        setattr(import_module(f"keystead.admin.backup.settings.{module}"), function, _press_ctrl_c)
+        module, function = step.rsplit(".", 1)
+        setattr(import_module(f"keystead.admin.backup.{module}"), function, _press_ctrl_c)
 
 
 def _press_ctrl_c(*_, **__):

@@ -11,10 +11,10 @@ from tests.operators.site import DAY_SECONDS
 from tests.operators.steps import History
 
 _STEPS_OF_REPLACEMENT = (
-    "continuous._prepare_target",
-    "continuous._wait_for_first_segment",
-    "predecessors.record_own_streams",
-    "setup.order_backup",
+    "settings.continuous._prepare_target",
+    "settings.continuous._wait_for_first_segment",
+    "common.predecessors.record_own_streams",
+    "settings.setup.order_backup",
 )
 
 

@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.files.commands import restore_to_directory
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.backup.full.create import create_backup
 from keystead.backup.shipping import shipper
 from keystead.backup.state import state_files

@@ -14,7 +14,6 @@ import msgspec
 import pytest
 
 from keystead.admin.backup.files.commands import (
-    find_lost_versions,
     inspect_backup,
     preview_restore,
     restore_backup,
@@ -22,6 +21,7 @@ from keystead.admin.backup.files.commands import (
     take_backup,
     verify_backup,
 )
+from keystead.admin.backup.restore.summaries import find_lost_versions
 from keystead.admin.repository.lost_changes import _compare_with_file
 from keystead.backup.full import create
 from keystead.backup.full.archive import (

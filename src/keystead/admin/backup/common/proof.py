@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from keystead.admin.backup.common.progress import show_progress
-from keystead.admin.backup.restore.replay_files import ENCRYPTION_LABEL_BY_STORE
+from keystead.admin.backup.common.sealed_stores import ENCRYPTION_LABEL_BY_STORE
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap import backup_proof
 from keystead.bootstrap.runtime.service_config import load_operator_identity

@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.backup.restore.contents import read_identity_store
+from keystead.admin.backup.common.sealed_stores import read_identity_store
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state import continuous_files, state_files
 from keystead.core.backup.catalog import DAY_MS, DEFAULT_KEPT_DAYS

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from keystead.admin.backup.common.progress import show_progress
-from keystead.admin.backup.restore.replay import MAX_S3_ATTEMPTS, ReplayOptions
+from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.backup.full import encrypted_file
 from keystead.backup.full.encrypted_file import Description, OpenedHeader
 from keystead.backup.state import full_files

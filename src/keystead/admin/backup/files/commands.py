@@ -1,7 +1,7 @@
 """``keystead backup`` and ``keystead restore``."""
 
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -10,37 +10,39 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice, stored_objects, ways
+from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.common.survey import DirectorySnapshot
 from keystead.admin.backup.files import retention
 from keystead.admin.backup.restore import adoption, contents
 from keystead.admin.backup.restore.destination import create_data_directory
 from keystead.admin.backup.restore.replay import (
-    MAX_S3_ATTEMPTS,
-    ReplayOptions,
-    ReplayReport,
     convert_target_errors,
     read_starting_point,
-    replay_changes,
 )
 from keystead.admin.backup.restore.report import describe_lost_revocations
 from keystead.admin.backup.restore.start_advice import advise_start
+from keystead.admin.backup.restore.summaries import (
+    BackupSummary,
+    apply_changes,
+    find_lost_versions,
+    list_warnings,
+    verify_unpacked_backup,
+)
 from keystead.admin.backup.status import coverage
-from keystead.backup.full.archive import Manifest, unpack_archive
-from keystead.backup.full.create import create_backup, find_needed_domain_keys, record_restored_backup, verify_domain
+from keystead.backup.full.archive import unpack_archive
+from keystead.backup.full.create import create_backup, record_restored_backup
 from keystead.backup.full.scratch import create_temporary_directory
 from keystead.backup.state import state_files
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.backup.target.locations import open_target
-from keystead.backup.target.targets import BackupTarget, SegmentStore
+from keystead.backup.target.targets import SegmentStore
 from keystead.core.backup import histories
 from keystead.core.backup.histories import HostSettings
 from keystead.core.backup.inventory import Inventory, RestoredKeys, summarize_entries
 from keystead.core.backup.segments import derive_stream_id
-from keystead.core.backup.ways_back import WayBack, WayKind, has_dependable_way, has_way
-from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
-from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
-from keystead.errors import ForbiddenError, OperatorError, UsageError
+from keystead.core.backup.ways_back import WayKind, has_dependable_way, has_way
+from keystead.errors import OperatorError, UsageError
 from keystead.host import service_names
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
@@ -69,34 +71,6 @@ _MISSING_SERVICES_WARNING = (
 _PLAINTEXT_ROOT_SLOTS_WARNING = (
     "the backup contains unencrypted root slots and credentials: anyone who has it can decrypt every key"
 )
-_HSM_ROOT_SLOT_WARNING = (
-    "after a restore, {name} starts only with its hardware security module, and only if no domain key was dropped since"
-)
-_MEMORY_ROOT_SLOTS_WARNING = (
-    "the backup cannot be used alone: the root secrets of all modules exist only in memory. Once the modules have "
-    "stopped, only a recovery member can decrypt keys: see keystead recovery --help"
-)
-
-
-class BackupSummary(msgspec.Struct, frozen=True):
-    """The manifest and domain of a backup, and what a restore would lose."""
-
-    manifest: Manifest
-    state: DomainState
-    lost: tuple[str, ...] = ()
-    changes: ReplayReport | None = None
-    """What a continuous backup added. ``state`` and ``lost`` then describe the result."""
-    lost_revocations: tuple[str, ...] = ()
-
-    @property
-    def restored_manifest(self) -> Manifest:
-        """The manifest with the domain's version after those changes."""
-        return replace(self.manifest, version=self.state.version)
-
-    @property
-    def ways_back(self) -> list[WayBack]:
-        """The ways back, as far as they show without a test."""
-        return ways.find_ways_of_manifest(self.state, self.manifest)
 
 
 class _WrittenFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -160,16 +134,6 @@ def replay_changes_and_find_losses(
     omissions = RestoredKeys(database, known + replaced[1:]).find_omissions([database, *known, *replaced])
     lost += [*omissions.describe(), *omissions.describe_uncertain()]
     return replace(summary, lost=tuple(dict.fromkeys(lost)), lost_revocations=tuple(sorted(revocations)))
-
-
-def apply_changes(
-    copy: Path, summary: BackupSummary, source: ReplayOptions, directory: BackupTarget, dialog: Dialog | None
-) -> BackupSummary:
-    """Apply the later changes in a stream's directory to an unpacked backup; raises OperatorError."""
-    changes = replay_changes(copy, summary.manifest, source, directory, dialog)
-    state = verify_domain(copy, summary.manifest.domain)
-    manifest = replace(summary.manifest, domain_keys=find_needed_domain_keys(copy, state))
-    return BackupSummary(manifest, state, changes=changes)
 
 
 def _list_stream(copy: Path, source: ReplayOptions) -> DirectorySnapshot:
@@ -247,34 +211,6 @@ def _build_unpack_error(archive: Path, work_directory: Path, error: OSError) -> 
         f"cannot unpack {archive} in {work_directory}: {error.strerror}",
         "use a writable directory with at least as much free space as the size of the backup",
     )
-
-
-def find_lost_versions(manifest: Manifest, against: Path) -> list[str]:
-    """List the versions of the domain that only a directory has; raises OperatorError if the backup is unusable."""
-    state = verify_domain(against, manifest.domain)
-    if state.version < manifest.version:
-        raise ForbiddenError(f"{against} is older than the backup", "specify the newest data directory with --against")
-    alive = {entry.id.hex() for entry in state.domain_keys}
-    if dropped := [key for key in manifest.domain_keys if key not in alive]:
-        raise ForbiddenError(
-            "the backup needs domain keys that were destroyed after it was taken: "
-            f"{', '.join(key[:16] for key in dropped)}",
-            "use a newer backup: data that is encrypted under these keys must stay unreadable",
-        )
-    return [f"version {version} of the domain" for version in range(manifest.version + 1, state.version + 1)]
-
-
-def verify_unpacked_backup(manifest: Manifest, directory: Path) -> BackupSummary:
-    """Check an unpacked backup against its manifest; raises OperatorError.
-
-    Verifies the signed history of the cryptographic domain, and that the manifest lists every domain key under which
-    the backup's key records are encrypted.
-    """
-    state = verify_domain(directory, manifest.domain)
-    keys = find_needed_domain_keys(directory, state)
-    if state.version != manifest.version or not set(keys) <= set(manifest.domain_keys):
-        raise ForbiddenError("the backup does not match its manifest", "use another backup")
-    return BackupSummary(msgspec.structs.replace(manifest, domain_keys=keys), state)
 
 
 def take_backup(data: Path, to: Path, dialog: Dialog, *, keep: int | None = None, root_slots: bool) -> Result:
@@ -439,21 +375,3 @@ def _describe_contents(summary: BackupSummary) -> Result:
 def _describe_missing_root_secrets(summary: BackupSummary) -> str | None:
     needs = ways.describe_needed_secrets(summary.ways_back)
     return needs and f"the backup has no root secrets, so it cannot be restored alone: it needs {needs}"
-
-
-def list_warnings(summary: BackupSummary, ways_back: Sequence[WayBack]) -> list[str]:
-    """Return the doubts of a replay, and the keys and modules that do not simply work after a restore."""
-    warnings = [] if summary.changes is None else list(summary.changes.warnings)
-    domain_keys = [bytes.fromhex(key) for key in summary.manifest.domain_keys]
-    for problem, next_step in report_unreadable_keys(domain_keys, summary.state, format_command):
-        warnings.append(f"{problem}; to use them, once keystead runs: {next_step}")
-    active = [member for member in summary.state.members if member.role is MemberRole.ACTIVE]
-    memory_only = [member.name for member in active if member.slot is RootSlotKind.MEMORY]
-    if len(memory_only) == len(active):
-        return [*warnings, _MEMORY_ROOT_SLOTS_WARNING]
-    for name in (name for way in ways_back if way.kind is WayKind.HSM for name in way.members):
-        warnings.append(_HSM_ROOT_SLOT_WARNING.format(name=name))
-    for name in memory_only:
-        command = format_command("domain", "request", "remove-module", "--lost", name)
-        warnings.append(f"no backup restores {name}, whose root secret is only in memory; after a restore: {command}")
-    return warnings

@@ -25,6 +25,7 @@ from keystead.backup.state.continuous_files import read_journal_checkpoint
 from keystead.backup.state.copy_mark import is_known_copy
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.origin import identify_origin
+from keystead.core.backup.job_names import BACKUP_NAME_FORMAT
 from keystead.core.backup.last_backups import BackupSecrets, KeptBackup, select_last_backups
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
 from keystead.errors import OperatorError, RepositoryError
@@ -39,8 +40,6 @@ from keystead.persistence.history.journal_pending import has_journal
 from keystead.persistence.stores import drill_log
 from keystead.primitives.digest import sha256
 
-BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
-"""``strftime`` format for the start of the name of a backup that is written to a directory."""
 UNENCRYPTED_SUFFIX: Final = ".backup"
 _BACKUP_NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z"
 _HOST_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.AUTHENTICATION_SERVICE)}.pub"

@@ -1,18 +1,15 @@
 """``keystead --namespace NAME backup drill``: restores on the operator's computer, and compares with the cluster."""
 
-import dataclasses
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 from keystead.admin.backup.common.proof import KeyOpener
+from keystead.admin.backup.common.replay_options import ReplayOptions, open_target_of_pod
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.restore import drill
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.region import HostKnowledge
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message, Pipe
 from keystead.backup.full import recovery_keys
@@ -74,14 +71,6 @@ def run_drill(
             with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
                 pipe.call(record, bool)
     return builder.result
-
-
-@contextmanager
-def open_target_of_pod(target: str, s3: S3Settings | None, certificates: str | None) -> Iterator[ReplayOptions]:
-    """Yield a pod's target with a ``ca_bundle`` on this computer."""
-    with NamedTemporaryFile() as bundle:
-        Path(bundle.name).write_text(certificates or "")
-        yield ReplayOptions(target, s3 and dataclasses.replace(s3, ca_bundle=bundle.name if certificates else None))
 
 
 def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str, dialog: Dialog) -> None:

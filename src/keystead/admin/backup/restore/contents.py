@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.common.progress import show_progress
-from keystead.admin.backup.restore.replay_files import ENCRYPTION_LABEL_BY_STORE
+from keystead.admin.backup.common.sealed_stores import open_sealed_file, read_identity_store
 from keystead.backup.full.create import copy_repository
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.backup.target.targets import SegmentStore, StoredSegment
@@ -22,7 +22,6 @@ from keystead.core.current_records import to_fingerprint
 from keystead.core.domain.domain_token import decode_body
 from keystead.core.identities.entry_fields import index_entries
 from keystead.core.identities.principals import Identity
-from keystead.core.identities.store import IdentityStore
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostClock, HostDisk
@@ -32,9 +31,6 @@ from keystead.persistence.domain.domain_directory import DomainTokenFiles, parse
 from keystead.persistence.engines import sqlite
 from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.digest import sha256
-from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.store_codec import StoreCodec
-from keystead.services.authentication.store_file import open_store
 
 _SELECT_ENTRIES: Final = """
 SELECT epoch, position, created, CAST(previous AS BLOB), content, CAST(hash AS BLOB) FROM journal ORDER BY position
@@ -133,20 +129,11 @@ def read_settings(data: Path) -> HostSettings:
             retired = [key.generation for key in store.session_keys if key.retired_at]
             settings = replace(settings, retired_session_key_generations=retired)
     with _note_refusal(unread, "custom key stores"):
-        if registry := _open_sealed_file(data, shared_store.KEY_STORE_REGISTRY_NAME):
+        if registry := open_sealed_file(data, shared_store.KEY_STORE_REGISTRY_NAME):
             generation = registry.parse_generation_number(registry.ciphertext)
             digest = sha256(registry.read() or b"")
             settings = replace(settings, key_stores_digest=digest, key_stores_generation=generation)
     return replace(settings, unread=unread)
-
-
-def read_identity_store(data: Path) -> IdentityStore | None:
-    """Return the identity store of a data directory without locking it, if it has one; raises Refusal, OSError."""
-    file = _open_sealed_file(data, shared_store.IDENTITY_STORE_NAME)
-    if file is None:
-        return None
-    sealed, key = file.read_ciphertext_and_key()
-    return open_store(sealed or b"", key, StoreCodec())
 
 
 @contextmanager
@@ -188,10 +175,3 @@ def read_later_settings(directory: Path, segments: Iterable[StoredSegment | None
         file.parent.mkdir(exist_ok=True)
         file.write_bytes(content)
     return read_settings(directory)
-
-
-def _open_sealed_file(data: Path, name: str) -> sealed_file.SealedFile | None:
-    disk = HostDisk(data / OWNERS_OF_ENCRYPTED_FILES[name])
-    if disk.read(sealed_file.format_sealed_file_name(name)) is None:
-        return None
-    return sealed_file.SealedFile(disk, name, ENCRYPTION_LABEL_BY_STORE[name], SystemRandomness())

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.common.proof import KeyOpener
 from keystead.admin.backup.common.regions import find_separate_targets
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.restore import contents
 from keystead.admin.backup.restore.from_target import list_domains, restore_regions
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.region import HostKnowledge
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.report import RestoreReport, describe_report
 from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
 from keystead.admin.backup.status.drill_status import DRILL_OPTIONS

@@ -9,8 +9,7 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.common import stored_objects, survey
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
-from keystead.admin.backup.files import commands
-from keystead.admin.backup.restore import adoption, contents, destination
+from keystead.admin.backup.restore import adoption, contents, destination, summaries
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
 from keystead.admin.backup.restore.region import HostKnowledge, RegionRestore
 from keystead.admin.backup.restore.report import RestoreReport, describe_report
@@ -176,7 +175,7 @@ def _name_missing_regions(
 def _compare_domains(results: Mapping[Path, Candidate], against: Path) -> Iterator[Remark]:
     for directory, result in results.items():
         if directory == Path() or (against / directory).exists():
-            for loss in commands.find_lost_versions(result.summary.restored_manifest, against / directory):
+            for loss in summaries.find_lost_versions(result.summary.restored_manifest, against / directory):
                 yield Remark(f"a restore loses {loss}")
 
 

@@ -7,9 +7,9 @@ import msgspec
 
 from keystead.admin.backup.common.bucket_advice import suggest_removing_delete_markers
 from keystead.admin.backup.common.proof import KeyOpener
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import FoundBackup, Stream, Survey
 from keystead.admin.backup.restore.adoption import Survivor
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host.advice import format_remote_command
 from keystead.output.formatting import format_time

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import Stream
 from keystead.admin.backup.restore import contents, replay
 from keystead.admin.backup.restore.unpacking import Candidate
@@ -21,7 +22,7 @@ from keystead.persistence.stores.sealed_file import parse_header
 from keystead.persistence.stores.stream_reports import read_stream_reports
 
 
-def catch_up(candidate: Candidate, streams: Sequence[Stream], source: replay.ReplayOptions) -> Candidate:
+def catch_up(candidate: Candidate, streams: Sequence[Stream], source: ReplayOptions) -> Candidate:
     """Apply what the candidate's peers have shipped beyond its end; raises OperatorError."""
     if candidate.stop_reason or source.until is not None:
         return candidate
@@ -38,7 +39,7 @@ def list_peers_ahead(candidate: Candidate, streams: Sequence[Stream]) -> list[tu
     return sorted(ahead, key=lambda end: end[1].segment.checkpoint.position)
 
 
-def has_all_of(result: Candidate, keys: RestoredKeys, peer: Stream, source: replay.ReplayOptions) -> bool:
+def has_all_of(result: Candidate, keys: RestoredKeys, peer: Stream, source: ReplayOptions) -> bool:
     """Whether the result has reached the last segment of a peer, even if that one cannot be restored by itself."""
     start = peer.newest.start
     if peer.last_segment is None or peer.directory is None or start is None or not _are_peers(peer, result.stream):

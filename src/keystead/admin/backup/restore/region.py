@@ -10,8 +10,7 @@ from keystead.admin.backup.common import stored_objects, ways
 from keystead.admin.backup.common.predecessors import record_predecessors
 from keystead.admin.backup.common.proof import ProofResult, prove_backup
 from keystead.admin.backup.common.survey import Stream, Survey, is_single_file
-from keystead.admin.backup.files import commands
-from keystead.admin.backup.restore import contents, peers, replay_files, unreadable
+from keystead.admin.backup.restore import contents, peers, replay_files, summaries, unreadable
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.report import RestoreReport
 from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Unpacker
@@ -172,7 +171,7 @@ class RegionRestore:
         ways_back = ways.find_ways_of_manifest(state, manifest, self._prove(result).proof, dates)
         gaps = [*(f"the result lacks {name}" for name in missing), *unread, *_list_failures(result, proof, ways_back)]
         self._record_predecessors(result, list(closed))
-        warnings = commands.list_warnings(result.summary, ways_back)
+        warnings = summaries.list_warnings(result.summary, ways_back)
         if stored_objects.is_own_storage(result.scratch.directory, self._options.source.s3):
             warnings.append(f"warning: {stored_objects.OWN_STORAGE_FINDING.format_line()}")
         return RestoreReport(

@@ -18,11 +18,12 @@ import msgspec
 
 from keystead.admin.backup.common.predecessors import record_predecessors
 from keystead.admin.backup.common.progress import show_progress
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.restore.replay_files import BackupFileUpdater, ReplayStoppedError
 from keystead.backup.full.archive import Manifest
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_state_file
-from keystead.backup.state.state_files import RestoreStartingPoint, S3Settings
+from keystead.backup.state.state_files import RestoreStartingPoint
 from keystead.backup.target.notices import read_latest_notice
 from keystead.backup.target.targets import BackupTarget, SegmentStore, StoredSegment, format_segment_name
 from keystead.core import journal
@@ -61,23 +62,12 @@ from keystead.persistence.history.journal_replay import replay_change
 from keystead.persistence.stores.sealed_file import parse_header
 from keystead.primitives.digest import sha256
 
-MAX_S3_ATTEMPTS: Final = 7
-"""One failed request ends the restore. The delays between these attempts add up to at most 51 seconds."""
 _SELECT_ENCRYPTED_STORES_SQL: Final = "SELECT name, content FROM registers"
 _UPDATE_ENCRYPTED_STORE_SQL: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
 _DIVERGED_HISTORY_REASON: Final = (
     "the later segments do not continue this full backup, because of a rollback or a long outage of the target; "
     "they need a newer full backup"
 )
-
-
-class ReplayOptions(NamedTuple):
-    """The continuous backup target to replay, and the point in time at which to stop."""
-
-    target: str
-    s3: S3Settings | None = None
-    until: int | None = None
-    """Milliseconds since the Unix epoch; None for all changes."""
 
 
 class ReplayReport(msgspec.Struct, frozen=True):

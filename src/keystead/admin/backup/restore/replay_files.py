@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.backup.common.sealed_stores import ENCRYPTION_LABEL_BY_STORE
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.core.domain import domain_token
@@ -18,14 +19,9 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId, ModuleId
 from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE, DomainDirectory, parse_file_version
-from keystead.persistence.stores import sealed_file, shared_store
-from keystead.primitives.labels import DomainSeparationLabel
+from keystead.persistence.stores import sealed_file
 from keystead.primitives.randomness import SystemRandomness
 
-ENCRYPTION_LABEL_BY_STORE: Final = {
-    shared_store.IDENTITY_STORE_NAME: DomainSeparationLabel.CREDENTIALS,
-    shared_store.KEY_STORE_REGISTRY_NAME: DomainSeparationLabel.KEY_STORES,
-}
 _NEWER_BACKUP_ADVICE: Final = "later changes need a newer full backup"
 
 

@@ -10,10 +10,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice, survey
+from keystead.admin.backup.common.replay_options import ReplayOptions, open_target_of_pod
 from keystead.admin.backup.common.result_builder import ResultBuilder
-from keystead.admin.backup.pods.drill import open_target_of_pod
 from keystead.admin.backup.restore.drill import require_own_target
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.unpacking import Unpacker
 from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.backup.full import create, recovery_keys

@@ -7,11 +7,11 @@ from typing import Final, NamedTuple
 
 from keystead.admin.backup.common.progress import show_progress
 from keystead.admin.backup.common.proof import prove_backup
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import FoundBackup, Stream, build_target_error
-from keystead.admin.backup.files import commands
-from keystead.admin.backup.files.commands import BackupSummary
-from keystead.admin.backup.restore import contents
-from keystead.admin.backup.restore.replay import ReplayOptions, convert_target_errors
+from keystead.admin.backup.restore import contents, summaries
+from keystead.admin.backup.restore.replay import convert_target_errors
+from keystead.admin.backup.restore.summaries import BackupSummary
 from keystead.backup.full import encrypted_file
 from keystead.backup.full.parts import open_parts
 from keystead.backup.full.scratch import Scratch
@@ -109,7 +109,7 @@ class Unpacker:
             return None
         inventories = self._inventories[backup.path]
         if stream.directory is not None and stream.last_segment is not None:
-            summary = commands.apply_changes(scratch.directory, summary, self._source, stream.directory, self.dialog)
+            summary = summaries.apply_changes(scratch.directory, summary, self._source, stream.directory, self.dialog)
             inventories = contents.read_database(scratch.database, stream.end_time)
         return Candidate(stream, backup, scratch, summary, inventories)
 
@@ -175,7 +175,7 @@ class Unpacker:
             self.damaged[backup.path] = str(refusal)
             return None
         try:
-            summary = commands.verify_unpacked_backup(manifest, scratch.directory)
+            summary = summaries.verify_unpacked_backup(manifest, scratch.directory)
             self._inventories[backup.path] = contents.read_database(scratch.database, manifest.taken)
         except OperatorError as error:
             self.damaged[backup.path] = error.problem

@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 from typing import Final
 
 from keystead.admin.backup.common.survey import Stream, Survey
-from keystead.admin.backup.files.retention import BACKUP_NAME_FORMAT
 from keystead.backup.state import full_files
 from keystead.backup.target.targets import format_segment_name
+from keystead.core.backup.job_names import BACKUP_NAME_FORMAT
 
 _JOB_FILE_PATTERN: Final = re.compile(r"keystead-\w+\.(?P<domain>[0-9a-f]+)-[0-9]+\.age")
 

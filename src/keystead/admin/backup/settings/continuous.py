@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from keystead.admin.backup.common import predecessors, regions, stored_objects, unfinished_change
 from keystead.admin.backup.common.advice import format_backup_command
 from keystead.admin.backup.common.bucket_advice import probe_bucket
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.settings import continuous_units, notices
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys

@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import survey_target
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.backup.full import recovery_keys
 from keystead.backup.state.known_keys import list_known_fingerprints
 from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, RepositoryError, UnreachableError

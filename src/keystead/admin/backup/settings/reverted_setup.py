@@ -8,8 +8,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import predecessors
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import survey_target
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.settings import notices
 from keystead.backup.full.recovery_keys import WriterKeys, compute_fingerprint
 from keystead.backup.state import continuous_files

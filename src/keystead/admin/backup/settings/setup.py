@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.common import advice, regions, unfinished_change, ways
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.common.writer import includes_root_secrets
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.settings import continuous, continuous_units, notices, recovery_key_guard, reverted_setup
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport

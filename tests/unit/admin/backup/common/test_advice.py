@@ -147,7 +147,7 @@ def test_the_job_of_the_chart_sends_the_operator_to_the_coordinators_pod_to_fini
     assert advice.suggest_finishing_upgrade(host.data) == f"keystead upgrade finish --data {host.data}"
     for module in host.data.glob("module-*"):
         module.rename(tmp_path / module.name)
-    guide = (Path(__file__).parents[4] / "docs" / "how-to" / "kubernetes-upgrade.md").read_text()
+    guide = (Path(__file__).parents[5] / "docs" / "how-to" / "kubernetes-upgrade.md").read_text()
     assert f"    {advice.suggest_finishing_upgrade(host.data).replace('NAMESPACE', 'kms')}\n" in guide
 
 

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice
-from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.settings import continuous, notices, reverted_setup
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport, find_continuous_backup_problems
 from keystead.admin.repository.lost_changes import check_for_lost_changes

@@ -9,8 +9,8 @@ from contextlib import closing
 
 import pytest
 
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.files.commands import preview_restore, restore_to_directory
-from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.settings import continuous
 from keystead.admin.backup.status import continuous_status
 from keystead.backup.shipping import service, shipper

@@ -1,0 +1,30 @@
+"""Says which backup target a command reads, and up to which time."""
+
+import dataclasses
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import Final, NamedTuple
+
+from keystead.backup.state.state_files import S3Settings
+
+MAX_S3_ATTEMPTS: Final = 7
+"""One failed request ends the restore. The delays between these attempts add up to at most 51 seconds."""
+
+
+class ReplayOptions(NamedTuple):
+    """The continuous backup target to replay, and the point in time at which to stop."""
+
+    target: str
+    s3: S3Settings | None = None
+    until: int | None = None
+    """Milliseconds since the Unix epoch; None for all changes."""
+
+
+@contextmanager
+def open_target_of_pod(target: str, s3: S3Settings | None, certificates: str | None) -> Iterator[ReplayOptions]:
+    """Yield a pod's target with a ``ca_bundle`` on this computer."""
+    with NamedTemporaryFile() as bundle:
+        Path(bundle.name).write_text(certificates or "")
+        yield ReplayOptions(target, s3 and dataclasses.replace(s3, ca_bundle=bundle.name if certificates else None))
