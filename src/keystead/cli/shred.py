@@ -47,6 +47,9 @@ def finish(  # noqa: PLR0913, options of a command
 
     Covers all regions of the host, unless --data names an additional one. Asks once for each rotation.
 
+    The drop waits until the old domain key has been out of use for an hour. A quorum can change that time with
+    keystead domain request change-parameters --retirement DURATION.
+
     Exits with 6 if something else must happen first. Run it again to continue.
     """
     from keystead.admin.cluster.kubectl import get_selected_cluster
@@ -89,7 +92,7 @@ def write_receipt(
 
 
 @app.command()
-def verify(
+def verify(  # noqa: PLR0913, options of a command
     context: typer.Context,
     receipt: Annotated[Path, typer.Argument(help="A receipt from keystead shred finish, or a statement.")],
     *,
@@ -98,6 +101,18 @@ def verify(
         typer.Option(
             metavar="FILE",
             help="Write a statement that a customer can read and verify. It discloses the domain's public documents.",
+        ),
+    ] = None,
+    statement_format: Annotated[
+        int | None,
+        typer.Option(
+            "--format",
+            metavar="NUMBER",
+            min=1,
+            max=2,
+            help="Format of the statement. 2 is recommended: it explains the erasure in plain words, and gives dates. "
+            "Older verifiers read only 1.",
+            show_default="1",
         ),
     ] = None,
     note: Annotated[
@@ -117,8 +132,8 @@ def verify(
     """
     from keystead.client.receipts import is_statement_file, print_statement, verify_statement_file
 
-    if note and statement is None:
-        raise UsageError("--note needs --statement", "add --statement FILE")
+    if (note or statement_format) and statement is None:
+        raise UsageError("--note and --format need --statement", "add --statement FILE")
     if not receipt.exists():
         raise NotFoundError(f"cannot read {receipt}: there is no such file", "check the path")
     needs_installation = statement or domain_directory or is_data_option_typed(context)
@@ -134,6 +149,7 @@ def verify(
         )
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.shred_receipts import verify_receipt
+    from keystead.admin.erasure.claims import find_claims
 
     data = resolve_data_directory(context, data)
     if not (needs_installation or data.exists()):
@@ -142,4 +158,7 @@ def verify(
             "ask the operators for a statement; a receipt needs --data, or --domain-directory and --domain",
         )
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(verify_receipt(source, receipt, statement=statement, notes=note or (), as_json=as_json))
+    finder = None if statement_format in {None, 1} else find_claims
+    raise typer.Exit(
+        verify_receipt(source, receipt, statement=statement, notes=note or (), find_claims=finder, as_json=as_json)
+    )

@@ -11,6 +11,7 @@ from keystead.core.domain.change_preview import describe_sealing_key_of_module, 
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import erasure_statement as statements
 from keystead.core.keys import receipt as receipts
+from keystead.core.keys.erasure_text import format_day
 from keystead.core.keys.receipt import ShreddingReceiptBody
 from keystead.core.text import to_utf8
 from keystead.host.advice import format_remote_command
@@ -128,8 +129,14 @@ def print_statement(statement: statements.VerifiedStatement, *, as_json: bool) -
     lines = statements.format_statement(statement)
     if as_json:
         fields = msgspec.structs.asdict(report) | {"key_record": RecordCheck(reason="only a statement was given")}
-        print_json({**fields, "statement": lines, "unverified_notes": statement.notes})
+        fields |= {"statement": lines, "unverified_notes": statement.notes}
+        if statement.claims is not None:
+            days = msgspec.structs.asdict(statement.claims)
+            fields["unverified_claims"] = {name: format_day(day) if day else None for name, day in days.items()}
+        print_json(fields)
     else:
         exception = ", apart from its notes" if statement.notes else ""
+        if statement.claims is not None:
+            exception = ", apart from what the operator claims"
         print_lines(f"The statement is verified{exception}. It says:", *lines)
     return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE

@@ -24,7 +24,7 @@ from keystead.errors import OperatorError
 from keystead.host import terminal
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.output.printing import TerminalDialog, print_result
+from keystead.output.printing import TerminalDialog
 from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import modify_repository, run_keystead_command, running_keystead
@@ -165,20 +165,20 @@ def list_pending(host):
     return [erasure["key"] for erasure in json.loads(host.run("status --json"))["erasures"]["pending"]]
 
 
-def test_one_key_takes_twelve_lines_and_stays_final_when_a_module_is_lost(host, monkeypatch):
+def test_one_key_takes_few_lines_and_stays_final_when_a_module_is_lost(host):
     host.set_up_backups()
-    with monkeypatch.context() as patch:
-        printing = Mock(wraps=print_result)
-        patch.setattr("keystead.output.printing.print_result", printing)
-        (verdict,) = host.run("shred finish --yes").splitlines()
+    (verdict,) = host.run("shred finish --yes").splitlines()
     assert verdict.startswith("tenant  SHRED_COMPLETE")
-    first_remark = printing.call_args.args[0].remarks[0].text
-    remarks = host.messages[host.messages.rindex(f"keystead: {first_remark}") :]
-    assert len([verdict, *remarks.splitlines()]) <= 12, remarks
+    remarks = [line for line in host.messages.splitlines() if not line.startswith("keystead: waiting")]
+    assert len(remarks) <= 9, remarks
+    assert host.messages.count("same file system") == 1
+    counted = int(host.messages.partition("automatic backups from before the drop: ")[2].partition(";")[0])
+    host.follow_advice()
+    statement = (host.folder / f"receipts/{host.tenant}.txt").read_text()
+    assert "UNVERIFIED: The erasure was completed on or before 20" in statement
+    assert "UNVERIFIED: Backups hold the key, and the last of them will not expire before 20" in statement
     backups = json.loads(host.run("backup list --json"))
-    holding = [backup["file"] for backup in backups if host.tenant in backup["recoverable_keys"]]
-    assert holding
-    assert all(file in remarks for file in holding)
+    assert 0 < sum(host.tenant in backup["recoverable_keys"] for backup in backups) <= counted
 
     host.change("remove-module --lost module-2")
     assert list_pending(host) == []
@@ -281,17 +281,15 @@ def test_the_question_follows_the_keys_the_secrets_and_the_backups(ready, monkey
     monkeypatch.setattr(sys, "stdin", keyboard)
     ready.require_no_drop("", ExitStatus.REFUSED, "Type yes")
     shown = ready.messages.partition("Type yes")[0]
-    assert all(text in shown for text in (f"tenant ({ready.tenant})", "root-slot", ".age, until 20"))
+    assert all(text in shown for text in (f"tenant ({ready.tenant})", "root-slot", "the last is kept until 20"))
     assert ready.kept not in shown
 
 
 def test_the_retirement_period_is_not_skipped(ready):
     ready.operator.set_min_retirement_time(3_600_000)
     ready.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "must be retired for")
-    assert "retired for 1 h" in ready.messages
+    assert "out of use for 1 h" in ready.messages
     assert "you can interrupt" in ready.messages
-    advice = ready.messages.partition("keystead domain request ")[2].splitlines()[0]
-    ready.change(advice.replace("DURATION", "1s"))
     ready.operator.set_min_retirement_time(0)
 
 
@@ -462,7 +460,7 @@ def test_erasures_of_a_second_region_need_no_data_option(tmp_path):
         signer = f"--sign-with {europe}/operator/operator_key"
         host.run(f"domain request --data {europe} {signer} change-parameters --retirement 1s")
         host.require_no_drop("--yes", ExitStatus.WAITING, "eu-west-1: the drop needs a new backup")
-        assert f"--data {europe} change-parameters" in host.messages
+        assert f"--data {europe}" in host.messages
         assert "must be rewrapped" not in host.messages
         (tmp_path / "TARGET").mkdir()
         host.follow_advice()

@@ -1,9 +1,10 @@
 """``keystead shred``: creates and verifies receipts, in which the modules attest that a key was destroyed."""
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import chdir, suppress
 from pathlib import Path
+from typing import TypeAlias
 
 import msgspec
 
@@ -17,6 +18,7 @@ from keystead.core.domain import lineage
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
 from keystead.core.keys import erasure_statement as statements
 from keystead.core.keys import receipt as receipts
+from keystead.core.keys.erasure_text import Claims
 from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
@@ -48,8 +50,9 @@ _UNCOVERED_COPIES = (
     "backups and copies of disks from before the erasure was complete, until they are deleted",
     "copies elsewhere, such as in another region, the original of an imported key, or keys that applications fetched",
     "a copy made by someone who tampered with the service's database before the erasure was complete",
-    "a recovery computer that the operators approved, but never added to the service",
+    "an offline or replacement security module that the operators approved, but never finished adding to the service",
 )
+ClaimsFinder: TypeAlias = Callable[[Path, Path | None, ShreddingReceiptBody, DomainDirectory], Claims]
 
 
 def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
@@ -142,11 +145,12 @@ def verify_receipt(
     *,
     statement: Path | None = None,
     notes: Sequence[str] = (),
+    find_claims: ClaimsFinder | None = None,
     as_json: bool,
 ) -> int:
     """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it.
 
-    ``statement`` names a new file for a customer, with these notes.
+    ``statement`` names a new file for a customer, with these notes. With ``find_claims``, it has format 2.
     """
     if source.directory is None and source.domain is not None:
         source = _select_region(source, source.domain.lower())
@@ -175,7 +179,9 @@ def verify_receipt(
     report = build_report(body, domain.state, state_of_signers or domain.state)
     report = msgspec.structs.replace(report, key_record=key_record)
     if statement is not None:
-        files.write_new_file(statement, build_statement(encoded, domain, notes))
+        data = source.data if source.directory is None else None
+        claims = find_claims(receipt, data, body, domain) if find_claims else None
+        files.write_new_file(statement, build_statement(encoded, domain, notes, claims))
     return _print_report(report, statement, as_json=as_json)
 
 
@@ -196,8 +202,10 @@ def _print_report(report: ReceiptReport, statement: Path | None, *, as_json: boo
     return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
 
 
-def build_statement(receipt: bytes, domain: DomainDirectory, notes: Sequence[str]) -> bytes:
-    """Return the statement for a receipt, with the whole history that is known here; raises OperatorError."""
+def build_statement(
+    receipt: bytes, domain: DomainDirectory, notes: Sequence[str], claims: Claims | None = None
+) -> bytes:
+    """Return the statement for a receipt, in format 2 if it has claims; raises OperatorError."""
     if not statements.are_valid_notes(notes):
         raise errors.UsageError(
             "a --note is empty, too long or has a control character, or there are too many",
@@ -208,7 +216,8 @@ def build_statement(receipt: bytes, domain: DomainDirectory, notes: Sequence[str
         for predecessor, successor in domain.iter_verified_tokens():
             promises = domain.read_promises_to_install_token(predecessor, successor)
             tokens.append(statements.InstalledToken(successor.base, successor.encoded, promises))
-        proof = statements.ErasureProof(receipt, domain.genesis, tuple(tokens), tuple(notes))
+        fields = (receipt, domain.genesis, tuple(tokens), tuple(notes))
+        proof = statements.ErasureProof(*fields) if claims is None else statements.ProofWithClaims(*fields, claims)
         return statements.encode_statement(proof, statements.verify_proof(proof, domain.domain))
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
@@ -219,11 +228,11 @@ def build_statement(receipt: bytes, domain: DomainDirectory, notes: Sequence[str
 def _explain_statement(path: Path, report: ReceiptReport) -> None:
     verdict = "NOT complete" if report.outstanding else "complete"
     print_message(
-        f"wrote {path}: the erasure of {report.key} is {verdict}",
+        f"wrote {path}: the erasure of {report.key} is {verdict}; the file shows no restore or change of modules "
+        f"after domain version {report.newest_version}",
+        "it discloses your operators, hosts, modules and quorum rules, and the encrypted domain keys, which a module's "
+        "or recovery member's secrets open",
         f"send it as an attachment, and the domain ID another way: {report.domain}",
-        f"its history ends at version {report.newest_version}, so it shows no later restore or change of members",
-        "it discloses your operators, hosts, modules and quorum rules, and the sealed domain keys, which a module's or "
-        "recovery member's secrets open",
     )
     if report.key_record.result != "no_material":
         print_message(_describe_key_record(report.key_record))

@@ -19,8 +19,8 @@ from keystead.admin.erasure.survey import Erasure, describe_held_keys, describe_
 from keystead.backup.state.continuous_files import read_other_backups
 from keystead.core.domain.change_preview import format_module_name, format_short_id
 from keystead.core.keys import receipt as receipts
-from keystead.host.advice import complete_commands, format_command, format_remote_command, select_region
-from keystead.host.data_directory import DOMAIN_DIRECTORY, read_region_installations
+from keystead.host.advice import complete_commands, format_command, select_region
+from keystead.host.data_directory import read_region_installations
 from keystead.identifiers import DomainKeyId
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -52,14 +52,14 @@ def finish_erasures(data: Path, approval: Approval, output: Path, options: drop.
         run.outcome.waiting_for = [label + step for step in run.outcome.waiting_for]
         total.add(run.outcome)
         if run.outcome.receipts:
-            total.remarks.append(_advise_verification(run.outcome.receipts[0], directory, installation.domain))
+            total.remarks.append(_advise_statement(run.outcome.receipts[0], directory))
     return build_result(total, ", ".join(installation.region for installation in regions.values()), output)
 
 
-def _advise_verification(receipt: WrittenReceipt, data: Path, domain: str) -> Remark:
-    options = ("--domain-directory", data / DOMAIN_DIRECTORY, "--domain", domain)
-    command = format_remote_command("shred", "verify", receipt.file, *options)
-    return Remark(f"to verify a receipt, or with --statement FILE to prove it to a customer: {command}")
+def _advise_statement(receipt: WrittenReceipt, data: Path) -> Remark:
+    statement = Path(receipt.file).with_suffix(".txt")
+    command = format_command("shred", "verify", receipt.file, "--statement", statement, "--format", "2", data=data)
+    return Remark(f"to verify a receipt, and write a statement for a customer: {command}")
 
 
 def _prepare_run(data: Path, region: str, approval: Approval, options: drop.Options, dialog: Dialog) -> drop.Run:

@@ -13,11 +13,16 @@ from keystead.backup.state.drill_facts import DrillFacts
 from keystead.core.backup.catalog import DAY_MS
 from keystead.core.backup.ways_back import Backup, WayKind, find_ways_back
 from keystead.core.domain.state import DomainState
+from keystead.host.advice import format_command
 from keystead.host.retention_clock import RetentionClock
 from keystead.host.service_names import COORDINATOR_SERVICE, ROOT_SECRET_FILE_PATTERN
 from keystead.host.system import HostClock, HostDisk
 from keystead.output.formatting import format_time
 
+_REMAINING_COPIES: Final = (
+    "backups and disk snapshots from before the drop, also of other hosts or targets, still hold the keys until they "
+    "are deleted; the modules' root secrets of that time open them"
+)
 _RENEWAL_STEPS: Final = {
     WayKind.RECOVERY_MEMBER: "renew the sealing key of {names} afterwards; see docs/how-to/disaster-recovery.md",
     WayKind.HSM: "back up the HSMs of {names} again afterwards, because their earlier backups open no later backup of "
@@ -35,7 +40,17 @@ class RetainedBackup(msgspec.Struct, frozen=True):
     newer_backups_needed: int
     """It is kept beyond ``until`` while these are missing."""
     needs_drill: bool
-    """Whether it is the last backup of a removed way back, which is kept until a drill succeeds."""
+    """Whether it is the last backup that a removed secret opens, which is kept until a drill succeeds."""
+
+
+def predict_expiry_of_backups(data: Path, drop_version: int) -> dict[str, int]:
+    """Return the earliest expiry of each of this host's automatic backups from before a domain version, by its path."""
+    catalog, policy = continuous_files.read_catalog(data), continuous_files.read_policy(data)
+    if catalog is None or policy is None:
+        return {}
+    retention = RetentionClock(HostDisk(data / COORDINATOR_SERVICE), HostClock(), last_ran=0)
+    older = [entry for entry in catalog.entries if entry.domain_version < drop_version]
+    return {entry.path: retention.predict_expiry(entry.taken, policy.keep_days * DAY_MS) for entry in older}
 
 
 def read_retained_backups(data: Path, drop_version: int, drills: DrillFacts) -> list[RetainedBackup]:
@@ -43,14 +58,14 @@ def read_retained_backups(data: Path, drop_version: int, drills: DrillFacts) -> 
     catalog, policy = continuous_files.read_catalog(data), continuous_files.read_policy(data)
     if catalog is None or policy is None:
         return []
-    retention = RetentionClock(HostDisk(data / COORDINATOR_SERVICE), HostClock(), last_ran=0)
+    expiries = predict_expiry_of_backups(data, drop_version)
     retained = []
     for number, entry in enumerate(catalog.entries, 1):
-        if entry.domain_version < drop_version:
+        if entry.path in expiries:
             newer = sum(later.is_usable for later in catalog.entries[number:])
             backup = RetainedBackup(
                 file=entry.path,
-                until=format_time(retention.predict_expiry(entry.taken, policy.keep_days * DAY_MS)),
+                until=format_time(expiries[entry.path]),
                 newer_backups_needed=max(0, policy.keep - newer),
                 needs_drill=any(kept.awaited for kept in drills.kept if kept.file == entry.path),
             )
@@ -62,19 +77,21 @@ def describe_backups(
     backups: Sequence[RetainedBackup], data: Path, state: DomainState, drills: DrillFacts
 ) -> list[str]:
     """Return the lines of a message about the copies that outlast the drop."""
-    lines = ["with the root secrets of their time, these copies still hold the keys:"]
-    for backup in backups:
-        line = f"{backup.file}, until {backup.until}"
-        if backup.newer_backups_needed:
-            line += f", and until {backup.newer_backups_needed} more backups are taken"
-        lines.append(line)
+    lines = [_REMAINING_COPIES]
+    if backups:
+        lines.append(_summarize_retained_backups(backups))
     lines += [finding.format_line() for finding in find_kept_backups(drills, state, data)]
     for other in describe_other_backups(continuous_files.read_other_backups(data)):
         lines.append(f"{other}, if from before the drop, until deleted")
-    return [
-        *lines,
-        "any backup files, disk snapshots, and backups of other hosts or targets from before the drop, until deleted",
-    ]
+    return lines
+
+
+def _summarize_retained_backups(backups: Sequence[RetainedBackup]) -> str:
+    expiry = f"the last is kept until {max(backup.until for backup in backups)}"
+    if missing := max(backup.newer_backups_needed for backup in backups):
+        expiry += f", and until {missing} more backups are taken"
+    listing = format_command("backup", "list")
+    return f"this host's automatic backups from before the drop: {len(backups)}; {expiry}; see {listing}"
 
 
 def describe_replaced_secrets(state: DomainState) -> list[str]:
@@ -83,4 +100,5 @@ def describe_replaced_secrets(state: DomainState) -> list[str]:
         _RENEWAL_STEPS[way.kind].format(names=", ".join(way.members), files=ROOT_SECRET_FILE_PATTERN)
         for way in find_ways_back(state, Backup(state.version))
     ]
-    return ["the drop replaces the modules' root secrets", *steps]
+    heading = "the drop replaces the modules' root secrets"
+    return [f"{heading}: {steps[0]}"] if len(steps) == 1 else [heading, *steps]

@@ -20,7 +20,14 @@ from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.erasure import copies
 from keystead.admin.erasure.outcome import Outcome
-from keystead.admin.erasure.steps import Step, choose_step, describe_wait, find_spared_keys, is_quorum_for_drop
+from keystead.admin.erasure.steps import (
+    Step,
+    choose_step,
+    describe_wait,
+    explain_wait,
+    find_spared_keys,
+    is_quorum_for_drop,
+)
 from keystead.admin.erasure.survey import Erasure, find_erasures
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.backup.state import copy_mark
@@ -45,6 +52,8 @@ T = TypeVar("T")
 QUESTION: Final = "Drop the old domain keys? Nobody can undo this."
 _POLL_INTERVAL_SECONDS: Final = 0.5
 _POLLS_BETWEEN_MESSAGES: Final = 600
+_POLLS_BEFORE_FIRST_MESSAGE: Final = 20
+"""Most stages of a rotation pass within seconds, and need no message."""
 _MAX_POLLS_WITHOUT_PROGRESS: Final = 20
 """The coordinator retries failed steps, and records a backup a moment after it has stored it."""
 
@@ -81,6 +90,8 @@ class Run(msgspec.Struct, frozen=True):
     key_error: errors.OperatorError | None = None
     """Why the operator's key cannot sign a drop. A run that needs no drop still succeeds."""
     outcome: Outcome = msgspec.field(default_factory=Outcome)
+    backup_warnings: list[Remark] = []
+    """Those that the operator has seen, and that the next backup would repeat."""
 
     def note(self, text: str, *details: str) -> None:
         """Add a remark to the result."""
@@ -133,20 +144,17 @@ def rotate_and_drop(run: Run, erasures: Sequence[Erasure]) -> str:
     is_useful = has_beneficiary and not present.isdisjoint(status.old)
     if step is Step.BEGIN or (status.stage == "retired" and step is not Step.RESUME and not is_useful):
         rotation.send_rotation_action(run.operator, RotationAction.BEGIN)
-        run.dialog.report_progress(f"began a domain key rotation in {run.region}")
-        step = Step.WAIT
-    if step is not Step.DROP:
-        _announce_wait(run)
+        _announce_wait(run, "began a domain key rotation")
+    elif step is not Step.DROP:
+        _announce_wait(run, "a domain key rotation is in progress")
     return _wait_until_droppable(run) or _drop_old_keys(run)
 
 
-def _announce_wait(run: Run) -> None:
+def _announce_wait(run: Run, situation: str) -> None:
     period = format_duration(read_state().parameters.retirement_ms)
-    change = format_command("domain", "request", "change-parameters", "--retirement", "DURATION")
     run.dialog.report_progress(
-        f"the drop in {run.region} waits until the old domain keys have been retired for {period}",
-        "you can interrupt this command: the rotation continues, and you can run the same command to resume",
-        f"a quorum sets that period: {change}",
+        f"{situation} in {run.region}; the drop waits until the old domain key has been out of use for {period}; "
+        "you can interrupt this command, and repeat it to continue"
     )
 
 
@@ -166,8 +174,8 @@ def _wait_until_droppable(run: Run) -> str:
         if is_stopped_by_operator or (step is Step.WAIT and not run.options.wait):
             return advice
         if step is Step.WAIT:
-            if earlier % _POLLS_BETWEEN_MESSAGES == 0:
-                run.dialog.report_progress(advice)
+            if earlier % _POLLS_BETWEEN_MESSAGES == _POLLS_BEFORE_FIRST_MESSAGE:
+                run.dialog.report_progress(f"waiting: {complete_commands(explain_wait(status))}")
         elif step is Step.BACK_UP and not earlier:
             if not _back_up(run):
                 return advice
@@ -192,8 +200,11 @@ def _back_up(run: Run) -> bool:
     if read_policy(run.data) is None:
         return False
     backup = take_backup_now(run.data, run.dialog)
-    # The result of the backup is progress here.
-    report_remarks(run.dialog, [*backup.headlines, *(Remark(str(line)) for line in backup.lines), *backup.remarks])
+    # A backup that has succeeded is only a step on the way.
+    lines = [Remark(str(line)) for line in backup.lines] if backup.status else []
+    warnings = [remark for remark in backup.remarks if remark not in run.backup_warnings]
+    run.backup_warnings.extend(warnings)
+    report_remarks(run.dialog, [*backup.headlines, *lines, *warnings])
     return True
 
 
@@ -227,7 +238,8 @@ def drop_keys(run: Run, keys: Sequence[DomainKeyId]) -> str:
         run.outcome.last_drop_version = domain.state.version + 1
         run.note(*copies.describe_replaced_secrets(domain.state))
         _wait_for_documents(run.outcome.last_drop_version)
-        run.dialog.report_progress(f"domain keys left to drop in {run.region}: {len(keys) - number}")
+        if number < len(keys):
+            run.dialog.report_progress(f"domain keys left to drop in {run.region}: {len(keys) - number}")
     return ""
 
 
@@ -249,10 +261,11 @@ def _show_consequences(
     run: Run, status: RotationStatus, old: Sequence[DomainKeyId], erasures: Sequence[Erasure]
 ) -> None:
     doomed = [erasure.describe() for erasure in erasures if not erasure.domain_keys.isdisjoint(old)]
+    lost = "older copies of expired, deleted or suspended key material"
     run.dialog.report_progress(
-        f"domain keys to drop: {len(old)}; afterwards, the active modules of {run.region} can no longer recover:",
+        f"domain keys to drop: {len(old)}; afterwards, the active modules of {run.region} can no longer recover "
+        + (f"{lost}, or these keys:" if doomed else lost),
         *doomed,
-        "older copies of expired or deleted key material, and of suspended keys",
     )
     if not run.options.is_confirmed:  # the result says both again, so they matter here only for the answer
         state = read_state()

@@ -39,18 +39,20 @@ def choose_step(status: RotationStatus) -> Step:
 
 
 def describe_wait(status: RotationStatus) -> str:
-    """Say what a running rotation is waiting for."""
+    """Say what a running rotation is waiting for, as ``--json`` quotes it."""
+    return f"waiting for rotation {status.number} ({status.stage}): {explain_wait(status)}"
+
+
+def explain_wait(status: RotationStatus) -> str:
+    """Return the reason why a running rotation is not ready for its drop."""
     if status.trouble:
-        reason = status.trouble
-    elif RotationStage[status.stage.upper()] is RotationStage.RETIRED:
-        reason = next(iter(status.obstacles), "it is not finished")
-    elif RotationStage[status.stage.upper()] is RotationStage.RESEALED:
-        reason = "all keys are rewrapped; the old domain keys are retired next, by default after a minute"
-    elif status.left:
-        reason = f"keys left to rewrap: {status.left}"
-    else:
-        reason = "the services are changing to the new domain key"
-    return f"waiting for rotation {status.number} ({status.stage}): {reason}"
+        return status.trouble
+    stage = RotationStage[status.stage.upper()]
+    if stage is RotationStage.RETIRED:
+        return next(iter(status.obstacles), "it is not finished")
+    if stage is RotationStage.RESEALED:
+        return "all keys are rewrapped; the old domain keys are retired next, by default after a minute"
+    return f"keys left to rewrap: {status.left}" if status.left else "the services are changing to the new domain key"
 
 
 def find_spared_keys(erasures: Sequence[Erasure]) -> dict[DomainKeyId, Erasure]:

@@ -1,6 +1,7 @@
 """A statement says only what its proof shows, for a domain ID from elsewhere."""
 
 import json
+import os
 import sys
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from keystead.core.domain.domain_token import decode_body, hash_token
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.promise import PROMISE_CODEC, sign_promise_to_install_domain_token
 from keystead.core.keys import erasure_statement as statements
+from keystead.core.keys.erasure_text import Claims
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -23,6 +25,7 @@ from tests.simulators.bounded_domain import SWITCH, BoundedDomain
 FIXTURE = json.loads((Path(__file__).parents[4] / "tools/history_fixture.json").read_text())
 FILES = {name: bytes.fromhex(content) for name, content in FIXTURE["files"].items()}
 DOMAIN = verify_genesis_document(FILES["genesis"]).domain
+LATE_DAY = 36_525
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +46,67 @@ def content(directory):
 def test_format_1_never_changes(content):
     assert sha256(content).hex() == "7aa604cbfb81de947cac7e138fe1a2f1485ddedf1a23ed1c29ef83c0c9313164"
     assert DOMAIN.hex()[:8].encode() not in content
+
+
+def build_format_2(directory, claims):
+    domain = DomainDirectory(HostDisk(directory, public=True), DOMAIN)
+    return build_statement(bytes.fromhex(FIXTURE["receipt"]), domain, ["Acme"], claims)
+
+
+def test_format_2_never_changes(directory):
+    dated, undated = build_format_2(directory, Claims(LATE_DAY, LATE_DAY + 14)), build_format_2(directory, Claims())
+    assert sha256(dated + undated).hex() == "1ab6f59c01bdc6d2bdabe9204ab582dc6041119bdf06a772c17bf10f1b0c3dad"
+    assert DOMAIN.hex()[:8].encode() not in dated
+
+
+def test_format_2_marks_each_date_that_no_module_has_signed(directory, tmp_path, capsys):
+    (tmp_path / "file").write_bytes(build_format_2(directory, Claims(LATE_DAY, LATE_DAY + 14)))
+    verify = ["shred", "verify", str(tmp_path / "file"), "--domain", DOMAIN.hex()]
+    assert run_cli(verify) == ExitStatus.DONE
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0] == "The statement is verified, apart from what the operator claims. It says:"
+    assert lines[1].startswith("The erasure is complete")
+    assert [line.startswith("UNVERIFIED") for line in lines if "2070-01-" in line] == [True, True]
+    assert run_cli([*verify, "--json"]) == ExitStatus.DONE
+    claims = json.loads(capsys.readouterr().out)["unverified_claims"]
+    assert claims == {"completed_by": "2070-01-01", "backups_kept_until": "2070-01-15"}
+
+
+@pytest.mark.parametrize(("old", "new"), [(b"format 2", b"format 1"), (b"format 2", b"format 3"), (b"-15 ", b"-02 ")])
+def test_an_edited_statement_of_format_2_is_refused(directory, old, new):
+    content = build_format_2(directory, Claims(LATE_DAY, LATE_DAY + 14))
+    with pytest.raises(errors.Refusal):
+        statements.verify_statement(content.replace(old, new), DOMAIN)
+
+
+@pytest.mark.parametrize("claims", [Claims(completed_by=1), Claims(backups_kept_until=1)])
+def test_no_claim_precedes_the_erasure(directory, claims):
+    with pytest.raises(errors.ForbiddenError, match="contradict"):
+        build_format_2(directory, claims)
+
+
+@pytest.mark.parametrize(("days_after_marking", "is_known"), [(0, True), (-1, False), (100_000, False)])
+def test_away_from_the_host_only_a_possible_time_of_the_receipt_is_claimed(
+    directory, content, tmp_path, monkeypatch, days_after_marking, is_known
+):
+    marked = statements.verify_statement(content, DOMAIN).body.marked
+    monkeypatch.setattr("keystead.host.system.HostClock.now", lambda _: marked + 9 * statements.DAY_MS)
+    receipt, file = tmp_path / "receipt", tmp_path / "file"
+    receipt.write_bytes(bytes.fromhex(FIXTURE["receipt"]))
+    os.utime(receipt, (0, marked // 1000 + 1 + days_after_marking * 86_400))
+    verify = ["shred", "verify", "--domain-directory", str(directory), "--domain", DOMAIN.hex(), str(receipt)]
+    assert run_cli([*verify, "--format", "2"]) == ExitStatus.USAGE
+    assert run_cli([*verify, "--format", "2", "--statement", str(file)]) == ExitStatus.DONE
+    claims = statements.verify_statement(file.read_bytes(), DOMAIN).claims
+    assert claims == Claims(completed_by=marked // statements.DAY_MS if is_known else 0)
+
+
+@pytest.mark.parametrize("options", [[], ["--key", "acme"], ["--domain", DOMAIN.hex()]])
+def test_the_command_for_signatures_names_the_one_for_statements(content, tmp_path, capsys, options):
+    (tmp_path / "file").write_bytes(content)
+    assert run_cli(["verify", str(tmp_path / "file"), *options]) != ExitStatus.DONE
+    advice = capsys.readouterr().err.rpartition(": keystead ")[2].split()
+    assert run_cli([DOMAIN.hex() if word == "ID" else word for word in advice]) == ExitStatus.DONE
 
 
 def test_what_mail_programs_change_is_ignored(content):
@@ -169,7 +233,13 @@ def test_old_receipts_outlive_pruning_and_their_signers():
 def test_a_pending_erasure_is_not_called_complete(tmp_path, capsys):
     domain = BoundedDomain(modules=3).shred_new_key()
     domain.remove(domain.hosts[-1])
-    (tmp_path / "file").write_bytes(build_statement(domain.rotate().make_receipt(), domain.read_directory(), []))
+    receipt = domain.rotate().make_receipt()
+    (tmp_path / "file").write_bytes(build_statement(receipt, domain.read_directory(), []))
     status = run_cli(["shred", "verify", str(tmp_path / "file"), "--domain", domain.state.domain.hex()])
     assert status == ExitStatus.WAITING
     assert "NOT complete" in capsys.readouterr().out
+    plain = build_statement(receipt, domain.read_directory(), [], Claims()).decode()
+    assert "Do not treat the data as erased" in plain
+    assert "cannot be decrypted" not in plain
+    with pytest.raises(errors.ForbiddenError, match="contradict"):
+        build_statement(receipt, domain.read_directory(), [], Claims(completed_by=LATE_DAY))
