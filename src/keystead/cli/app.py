@@ -48,7 +48,13 @@ from keystead.cli.options import (
 from keystead.cli.selection import read_selection, split_cluster_options
 from keystead.errors import OperatorError, UsageError
 from keystead.host import manual
-from keystead.host.advice import Selection, complete_commands, select_cluster, select_installation
+from keystead.host.advice import (
+    Selection,
+    complete_commands,
+    format_remote_command,
+    select_cluster,
+    select_installation,
+)
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.exit_status import EXIT_STATUSES
@@ -415,6 +421,8 @@ def _point_out_misplaced_options(root: TyperGroup, arguments: list[str]) -> None
     levels = list(parse_levels(root, arguments))
     understood = {name for level in levels for option in level.typed for name in option.opts}
     rejected = {word.partition("=")[0] for word in arguments if word.startswith("-")} - understood
+    if arguments[:1] == ["verify"] and "--domain" in rejected:
+        print_message(f"to check an erasure statement, run: {format_remote_command('shred', *arguments)}")
     for group, subcommand in zip(levels, levels[-1].path, strict=False):
         if not group.command.invoke_without_command:  # otherwise, its options may mean something else
             for name in rejected.intersection(name for option in group.command.params for name in option.opts):

@@ -15,7 +15,9 @@ SourceArgument = Annotated[str, typer.Argument(metavar="FILE", help="The file to
 OutputOption = Annotated[
     str, typer.Option("--output", "-o", metavar="FILE", help="The file to write, or - for standard output.")
 ]
-FilesArgument = Annotated[list[str], typer.Argument(metavar="FILE...", help="The encrypted files.")]
+PathsArgument = Annotated[
+    list[str], typer.Argument(metavar="PATH...", help="Encrypted files, or directories to search.")
+]
 ForceOption = Annotated[bool, typer.Option("--force", help="Overwrite the output file if it exists.")]
 
 
@@ -79,7 +81,7 @@ def decrypt(
 
 @add_connection_options
 def reencrypt(  # noqa: PLR0913 - one for each option
-    files: FilesArgument,
+    files: PathsArgument,
     *,
     key: Annotated[
         list[str] | None,
@@ -141,7 +143,7 @@ def reencrypt(  # noqa: PLR0913 - one for each option
 
 @add_connection_options
 def inspect(
-    files: Annotated[list[str], typer.Argument(metavar="PATH...", help="Encrypted files, or directories to search.")],
+    files: PathsArgument,
     *,
     outdated: Annotated[
         bool,

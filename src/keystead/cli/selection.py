@@ -103,6 +103,7 @@ def _build_selection(options: Mapping[str, str], data: Path | None) -> Selection
         client_options=_list_options(client, "--profile", "--region", "--data"),
         document_options=documents if "--domain-directory" in documents else (),
         layout=detect_layout(main or _find_default_directory()),
+        command_options=tuple(options),
     )
 
 

@@ -14,6 +14,7 @@ from keystead.client import messages, streams
 from keystead.client.connection import connect
 from keystead.client.key_names import ALIAS_PREFIX
 from keystead.client.kms_client import KmsClient
+from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_message, stream_lines
 from keystead.output.coverage import Coverage, Unread
@@ -59,7 +60,7 @@ class FileSearch:
                     self._read_file(path, is_named=False)
                 elif stat.S_ISDIR(mode) and not Path(path).resolve().is_relative_to(Path(top).resolve()):
                     self.failures.append(
-                        errors.NotFoundError(f"the link {path} was not followed", "inspect it separately")
+                        errors.NotFoundError(f"the link {path} was not followed", "name it separately")
                     )
 
     def _note_os_error(self, error: OSError) -> None:
@@ -119,9 +120,20 @@ def list_outdated_files(connection: ConnectionOptions, paths: Sequence[str], *, 
     if as_json:
         print_json(report)
     else:
-        stream_lines(report.outdated)
-    _print_skipped(report.skipped)
+        _print_paths(report.outdated)
+    print_skipped(report.skipped)
     return report.coverage.report()
+
+
+def _print_paths(paths: Sequence[str]) -> None:
+    """Print one path on each line, for another program to read."""
+    stream_lines(paths, keep=TYPOGRAPHIC_CHARACTERS)
+    if escaped := [path for path in paths if escape_unprintable(path, TYPOGRAPHIC_CHARACTERS) != path]:
+        print_message(
+            f"warning: {len(escaped)} of these names have control characters or are not UTF-8, and are printed with "
+            f"escapes, such as {escaped[0]}",
+            "read them from --json, or re-encrypt their whole directory",
+        )
 
 
 def find_outdated_files(search: FileSearch, newest: Mapping[str, int]) -> OutdatedFiles:
@@ -144,7 +156,8 @@ def find_outdated_files(search: FileSearch, newest: Mapping[str, int]) -> Outdat
     return OutdatedFiles(sorted(outdated), len(search.headers), search.skipped, coverage)
 
 
-def _print_skipped(files: Sequence[str]) -> None:
+def print_skipped(files: Sequence[str]) -> None:
+    """Name the first of the files that a search has left out."""
     if files:
         more = f" and {len(files) - _MAX_NAMED_FILES} more" if len(files) > _MAX_NAMED_FILES else ""
         print_message(f"skipped as not encrypted, or damaged: {', '.join(files[:_MAX_NAMED_FILES])}{more}")
@@ -159,7 +172,7 @@ def inspect_files(connection: ConnectionOptions, paths: Sequence[str], *, as_jso
         print_message(f"{file} is a result of Encrypt, which does not record its context")
     if search.headers:
         _print_headers(connection, search.headers, as_json=as_json)
-    _print_skipped(search.skipped)
+    print_skipped(search.skipped)
     for failure in failures[:-1]:
         print_message(failure.problem, failure.next_step)
     if failures:

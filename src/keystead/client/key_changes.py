@@ -15,6 +15,7 @@ import msgspec
 
 from keystead import errors
 from keystead.client.connection import connect
+from keystead.client.key_labels import require_valid_tags
 from keystead.client.key_names import build_new_alias, resolve_key
 from keystead.client.key_reports import (
     KeyReport,
@@ -82,8 +83,9 @@ def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bo
 
 
 def complete_key_options(key: CreateKeyOptions) -> CreateKeyOptions:
-    """Check the name, and add the usage that the spec implies; raises UsageError."""
+    """Check the name and the tags, and add the usage that the spec implies; raises OperatorError."""
     build_new_alias(key.name)
+    require_valid_tags(key.tags)
     return msgspec.structs.replace(key, usage=key.usage or _infer_usage(key.spec))
 
 

@@ -1,6 +1,7 @@
 """``keystead key tag`` and ``key name``, and the warning that a key's policy depends on its tags or names."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import filterfalse
 from typing import Final
 
 import msgspec
@@ -13,6 +14,7 @@ from keystead.client.key_names import ALIAS_PREFIX, build_new_alias, expand_key_
 from keystead.client.kms_client import KmsClient
 from keystead.core.access.keys import KeyFacts
 from keystead.core.access.lockout import Labels, LockoutCheck, find_needed_labels, remove_labels
+from keystead.core.operations.access.tags import ALLOWED_PUNCTUATION, is_valid_tag_character
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
@@ -32,8 +34,19 @@ class LabelStep(msgspec.Struct, frozen=True):
     key: KeyFacts
 
 
+def require_valid_tags(tags: Mapping[str, str]) -> None:
+    """Raise ForbiddenError for a character that the service would refuse without naming it, as AWS KMS does."""
+    for name, value in tags.items():
+        for character in filterfalse(is_valid_tag_character, name + value):
+            raise errors.ForbiddenError(
+                f"nothing was changed, because the tag {name}={value} has the character {character!r}",
+                f"use only letters, digits, spaces and {' '.join(ALLOWED_PUNCTUATION)}",
+            )
+
+
 def plan_tags(added: Mapping[str, str], removed: Sequence[str], key: KeyFacts) -> Iterator[LabelStep]:
     """Yield the requests that change a key's tags; raises NotFoundError for a tag that it lacks."""
+    require_valid_tags(added)
     if added:
         key = replace(key, tags=None if key.tags is None else {**key.tags, **added})
         tags = [{"TagKey": name, "TagValue": value} for name, value in added.items()]
@@ -82,7 +95,22 @@ def change_labels(
             if not confirmed and not confirm("Change the key anyway?"):
                 raise errors.ForbiddenError("nothing was changed", "to accept that risk, add --yes")
         _send_steps(client, steps)
-    return steps[-1].key if steps else key
+    changed = steps[-1].key if steps else key
+    if changes := list(describe_changes(key, changed)):
+        print_message("; ".join(changes))
+    return changed
+
+
+def describe_changes(before: KeyFacts, after: KeyFacts) -> Iterator[str]:
+    """Yield the differences between the names and tags of two states, as far as the caller may read them."""
+    old, new = _list_labels(before), _list_labels(after)
+    yield from (f"removed the {label}" for label in old if label not in new)
+    yield from (f"added the {label}" for label in new if label not in old)
+
+
+def _list_labels(key: KeyFacts) -> list[str]:
+    names = [f"name {alias.removeprefix(ALIAS_PREFIX)}" for alias in key.aliases or ()]
+    return [*names, *(f"tag {name}={value}" for name, value in (key.tags or {}).items())]
 
 
 def describe_risk(key: KeyFacts, steps: Sequence[LabelStep]) -> tuple[str, ...]:

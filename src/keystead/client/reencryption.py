@@ -13,6 +13,7 @@ import msgspec
 from keystead import errors
 from keystead.client import files, messages, streams, windows
 from keystead.client.connection import create_client, explain_service_errors
+from keystead.client.file_headers import FileSearch, print_skipped
 from keystead.client.isolated_profile import create_isolated_client
 from keystead.client.kms_client import KmsClient
 from keystead.client.output_file import create_output_file
@@ -71,8 +72,9 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
     files.require_unreserved_context([*changes.context, *changes.removed_context])
     changes = msgspec.structs.replace(changes, keys=files.expand_key_names(changes.keys))
     terminal.reopen_closed_standard_streams()
-    results: list[FileResult] = []
-    failures: list[errors.OperatorError] = []
+    names, search_failures = _expand_directories(names)
+    results = [FileResult(directory, error=error.problem) for directory, error in search_failures]
+    failures = [error for _, error in search_failures]
     services = _connect_services(connection, changes)
     if services.source is not None:
         changes = msgspec.structs.replace(changes, keys=_resolve_keys(services.destination, changes.keys))
@@ -95,10 +97,44 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
     if failures:
         count = sum(bool(result.error) for result in results)
         raise type(failures[0])(
-            f"{count} of {len(names)} files were not re-encrypted",
+            f"{count} of {len(results)} files were not re-encrypted",
             "keep their old keys, correct the errors, and try again",
         )
     return terminal.ExitStatus.DONE
+
+
+def _expand_directories(paths: Sequence[str]) -> tuple[list[str], list[tuple[str, errors.OperatorError]]]:
+    """Replace each directory with the encrypted files below it. Also return the failures, with their directories."""
+    names: list[str] = []
+    failures: list[tuple[str, errors.OperatorError]] = []
+    for path in paths:
+        if path == streams.STANDARD_STREAM_ARGUMENT or not os.path.isdir(path):  # noqa: PTH112 - never raises
+            names.append(path)
+            continue
+        found, search = _search_directory(path)
+        names += found
+        print_skipped(search.skipped)
+        for error in search.failures:
+            terminal.print_message(error.problem, error.next_step)
+            failures.append((path, error))
+    return names, failures
+
+
+def _search_directory(directory: str) -> tuple[list[str], FileSearch]:
+    """Return the encrypted files that are really below a directory, and the search with what it has left out."""
+    search = FileSearch()
+    try:
+        search.read([directory])
+    except errors.NotFoundError as error:
+        search.failures.append(error)
+    top, found = Path(directory).resolve(), []
+    for file in search.headers:
+        # Whoever can write the directory could link to someone else's file, which would get the new key.
+        if not Path(file).resolve().is_relative_to(top):
+            search.failures.append(errors.NotFoundError(f"the link {file} was not followed", "name it separately"))
+        elif not Path(file).is_symlink():  # the search also finds the file that it leads to
+            found.append(file)
+    return found, search
 
 
 def _connect_services(connection: ConnectionOptions, changes: Changes) -> _Services:

@@ -74,11 +74,7 @@ def read_file(path: Path, max_bytes: int = MAX_FILE_BYTES) -> bytes:
 
 def _build_read_error(source: str, error: OSError) -> errors.OperatorError:
     if os.path.isdir(source):  # noqa: PTH112 - never raises; Windows reports a directory as "Permission denied"
-        advice = (
-            f"name a file in it; reencrypt also takes several, such as {Path(source, '*.enc')}, "
-            f"and {Path(source, '*', '*.enc')} for the next level of subdirectories"
-        )
-        return errors.NotFoundError(f"cannot read {source}: it is a directory", advice)
+        return errors.NotFoundError(f"cannot read {source}: it is a directory", "name a file in it")
     return errors.NotFoundError(
         f"cannot read {describe_source(source)}: {error.strerror}", "check the path and its permissions"
     )

@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.errors import NotFoundError
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.layout import KubernetesLayout, Layout, UpLayout
 
@@ -44,6 +45,15 @@ _COMMANDS_THAT_READ_DOCUMENTS: Final = (
 )
 _COMMAND_WITH_LEADING_OPTIONS: Final = ("domain", "request")
 """This command takes its options before its subcommand."""
+_NEEDS_HOST_ADVICE: Final = (
+    "this command needs the files of a Keystead host: run it there, or name the data directory with --data, "
+    "or the Kubernetes namespace with keystead --namespace NAME"
+)
+_WAYS_WITHOUT_HOST: Final = {
+    "--via": "from another computer, add --via USER@HOST",
+    "--domain-directory": "with a copy of the host's directory 'domain', add --domain-directory and --domain",
+    "--trail": "with a copy of an audit trail, add --trail",
+}
 _QUOTED_COMMAND_PATTERN: Final = re.compile(
     r"""
     (?<!--[ ])  # after "kubectl exec --", the container selects the installation
@@ -72,6 +82,8 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
     """The options that name a copy of the domain's documents."""
     layout: Layout | None = None
     """None for ``keystead up``."""
+    command_options: tuple[str, ...] = ()
+    """All options that the running command takes."""
 
 
 _SELECTION: Final[ContextVar[Selection]] = ContextVar("selection")
@@ -150,6 +162,17 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
 def format_remote_command(*words: object) -> str:
     """Return a command line for another host, where the paths of this one mean nothing."""
     return shlex.join(map(str, ("keystead", *words)))
+
+
+def build_missing_installation_error(data: Path, *further_steps: str) -> NotFoundError:
+    """Return the error for a command that needs a host's files, and has none, as on a laptop.
+
+    It never advises ``keystead up``, which would start a second, empty installation.
+    """
+    options = _SELECTION.get(Selection()).command_options
+    alternatives = [step for option, step in _WAYS_WITHOUT_HOST.items() if option in options]
+    steps = [_NEEDS_HOST_ADVICE, *alternatives, *further_steps]
+    return NotFoundError(f"there is no Keystead installation in {data}", "; ".join(steps))
 
 
 def complete_commands(text: str) -> str:

@@ -16,7 +16,7 @@ import msgspec
 from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import compose, listener
-from keystead.host.advice import format_command
+from keystead.host.advice import build_missing_installation_error, format_command
 from keystead.host.birth_time import read_birth_time_ns
 from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import CREDENTIALS_FILE, INSTALLATION_FILE, RUN_DIRECTORY
@@ -329,10 +329,10 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
                 f"the installation in {data} has not been started here yet",
                 f"start it with {format_command('up')}; for production, see keystead init --help",
             ) from None
-        raise NotFoundError(
-            f"there is no Keystead installation in {data}",
-            f"start one with {format_command('up')}, or name its directory with --data, or its pods with --namespace; "
-            "for production, see keystead init --help; if it was lost, see keystead restore --help",
+        raise build_missing_installation_error(
+            data,
+            "if the host was lost, see keystead restore --help",
+            "for a first installation, see keystead help install",
         ) from None
 
 

@@ -65,7 +65,14 @@ def print_lines(*lines: str) -> None:
 
 def print_json(report: object) -> None:
     """Write JSON to standard output."""
-    print_lines(*msgspec.json.format(msgspec.json.encode(report)).decode().split("\n"))
+    try:
+        text = msgspec.json.format(msgspec.json.encode(report)).decode()
+    except UnicodeEncodeError:
+        # A file name that is not UTF-8 has lone surrogates. They are escaped below, and Python reads that back.
+        import json  # noqa: PLC0415 - services never need it
+
+        text = json.dumps(msgspec.to_builtins(report), ensure_ascii=False, indent=2)
+    print_lines(*text.split("\n"))
 
 
 def print_csv(lines: Iterable[str], *, with_byte_order_mark: bool) -> None:

@@ -7,6 +7,7 @@ import csv
 import io
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 
 _MS_PER_UNIT: Final = {"ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
 _DURATION_PATTERN: Final = re.compile(r"([0-9]{1,9})\s*(ms|s|min|h|d)")
+_SECONDS_PER_WORD: Final = {"second": 1, "minute": 60, "hour": 3_600, "day": 86_400, "week": 604_800}
+_AGE_IN_WORDS_PATTERN: Final = re.compile(rf"([0-9]{{1,9}}) ?({'|'.join(_SECONDS_PER_WORD)})s?")
 
 
 def format_time(milliseconds: int) -> str:
@@ -51,17 +54,25 @@ def parse_duration(text: str) -> int:
 
 
 def parse_time_or_age(text: str, now: int) -> int:
-    """Parse a time (UTC by default) or a duration before ``now``; return milliseconds since the Unix epoch."""
-    try:
+    """Parse a time (UTC by default) or a duration before ``now``; return milliseconds since the Unix epoch.
+
+    Like a date, ``today`` and ``yesterday`` mean the beginning of that day in UTC.
+    """
+    words = text.strip().lower().removesuffix(" ago")
+    midnight = now - now % _MS_PER_UNIT["d"]
+    named_times = {"now": now, "today": midnight, "yesterday": midnight - _MS_PER_UNIT["d"]}
+    if words in named_times:
+        return named_times[words]
+    if match := _AGE_IN_WORDS_PATTERN.fullmatch(words):
+        return now - int(match[1]) * _SECONDS_PER_WORD[match[2]] * _MS_PER_UNIT["s"]
+    with suppress(UsageError):
         return parse_time(text, UTC)
-    except UsageError:
-        try:
-            return now - parse_duration(text)
-        except UsageError:
-            raise UsageError(
-                f"{text!r} is not a time",
-                "use a time like 2026-01-31T12:00, or how long ago in s, min, h or d, such as 10min",
-            ) from None
+    with suppress(UsageError):
+        return now - parse_duration(words)
+    raise UsageError(
+        f"{text!r} is not a time",
+        "use a time like 2026-01-31T12:00, today, yesterday, or how long ago in s, min, h or d, such as 10min",
+    )
 
 
 def create_table(*headings: str) -> "Table":

@@ -23,7 +23,7 @@ RESULT_LINES_ON_STDERR = {
     "verify invoice --key signing --signature invoice.sig": 1,
     "key list": 0,
     "key show orders": 0,
-    "key tag orders team=sales": 3,
+    "key tag orders team=sales": 4,
     "key who orders": 0,
     "audit show": 0,
     "audit show --since 2001-01-01 --until 2001-01-02": 1,

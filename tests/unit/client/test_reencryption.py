@@ -66,12 +66,6 @@ def test_a_backup_is_asked_for_before_the_first_file_is_replaced(file, capfd):
     assert "have a backup taken now" in capfd.readouterr().err.partition("[1/1]")[0]
 
 
-def test_a_directory_is_not_blamed_on_permissions(file, capfd):
-    with pytest.raises(OperatorError):
-        move(file.parent)
-    assert f"such as {file.parent}/*.enc, and {file.parent}/*/*.enc" in capfd.readouterr().err
-
-
 @pytest.mark.parametrize(
     ("setting", "response"),
     [
@@ -100,3 +94,26 @@ def test_an_expired_login_is_tried_once(file, monkeypatch, capfd, setting, respo
     printed = capfd.readouterr().err
     assert len(requests) == printed.count("ExpiredToken") == 1
     assert "aws sts get-caller-identity --profile old" in printed
+
+
+def test_a_directory_stands_for_the_encrypted_files_below_it(file, capfd):
+    directory = file.parent / "reports"
+    (directory / "2027").mkdir(parents=True)
+    inner = file.rename(directory / "2027" / "a\u202fb")
+    (directory / "link").symlink_to(inner)
+    (directory / "notes").write_text("not encrypted")
+    move(directory, 0o660)
+    assert inner.stat().st_mode & 0o777 == 0o660
+    printed = capfd.readouterr().err
+    assert "[1/1]" in printed
+    assert f"skipped as not encrypted, or damaged: {directory}/notes" in printed
+
+
+def test_a_link_does_not_lead_out_of_the_directory(file):
+    directory = file.parent / "shared"
+    directory.mkdir()
+    (directory / "link").symlink_to(file)
+    before = file.read_bytes()
+    with pytest.raises(OperatorError, match="1 of 1 files"):
+        move(directory, 0o660)
+    assert file.read_bytes() == before

@@ -15,6 +15,7 @@ from keystead.output.formatting import (
     format_elapsed,
     format_multiline_cell,
     format_time,
+    parse_time_or_age,
     style_text,
 )
 from keystead.output.printing import create_console
@@ -130,3 +131,11 @@ def test_csv_keeps_ordinary_writing_but_no_control_characters(capsys, mark):
 @pytest.mark.parametrize("blank", [" ", "\u3000", "\u200c", " \u00a0 "])
 def test_blank_characters_do_not_hide_a_formula(blank):
     assert format_csv_line([f"{blank}=SUM(1)"]) == f"'{blank}=SUM(1)"
+
+
+@pytest.mark.parametrize(
+    ("text", "hours"),
+    [("yesterday", 216), ("Today", 240), ("now", 245), ("2 days ago", 197), ("1 week", 77), ("3h", 242)],
+)
+def test_a_time_can_be_given_in_words(text, hours):
+    assert parse_time_or_age(text, 245 * 3_600_000) == hours * 3_600_000

@@ -47,7 +47,7 @@ from keystead.core.identities.store import AuditTrailPosition
 from keystead.core.operations.table import OPERATIONS, UNDELETE_KEY_ACTION
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UsageError
 from keystead.host import data_directory, service_names, system, terminal
-from keystead.host.advice import is_cluster_selected
+from keystead.host.advice import build_missing_installation_error, is_cluster_selected
 from keystead.host.config import schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.config.pods import parse_pod_name
@@ -190,10 +190,7 @@ def find_local_trails(data: Path) -> dict[str, Path]:
     contains no installation.
     """
     if not _is_initialized_data_directory(data):
-        raise NotFoundError(
-            f"there is no Keystead installation in {data}",
-            "specify its data directory with --data, or a copied trail with --trail",
-        )
+        raise build_missing_installation_error(data)
     names = {
         *service_names.read_module_list(data),
         *[path.parent.name for path in data.glob(f"*/{AUDIT_DIRECTORY}")],

@@ -9,7 +9,7 @@ from keystead.backup.state.verification_cache import open_domain, open_own_domai
 from keystead.client.receipts import parse_domain_id
 from keystead.core.domain import change_request
 from keystead.errors import ForbiddenError, NotFoundError, Refusal, UsageError
-from keystead.host.advice import format_command, format_remote_command
+from keystead.host.advice import build_missing_installation_error, format_command, format_remote_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory
 from keystead.identifiers import DomainId
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, DomainDirectory
@@ -67,18 +67,14 @@ def require_current_request(domain: DomainDirectory, request: change_request.Cha
 def enter_data_directory(data: Path) -> None:
     """Make the data directory the working directory, because socket addresses are relative to it."""
     if not data.is_dir():
-        raise NotFoundError(f"there is no directory {data}", "specify the data directory with --data")
+        raise build_missing_installation_error(data)
     os.chdir(data)
 
 
 def _read_pinned_domain_id(data: Path) -> DomainId:
     installation = DataDirectory(data).read_installation() if data.is_dir() else None
     if installation is None:
-        raise NotFoundError(
-            f"there is no Keystead installation in {data}",
-            "specify the data directory with --data; if you only have a copy of its domain directory, "
-            "use --domain-directory and --domain",
-        )
+        raise build_missing_installation_error(data)
     return parse_domain_id(installation.domain)
 
 

@@ -36,7 +36,7 @@ from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, 
 from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
-from keystead.host.advice import complete_commands
+from keystead.host.advice import build_missing_installation_error, complete_commands
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.service_user import act_as_owner
 from keystead.host.small_files import MAX_FILE_BYTES
@@ -465,10 +465,7 @@ def open_store_directory(data: Path) -> Iterator[system.HostDisk]:
     """
     directory = data / service_names.AUTHENTICATION_SERVICE
     if not directory.is_dir():
-        raise errors.NotFoundError(
-            f"there is no Keystead installation in {data}",
-            f"start one with {format_command('up')}, or name its data directory with --data",
-        )
+        raise build_missing_installation_error(data)
     sealed = directory / format_sealed_file_name(IDENTITY_STORE_NAME)
     # Check the owner of the file if it exists, because the directory may belong to root, as container volumes do.
     # Otherwise the directory decides: its owner could replace the file with a link to one that root owns.

@@ -7,8 +7,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from keystead.admin.database_options import check_database_url
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryUnavailable
-from keystead.host.advice import format_command
+from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
+from keystead.host.advice import build_missing_installation_error, format_command
 from keystead.host.data_directory import SQLITE_FILE, DataDirectory
 from keystead.host.endpoint import is_production_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -26,7 +26,7 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
     directory = DataDirectory(data.resolve())
     installation = directory.read_installation() if directory.path.is_dir() else None
     if installation is None:
-        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+        raise build_missing_installation_error(data)
     if installation.repository is not None and not _is_other_url_of_same_database(url, installation.repository):
         raise ForbiddenError(
             f"the keys are already in {engine.format_display_name(installation.repository)}",

@@ -31,9 +31,9 @@ from keystead.core.backup.catalog import Proof
 from keystead.core.domain import domain_token
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain.state import DomainState
-from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, Refusal, RepositoryUnavailable
+from keystead.errors import ForbiddenError, FormatError, OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import builtin_database, service_names, system
-from keystead.host.advice import format_command
+from keystead.host.advice import build_missing_installation_error, format_command
 from keystead.host.config import production, schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.data_directory import (
@@ -158,7 +158,7 @@ def require_installation(data: Path) -> Installation:
     """Return the settings of a data directory; raises NotFoundError if it has none."""
     installation = DataDirectory(data).read_installation() if data.is_dir() else None
     if installation is None:
-        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+        raise build_missing_installation_error(data)
     return installation
 
 

@@ -176,7 +176,7 @@ def test_time_filters_accept_timestamps_or_durations_before_now() -> None:
         ("--key", f"arn:aws:kms:{REGION}:{ACCOUNT}:alias/pay"),
         ("--operation", "decrypt"),
         ("--request", "7"),
-        ("--since", "yesterday"),
+        ("--since", "recently"),
     ],
 )
 def test_a_filter_that_can_never_match_is_an_error(shell: Shell, arguments: tuple[str, str]) -> None:

@@ -13,14 +13,14 @@ from keystead.errors import ServiceError
 
 MAX_TAGS: Final = 50
 RESERVED_TAG_PREFIX: Final = "aws:"
-_ALLOWED_PUNCTUATION: Final = "_.:/=+-@"
+ALLOWED_PUNCTUATION: Final = "_.:/=+-@"
 
 
 def validate_tags(tags: Sequence[shapes.Tag]) -> tuple[KeyTag, ...]:
     """Validate and return a request's tags; raises TagException for too many, duplicate, invalid or reserved tags."""
     _reject_too_many_tags(tags)  # first, because it is cheap
     _require_not_reserved(tag.tag_key for tag in tags)
-    if not all(_is_valid_tag_character(character) for tag in tags for character in tag.tag_key + tag.tag_value):
+    if not all(is_valid_tag_character(character) for tag in tags for character in tag.tag_key + tag.tag_value):
         raise ServiceError("TagException", "Invalid tag")
     if len({tag.tag_key for tag in tags}) != len(tags):
         raise ServiceError("TagException", "Duplicate tag keys")
@@ -71,9 +71,9 @@ def _change_tags(context: OperationContext, key: VerifiedKeyRecord, tags: tuple[
     )
 
 
-def _is_valid_tag_character(character: str) -> bool:
-    """Whether the character is a Unicode letter, number or separator, or is in ``_ALLOWED_PUNCTUATION``."""
-    return character in _ALLOWED_PUNCTUATION or category(character)[0] in "LNZ"
+def is_valid_tag_character(character: str) -> bool:
+    """Whether the character is a Unicode letter, number or separator, or is in ``ALLOWED_PUNCTUATION``."""
+    return character in ALLOWED_PUNCTUATION or category(character)[0] in "LNZ"
 
 
 def _require_not_reserved(keys: Iterable[str]) -> None:
