@@ -64,3 +64,17 @@ def substitute(command: str, values: dict[str, str]) -> str:
         assert written in command, f"the page no longer has {written!r} in: {command}"
         command = command.replace(written, value)
     return command
+
+
+def read_upgrade_script() -> str:
+    """Return the commands that back up and upgrade one host under systemd, up to the one that finishes."""
+    backup = find_inline_code("upgrade.md", "Upgrade and downgrade", "keystead backup now")
+    steps = find_commands("upgrade.md", "Under systemd", "install", "principal check", "upgrade host", "upgrade finish")
+    return "\n".join([backup, *steps])
+
+
+def read_restore_script() -> str:
+    """Return the commands that restore a production host from a directory, with the option that agrees for scripts."""
+    heading = "Restore a production host"
+    restore, start = find_commands("restore.md", heading, "/mnt/backup", "keystead init")
+    return f"{restore}\n{start} {find_inline_code('restore.md', heading, '--take-over')}"

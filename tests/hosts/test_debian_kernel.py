@@ -83,14 +83,14 @@ def test_the_production_guide_works_as_written(system: Path) -> None:
         assert "missing:" not in host.run(removing)
         host.run(read_script("5. Give an application a key"))
         host.run(read_script("6. Rehearse a restore"))
-        host.run(f"cd {images.CHECKOUT}\n{read_script('7. Upgrade')}")
+        host.run(f"cd {images.CHECKOUT}\n{pages.read_upgrade_script()}")
         kept = host.run("sync; tar --create --gzip recovery.key payroll-app.profile salaries.encrypted | base64")
 
     with create_host(system) as host:
         host.boot("own", kernel_options)
         host.run(read_script("Create the volume", "disk-encryption.md"))
         host.run(f"echo {shlex.quote(kept)} | base64 --decode | tar --extract --gzip")
-        host.run(read_script("After a real disaster"))
+        host.run(pages.read_restore_script())
         require_strict_modules(host)
         for command in pages.find_commands(PAGE, "5. Give an application a key", "import payroll-app", "decrypt "):
             host.run(command)

@@ -46,7 +46,7 @@ def test_the_guide_leads_from_nothing_to_a_restored_and_upgraded_host(site: Site
     assert host.run("cat salaries.decrypted") == "salaries"
     site.type_section(host, PAGE, "6. Rehearse a restore")
 
-    site.type_command(host, "\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]))
+    site.type_command(host, f"cd {images.CHECKOUT}\n{pages.read_upgrade_script()}")
     old.require_decrypted()
 
     host.run("systemctl restart keystead-module@1")
@@ -55,7 +55,7 @@ def test_the_guide_leads_from_nothing_to_a_restored_and_upgraded_host(site: Site
     del site.hosts[host.name]
     host = create_host(site)
     host.run("tar --extract --directory / && chown -R 4321:4321 /mnt/archive", kept)  # another host, other user IDs
-    site.type_section(host, PAGE, "After a real disaster")
+    site.type_command(host, pages.read_restore_script())
     site.add_serving_host(host)
     old.require_decrypted()
     host.run("\n".join(pages.read_commands(PAGE, "5. Give an application a key")[-4:]))
@@ -74,7 +74,7 @@ def test_the_last_release_is_restored_after_a_finished_upgrade(site: Site, image
     drill = "keystead backup drill --recovery-key recovery.key"
     retry_slowly(lambda: upgraded.run(drill))
     before = upgraded.run("date --utc +%FT%T.%3NZ")
-    upgraded.run("\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]) + " --yes")
+    upgraded.run(f"cd {images.CHECKOUT}\n{pages.read_upgrade_script()} --yes")
     newer = Ciphertext(site)
     upgraded.run("keystead backup now")
 

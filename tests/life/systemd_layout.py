@@ -41,7 +41,7 @@ class SystemdLayout:
         config = self._folder / ".aws" / "config"
         config.write_text(config.read_text().replace(host.run("pwd"), str(self._folder)))
         if self._old_release is not None:
-            host.run("\n".join([f"cd {images.CHECKOUT}", *pages.read_commands(PAGE, "7. Upgrade")]) + " --yes")
+            host.run(f"cd {images.CHECKOUT}\n{pages.read_upgrade_script()} --yes")
         self._finish_setup(host)
         paths = (self._folder / "nas" / name for name in ("client.pem", "client.key", "ca.pem"))
         return config.parent, KmipClientFiles("keys.example", KMIP_PORT, *paths, "", "")
@@ -52,7 +52,7 @@ class SystemdLayout:
             self._cut_off_hosts.pop().lose_power()
         host = self._create_host("host-e" if "host-a" in self._site.machines else "host-a")
         self._laptop.copy("recovery.key", host)
-        printed = self._site.type_section(host, PAGE, "After a real disaster")
+        printed = self._site.type_command(host, pages.read_restore_script())
         host.run("rm recovery.key")
         self._finish_setup(host)
         for burned in re.findall(r"keystead host remove .* --lost ([\w -]+)", printed):

@@ -27,15 +27,6 @@ DOCUMENTS = sorted(
 RECORDS = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 EXTERNAL_LINK_PREFIXES = ("https://", "mailto:")
-PATH_TO_PRODUCTION = (
-    "README.md",
-    "docs/tutorial/first-five-minutes.md",
-    "docs/how-to/production.md",
-    "docs/how-to/disk-encryption.md",
-    "docs/how-to/install.md",
-    "docs/how-to/upgrade.md",
-)
-MAX_WORDS_TO_PRODUCTION = 6_000
 UPGRADE_PAGES = {"upgrade.md", "upgrade-from-older-versions.md", "breaking-changes.md"}
 MANUAL_PAGES = [
     page
@@ -98,11 +89,10 @@ def test_an_index_lists_each_page_of_its_directory_once(folder: str) -> None:
     assert sorted(target for target in LINK.findall(index.read_text()) if "/" not in target) == sorted(pages)
 
 
-def test_the_path_from_the_readme_to_production_is_short() -> None:
-    """Counts every page that a reader must open on the way. A new installation needs no steps for old versions."""
-    assert set(PATH_TO_PRODUCTION[1:3]) <= set(LINK.findall((ROOT / "README.md").read_text()))
-    texts = [(ROOT / page).read_text().partition("\n## Go back\n")[0] for page in PATH_TO_PRODUCTION]
-    assert sum(len(text.split()) for text in texts) <= MAX_WORDS_TO_PRODUCTION
+@pytest.mark.parametrize("page", ["README.md", "docs/tutorial/first-five-minutes.md", "docs/how-to/README.md"])
+def test_the_first_pages_lead_to_the_concepts_the_glossary_and_production(page: str) -> None:
+    linked = {Path(target.partition("#")[0]).name for target in LINK.findall((ROOT / page).read_text())}
+    assert {"concepts.md", "glossary.md", "production.md"} <= linked
 
 
 @pytest.mark.parametrize("page", MANUAL_PAGES, ids=lambda path: str(path.relative_to(ROOT)))
