@@ -32,6 +32,7 @@ _HTTP_LIMITS: Final = HttpLimits(
 )
 _METRICS_OPERATION_LABEL: Final = "identity"
 """The ``operation`` label of all request metrics. The real operation is in the body, which is not parsed here."""
+_CUT_OFF_PROBLEM: Final = "this host reaches neither the database's primary nor a host that does"
 
 
 def serve(config_path: Path) -> int:
@@ -68,6 +69,8 @@ def serve(config_path: Path) -> int:
         async def build_monitoring_report() -> MonitoringReport:
             health = await application.check_health()
             problem = "" if health.authentication else "no authentication service answers"
+            if application.is_cut_off:
+                problem = _CUT_OFF_PROBLEM
             outcomes = application.outcomes.items()
             samples = [
                 metrics.FRONT_END_REQUESTS_METRIC.sample(count, _METRICS_OPERATION_LABEL, outcome)

@@ -2,7 +2,6 @@
 
 import asyncio
 import ssl
-from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
@@ -10,10 +9,9 @@ from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, serve_until_stopped
 from keystead.bootstrap.runtime.served_region import build_components_for_region, require_readable_key_repository
-from keystead.core.ports import Network
 from keystead.core.protocols.authentication import KmipRequestBatch
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.errors import OperatorError, PeerUnavailable
+from keystead.errors import OperatorError
 from keystead.host import system
 from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import ReloadableCertificate, load_tls_context, open_listener
@@ -31,8 +29,7 @@ from keystead.services.kmip.operations import KmipOperations
 from keystead.services.kmip.refusal_log import RefusalLog
 from keystead.services.kmip.server import ConnectionLimits, KmipServer
 from keystead.transport.clients.authentication_client import REFUSED_BY_ALL_PROBLEM, AuthenticationClient
-from keystead.transport.clients.client_certificates_client import fetch_client_certificates
-from keystead.transport.modules.session_keeper import OperatorIdentity
+from keystead.transport.clients.client_certificates_client import ClientCertificatesClient
 from keystead.transport.proxy_protocol import TrustedProxies
 from keystead.transport.unix import UnixNetwork
 
@@ -51,9 +48,13 @@ def serve(config: Path) -> int:
     region = build_components_for_region(
         configuration.regions[0], domains, identity, network, clock, randomness, configuration.most_keys
     )
-    addresses = [configuration.authentication, *configuration.remote_authentication]
     authentication = AuthenticationClient(
-        network, addresses[0], identity.operator, identity.key, addresses[1:], KmipRequestBatch
+        network,
+        configuration.authentication,
+        identity.operator,
+        identity.key,
+        configuration.remote_authentication,
+        KmipRequestBatch,
     )
     rates = request_quotas.compute_rates(configuration.request_quotas, 1)
     executor = region.build_request_executor(AdmissionController(clock, rates, service="kmip"), randomness, log)
@@ -69,9 +70,8 @@ def serve(config: Path) -> int:
         lambda operation, kind: log.log_throttled("error", "kmip_operation_failed", operation=operation, kind=kind),
         RefusalLog(lambda **fields: log.warning("kmip_request_refused", **fields), clock),
     )
-    trust = TrustedClientCertificates(
-        partial(_fetch_certificates, network, addresses, identity), partial(_load_server_context, configuration, log)
-    )
+    clients = ClientCertificatesClient(network, authentication.get_addresses, identity)
+    trust = TrustedClientCertificates(clients.fetch_certificates, partial(_load_server_context, configuration, log))
     server = KmipServer(
         application,
         trust,
@@ -82,7 +82,6 @@ def serve(config: Path) -> int:
     def apply_configuration(reloaded: schema.KmipConfiguration) -> None:
         service_config.create_module_address_updater({region.region: region.pool})(reloaded)
         authentication.set_addresses(reloaded.authentication, reloaded.remote_authentication)
-        addresses[:] = [reloaded.authentication, *reloaded.remote_authentication]
 
     def apply_certificate() -> None:
         trust.reload_server_certificate()
@@ -149,16 +148,3 @@ def _load_server_context(configuration: schema.KmipConfiguration, log: ServiceLo
         log.log_throttled("error", "certificate_not_followed", reason=str(error))
         return load_tls_context(configuration.tls_cert, configuration.tls_key)
     return context
-
-
-async def _fetch_certificates(
-    network: Network, addresses: Sequence[str], identity: OperatorIdentity
-) -> Sequence[bytes]:
-    """Return the client certificates from the first authentication service that answers; raises PeerUnavailable."""
-    failure = PeerUnavailable("no authentication service is configured")
-    for address in filter(None, tuple(addresses)):
-        try:
-            return await fetch_client_certificates(network, address, identity)
-        except PeerUnavailable as error:
-            failure = error
-    raise failure

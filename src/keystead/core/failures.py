@@ -27,6 +27,7 @@ class FailureCode(StrEnum):
     RECOVERY_KEYS_CHANGING = "recovery-keys-changing"
     USERS_MISSING = "users-missing"
     USERS_OUTDATED = "users-outdated"
+    CUT_OFF = "cut-off"
     TRAIL_UNWRITABLE = "trail-unwritable"
     DROP_NEEDS_BACKUP = "drop-needs-backup"
     # What a front end lacks, under the names that its health check uses.
@@ -52,7 +53,8 @@ _PATTERNS_BY_CODE: Final = {
     FailureCode.DATABASE_LACKS_CHANGES: r"\brepository losses\b",
     FailureCode.RECOVERY_KEYS_CHANGING: r"^a change of the recovery keys is unfinished\b",
     FailureCode.USERS_MISSING: r"^this host has no users\b",
-    FailureCode.USERS_OUTDATED: r"^another host serves with newer users\b",
+    FailureCode.USERS_OUTDATED: r"^another host serves with newer users\b|This host lacks recent changes to identities",
+    FailureCode.CUT_OFF: r"[Tt]his host reaches neither the database's primary\b",
     FailureCode.TRAIL_UNWRITABLE: r"The request was not executed, because the audit trail cannot be written\.",
     FailureCode.DROP_NEEDS_BACKUP: r"^there is no backup that was begun after the last rewrap\b",
     FailureCode.MODULES: r"^not working: .*\bmodules\b",

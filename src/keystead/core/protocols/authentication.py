@@ -310,7 +310,11 @@ UNWRITABLE_TRAIL_MESSAGE: Final = (
     "The request was not executed, because the audit trail cannot be written. "
     "Ask the operator to check the disk space with keystead status."
 )
-"""With the status 503, this message also tells the identity service that it may ask another authentication service."""
+"""With the status 503, this message and the next two let the identity service ask another authentication service."""
+OUTDATED_STORE_MESSAGE: Final = "This host lacks recent changes to identities. Try again."
+CUT_OFF_MESSAGE: Final = (
+    "This host reaches neither the database's primary nor a host that does, so it may lack revocations. Try again."
+)
 
 
 class IdentityResponse(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -7,12 +7,14 @@ from typing import Final, Protocol
 
 import msgspec
 
+from keystead.core.failures import FailureCode
 from keystead.core.ports import Clock
 from keystead.core.protocols.authentication import AuthenticationRequest, IdentityResponse
 from keystead.core.protocols.aws_query import decoding, rendering
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
 from keystead.errors import PeerUnavailable
 from keystead.primitives.digest import sha256
+from keystead.transport.clients.identity_client import PROBE_BODY, PROBE_REQUEST, list_refusal_codes
 from keystead.transport.http import cross_origin, health
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
 from keystead.transport.http.parsing import build_rejection_responses
@@ -27,8 +29,6 @@ RESPONSES_TO_INVALID_HTTP: Final = build_rejection_responses(
 """The responses to requests that violate the HTTP protocol."""
 _API_PATH: Final = b"/"
 _CONTENT_TYPE: Final = decoding.CONTENT_TYPE.encode()
-_HEALTH_PROBE_BODY: Final = b"Action=GetCallerIdentity&Version=2011-06-15"
-_HEALTH_PROBE_REQUEST: Final = AuthenticationRequest(b"", b"", (), sha256(_HEALTH_PROBE_BODY), "", False)  # noqa: FBT003 - not TLS
 _MAX_SHOWN_HOST_BYTES: Final = 260
 
 
@@ -67,6 +67,8 @@ class IdentityApplication:
         self._request_ids = request_ids
         self._health = IdentityServiceHealth(authentication=False, listed=False)
         self._health_expires_at = float("-inf")
+        self.is_cut_off = False
+        """Whether the last health check failed because no authentication service reaches the primary."""
         self.outcomes: Counter[str] = Counter()
         """Number of responses since startup, by outcome."""
 
@@ -94,9 +96,10 @@ class IdentityApplication:
 
     async def check_health(self) -> IdentityServiceHealth:
         """Return the state of the dependencies. The result is cached briefly."""
-        if self._clock.monotonic() >= self._health_expires_at:
+        if (now := self._clock.monotonic()) >= self._health_expires_at:
             self._health = IdentityServiceHealth(await self._probe_authentication(), self._is_listed())
-            self._health_expires_at = self._clock.monotonic() + health.RESULT_CACHE_SECONDS
+            # From the start of the probe: if it has waited for a silent service, the next one goes to another.
+            self._health_expires_at = now + health.RESULT_CACHE_SECONDS
         return self._health
 
     def _is_signed_for_other_host(self, request: HttpRequest) -> bool:
@@ -128,9 +131,11 @@ class IdentityApplication:
     async def _probe_authentication(self) -> bool:
         """Whether the authentication service works: it must reject an unsigned request as a client error."""
         try:
-            response = await self._authentication.send_request(_HEALTH_PROBE_REQUEST, _HEALTH_PROBE_BODY)
+            response = await self._authentication.send_request(PROBE_REQUEST, PROBE_BODY)
         except PeerUnavailable:
+            self.is_cut_off = False
             return False
+        self.is_cut_off = FailureCode.CUT_OFF in list_refusal_codes(response)
         return response.status < HTTPStatus.INTERNAL_SERVER_ERROR
 
     def _send_error(self, client: Responder, name: str, message: str) -> None:

@@ -129,6 +129,10 @@ class AuthenticationClient:
         self._ticks = 0
         self._ticker: asyncio.TimerHandle | None = None
 
+    def get_addresses(self) -> Sequence[str]:
+        """Return the present addresses of the authentication services, in order of preference."""
+        return self._addresses
+
     def collect_samples(self) -> Iterator[Sample]:
         """Return the metrics for the batches of requests that are sent to the authentication service."""
         return self._batch_metrics.collect_samples(len(self._waiting), "authentication", "")

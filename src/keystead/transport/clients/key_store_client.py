@@ -19,7 +19,7 @@ class KeyStoreClient:
         """``address`` is empty if this host has no key store service; ``remote`` lists addresses on other hosts."""
         self._network = network
         self._addresses = [candidate for candidate in dict.fromkeys((address, *remote)) if candidate]
-        """The address that responded most recently comes first."""
+        """The address that responded most recently comes first, and the one that failed most recently last."""
 
     async def send_request(self, request: bytes) -> bytes:
         """Send a request to the key store service, and return its response.
@@ -32,6 +32,7 @@ class KeyStoreClient:
                 response = await send_one_request(self._network, address, request, "the key store service")
             except PeerUnavailable as error:
                 failure = error
+                self._addresses.sort(key=address.__eq__)
                 if not (isinstance(error, NotSentError) or is_idempotent(request)):
                     break
             else:

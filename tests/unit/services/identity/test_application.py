@@ -7,7 +7,12 @@ from typing import Any
 import pytest
 
 from keystead.core.domain.state import Permission
-from keystead.core.protocols.authentication import UNWRITABLE_TRAIL_MESSAGE, IdentityResponse
+from keystead.core.protocols.authentication import (
+    CUT_OFF_MESSAGE,
+    OUTDATED_STORE_MESSAGE,
+    UNWRITABLE_TRAIL_MESSAGE,
+    IdentityResponse,
+)
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.services.authentication.server import ClientConnection
 from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, IdentityApplication
@@ -130,15 +135,29 @@ def test_another_host_answers_when_this_one_cannot():
     asyncio.run(script())
 
 
-def test_only_a_full_disk_passes_a_refused_request_to_the_next_service():
+@pytest.mark.parametrize("message", [UNWRITABLE_TRAIL_MESSAGE, OUTDATED_STORE_MESSAGE, CUT_OFF_MESSAGE])
+def test_only_a_fault_of_one_host_passes_a_refused_request_to_the_next_service(message):
     async def script():
         world = World()
         world.services["near"].error = "The database does not answer."
         assert (await world.send_request()).status == 503
-        world.services["near"].error = UNWRITABLE_TRAIL_MESSAGE
+        world.services["near"].error = message
         assert (await world.send_request()).body == b"far"
-        world.services["far"].error = UNWRITABLE_TRAIL_MESSAGE
-        assert b"disk space" in (await world.send_request()).body
+        world.services["far"].error = message
+        assert (await world.send_request()).body == message.encode()
+
+    asyncio.run(script())
+
+
+@pytest.mark.parametrize(("reaches_peer", "status"), [(True, 200), (False, 503)])
+def test_a_host_without_the_primary_is_ready_only_through_a_peer_that_has_it(reaches_peer, status):
+    async def script():
+        world = World()
+        world.services["near"].error = CUT_OFF_MESSAGE
+        if not reaches_peer:
+            del world.wire.services["far"]
+        assert (await world.send_request(method="GET", path="/readyz")).status == status
+        assert world.application.is_cut_off != reaches_peer
 
     asyncio.run(script())
 

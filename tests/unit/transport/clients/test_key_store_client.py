@@ -141,5 +141,5 @@ def test_a_request_may_be_repeated_elsewhere_if_that_is_harmless(tmp_path: Path,
 
 @pytest.mark.parametrize("order", [make_signed_request("place"), make_signed_request("manage", "DeleteCustomKeyStore")])
 def test_a_request_that_may_have_changed_something_is_not_repeated(tmp_path: Path, order: bytes) -> None:
-    """Another service would create a second key, or refuse the proof."""
-    assert count_deliveries(tmp_path, order, first=False) == {"first": 2, "second": 0}
+    """Another service would create a second key, or refuse the proof. It gets the next request."""
+    assert count_deliveries(tmp_path, order, first=False) == {"first": 1, "second": 1}
