@@ -35,6 +35,7 @@ from keystead.persistence.domain.domain_directory import (
     poll_for_new_domain_tokens,
     read_data_format_level,
 )
+from keystead.persistence.engines.engine import is_emergency_switch_on
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining
@@ -164,6 +165,7 @@ class _AuthenticationProcess:
         self._authenticator.signature_verifier.on_deactivated_key = self._deactivated_keys.add
         self._storage_authorizer = self._create_storage_authorizer()
         self._identity_requests = self._create_identity_request_handler()
+        self._identity_requests.is_cut_off = self._is_cut_off
         self._key_refresher = create_key_refresher(
             self._network,
             configuration.fetcher,
@@ -281,6 +283,10 @@ class _AuthenticationProcess:
         await run_on_own_thread(
             partial(self._lag.run, self._configuration.register, reporter, lambda: self._find_failure() is None)
         )
+
+    def _is_cut_off(self) -> bool:
+        database = self._configuration.register
+        return bool(database) and self._lag.is_cut_off() and not is_emergency_switch_on(database, self._clock)
 
     def _find_failure(self) -> Failure | None:
         """Return why this process cannot authenticate requests; None if it can."""

@@ -34,7 +34,8 @@ def warn_of_hosts_without_change(data: Path, database_url: str, own: OperatorId,
             print_message(
                 f"warning: the change is stored, but not confirmed by {', '.join(_name_hosts(domain, lacking))}",
                 "what it revokes may still work there. A stopped host gets the change after it starts; "
-                f"on a running one, see {format_remote_command('status')}",
+                f"on a running one, see {format_remote_command('status')}. A host that is cut off also issues sessions "
+                "for a minute (docs/how-to/assume-a-role.md#sessions-from-a-host-that-was-cut-off)",
             )
     except (KeysteadError, OSError) as error:  # the command must still print its result, such as a new secret
         print_message(f"warning: the change is stored, but whether the other hosts have it is unknown: {error}")

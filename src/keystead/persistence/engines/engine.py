@@ -80,13 +80,22 @@ def open_standbys(
     return standbys.PostgresqlStandbys(repository, database, primary, clock, max_lag_seconds)
 
 
+def is_emergency_switch_on(repository: str, clock: Clock) -> bool:
+    """Return whether the repository is in the built-in cluster, and this host's emergency mode is turned on."""
+    if not is_postgresql_url(repository):
+        return False
+    from keystead.persistence.engines import standbys  # noqa: PLC0415 - as above
+
+    return standbys.is_emergency_switch_on(repository, clock)
+
+
 def allow_standbys_in_emergency_mode(repository: str, clock: Clock) -> str:
     """Return a location through which the repository can be read now, so that a service can start without a primary."""
-    if not is_postgresql_url(repository):
+    if not is_emergency_switch_on(repository, clock):
         return repository
-    from keystead.persistence.engines import postgresql, standbys  # noqa: PLC0415 - as above
+    from keystead.persistence.engines import postgresql  # noqa: PLC0415 - as above
 
-    return postgresql.allow_standbys(repository) if standbys.is_emergency_switch_on(repository, clock) else repository
+    return postgresql.allow_standbys(repository)
 
 
 @asynccontextmanager

@@ -31,6 +31,12 @@ async def fetch_encrypted_file(database: Database, name: str) -> bytes | None:
     return rows[0][0] if rows else None
 
 
+async def fetch_generation(database: Database, name: str) -> int:
+    """Return the generation of the database's copy of an encrypted store; 0 if there is none."""
+    rows = await database.fetch("SELECT generation FROM registers WHERE name = ?", (name,))
+    return int(rows[0][0]) if rows else 0
+
+
 class EncryptedFileSynchronizer:
     """An encrypted store that hosts share through the database. The database sees only ciphertext."""
 

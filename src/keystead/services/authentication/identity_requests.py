@@ -47,6 +47,8 @@ from keystead.core.policy.principals import Principal
 from keystead.core.policy.request import EvaluationRequest, get_principal_conditions, get_time_conditions
 from keystead.core.ports import Randomness
 from keystead.core.protocols.authentication import (
+    CUT_OFF_MESSAGE,
+    OUTDATED_STORE_MESSAGE,
     UNWRITABLE_TRAIL_MESSAGE,
     AuthenticationRequest,
     IdentityRequest,
@@ -140,6 +142,8 @@ class IdentityRequestHandler:
         """Number of requests since startup, by result: ``AUTHENTIC_VERDICT`` or the error code."""
         self.refresh_issuer_keys: Callable[[str], Awaitable[bool]] = _skip_key_refresh
         """Fetches the keys of the identity provider with this URL, and returns whether they may have changed."""
+        self.is_cut_off: Callable[[], bool] = lambda: False
+        """Returns whether this host would not learn of other hosts' changes, so that it must refuse every request."""
 
     async def handle(self, request: IdentityRequest, now: int) -> IdentityResponse:
         """Return the response; ``now`` is in milliseconds. Raises FormatError if the body does not match its digest."""
@@ -176,7 +180,9 @@ class IdentityRequestHandler:
     def _require_current_store(self) -> None:
         # Stops credentials that another host has revoked from reading identities and getting sessions here.
         if self._credentials.is_outdated:
-            raise ServiceError("ServiceUnavailable", "This host lacks recent changes to identities. Try again.")
+            raise ServiceError("ServiceUnavailable", OUTDATED_STORE_MESSAGE)
+        if self.is_cut_off():
+            raise ServiceError("ServiceUnavailable", CUT_OFF_MESSAGE)
 
     async def _run_operation_with_jwks_retry(
         self,

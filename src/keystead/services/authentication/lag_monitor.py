@@ -7,12 +7,13 @@ from typing import Final
 
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities import store_reports
+from keystead.core.identities.primary_contact import PrimaryContact
 from keystead.core.ports import Clock
 from keystead.errors import RepositoryError
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.identity_store_reports import read_store_reports, write_store_report
-from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, fetch_encrypted_file
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, fetch_encrypted_file, fetch_generation
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.error_reporting import report_errors
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -25,7 +26,7 @@ _CHANGE_POLL_INTERVAL_SECONDS: Final = 0.25
 class LagMonitor:
     """Marks a process's identity store as outdated while it is missing, or a serving host has a newer one.
 
-    Needs its own event loop.
+    Also notices when the host is cut off from the database. ``run`` needs its own event loop.
     """
 
     def __init__(
@@ -43,16 +44,30 @@ class LagMonitor:
         self._clock = clock
         self._report_error = report_error
         self._detector = store_reports.LagDetector()
+        self._contact = PrimaryContact()
+
+    def is_cut_off(self) -> bool:
+        """Return whether other hosts may have made changes for over a minute without this process learning of them."""
+        return self._contact.is_lost(self._clock.monotonic()) and self._has_other_hosts()
 
     async def run(self, database_url: str, reporter: OperatorIdentity | None, is_serving: Callable[[], bool]) -> None:
         """Run until cancelled. Only one process of a host reports, and the others pass None as ``reporter``."""
         async with open_database_context(database_url) as database, asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._poll_primary(database))
             if reporter is not None:
                 tasks.create_task(self._write_reports(database, reporter, is_serving))
             while True:
                 await asyncio.sleep(_READ_INTERVAL_SECONDS)
                 with report_errors(self._report_error):
                     await self._compare_with_database(database)
+
+    async def _poll_primary(self, database: Database) -> None:
+        while True:
+            polled_at = self._clock.monotonic()
+            with report_errors(self._report_error), suppress(RepositoryError):  # other tasks report that
+                generation = await fetch_generation(database, IDENTITY_STORE_NAME)
+                self._contact.observe(polled_at, is_behind=generation > self._credentials.file.generation)
+            await asyncio.sleep(_READ_INTERVAL_SECONDS)
 
     async def _compare_with_database(self, database: Database) -> None:
         if self._credentials.file.ciphertext is None:

@@ -10,6 +10,7 @@ from botocore.credentials import Credentials
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
+from keystead.core.failures import FailureCode, translate_sentence
 from keystead.core.protocols import authentication
 from keystead.errors import FormatError, RepositoryUnavailable
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
@@ -42,6 +43,20 @@ def test_a_host_that_lacks_changes_accepts_no_credentials(service):
     service.credentials.is_outdated = True
     status, read = service.send_request("sts", "Action=GetCallerIdentity", service.root)
     assert (status, read["Error"]["Code"]) == (503, "ServiceUnavailable")
+
+
+@pytest.mark.parametrize(
+    ("api", "body"),
+    [
+        ("sts", "Action=GetSessionToken"),
+        ("sts", "Action=AssumeRoleWithWebIdentity&RoleArn=arn:aws:iam::111122223333:role/job&RoleSessionName=job"),
+        ("iam", "Action=ListUsers"),
+    ],
+)
+def test_a_host_that_is_cut_off_refuses_sts_and_iam(service, api, body):
+    service.requests.is_cut_off = lambda: True
+    status, read = service.send_request(api, body, service.root)
+    assert (status, translate_sentence(read["Error"]["Message"])) == (503, [FailureCode.CUT_OFF])
 
 
 def test_each_failure_has_its_own_error(service):

@@ -31,6 +31,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.5
 _RISK: Final = (
     "This host's copy of the database may lack recent changes, and gets none while the other hosts are away. "
     "Keys that were disabled or shredded, and grants or access keys that were revoked, may therefore work here again. "
+    "This host also issues sessions to callers who have lost that right, and other hosts may accept them for hours. "
     "If the other hosts still run and only this host is cut off, send clients to them instead."
 )
 
