@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from keystead.core.identities import trust
 from keystead.core.identities.issuers import Issuers
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
+from keystead.core.identities.policy_validation import find_token_claims
 from keystead.core.identities.web_trust import list_providers
 from keystead.core.objects.access import ALL_BUCKETS_ARN
 from keystead.core.objects.conditions import (
@@ -99,15 +100,11 @@ def describe_misplaced_claims(document: PolicyDocument, issuers: Issuers) -> Ite
     """Yield a warning for each claim of a token that a policy other than a trust policy depends on."""
     if document.kind is PolicyKind.TRUST:
         return
-    prefixes = tuple(f"{fold_case(issuer.name)}:" for issuer in issuers)
-    for key in list_policy_condition_keys(document):
-        # An issuer can have the name of a service, such as kms.
-        is_service_key = is_known_condition_key(key) or key in CONDITION_KEY_SOURCES
-        if key.startswith(prefixes) and not is_service_key:
-            yield (
-                f"only trust policies see the claim {key}, so this policy treats every token alike: "
-                "test the claim in the role's trust policy instead"
-            )
+    for claim in find_token_claims(document, issuers):
+        yield (
+            f"only trust policies see the claim {claim}, so this policy treats every token alike: "
+            "test the claim in the role's trust policy instead"
+        )
 
 
 def describe_bucket_contexts(document: PolicyDocument, *, only_harmless: bool = False) -> Iterator[str]:

@@ -4,14 +4,19 @@ Stored policies are never checked against these rules, because earlier versions 
 """
 
 import re
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec import json
 from msgspec.structs import replace
 
+from keystead.core.identities.issuers import Issuers
+from keystead.core.objects.conditions import CONDITION_KEY_SOURCES, list_policy_condition_keys
 from keystead.core.objects.policy_validation import find_arns_that_never_match
-from keystead.core.policy.document import PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
+from keystead.core.policy.condition_keys import fold_case
+from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
+from keystead.core.policy.known_keys import is_known_condition_key
 from keystead.core.policy.malformed import build_invalid_value_error, build_malformed_policy_error, quote_value
 from keystead.identifiers import PARTITION
 
@@ -28,8 +33,12 @@ _IAM_RESOURCE_TYPES: Final = frozenset(
 """Includes the types that Keystead lacks, because policies written for AWS may name them."""
 
 
-def validate_new_policy(text: str, kind: PolicyKind = PolicyKind.IDENTITY, *, is_managed: bool = False) -> str:
+def validate_new_policy(
+    text: str, kind: PolicyKind = PolicyKind.IDENTITY, *, is_managed: bool = False, issuers: Issuers = ()
+) -> str:
     """Validate an identity or session policy, and return it as compact JSON.
+
+    No Deny may depend on a claim of one of the ``issuers``.
 
     Raises ServiceError MalformedPolicyDocumentException or LimitExceededException.
     """
@@ -39,7 +48,30 @@ def validate_new_policy(text: str, kind: PolicyKind = PolicyKind.IDENTITY, *, is
     if is_managed:
         _require_version_for_variables(document)
     require_enforceable_policy(document)
+    _reject_deny_on_claim(document, issuers)
     return json.format(text, indent=_COMPACT_JSON_INDENT)
+
+
+def find_token_claims(document: PolicyDocument, issuers: Issuers) -> Iterator[str]:
+    """Yield the condition keys of a policy that are claims in the tokens of these issuers."""
+    prefixes = tuple(f"{fold_case(issuer.name)}:" for issuer in issuers)
+    for key in list_policy_condition_keys(document):
+        # An issuer can have the name of a service, such as kms.
+        is_service_key = is_known_condition_key(key) or key in CONDITION_KEY_SOURCES
+        if key.startswith(prefixes) and not is_service_key:
+            yield key
+
+
+def _reject_deny_on_claim(document: PolicyDocument, issuers: Issuers) -> None:
+    def check(statement: Statement) -> None:
+        if statement.effect is Effect.DENY:
+            for claim in find_token_claims(replace(document, statements=(statement,)), issuers):
+                raise build_malformed_policy_error(
+                    f"Only trust policies see the claim {quote_value(claim)}, so this Deny would treat every token "
+                    "alike. Test the claim in the role's trust policy instead."
+                )
+
+    check_statements(document.statements, check)
 
 
 def require_valid_sids(document: PolicyDocument) -> None:

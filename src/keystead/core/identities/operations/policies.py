@@ -148,10 +148,11 @@ def _create_policy(context: IamRequestContext, request: iam_shapes.CreatePolicyR
         )
     if len(others) >= _MAX_POLICIES_PER_ACCOUNT:
         raise ServiceError("LimitExceeded", f"Cannot exceed quota for PoliciesPerAccount: {_MAX_POLICIES_PER_ACCOUNT}")
+    text = validate_new_policy(request.policy_document, is_managed=True, issuers=context.store.issuers)
     policy = ManagedPolicy(
         arn,
         context.generate_id("ANPA"),
-        (PolicyVersion(1, validate_new_policy(request.policy_document, is_managed=True), context.now),),
+        (PolicyVersion(1, text, context.now),),
         default=1,
         newest=1,
         created=context.now,
@@ -234,9 +235,8 @@ def _create_version(context: IamRequestContext, request: iam_shapes.CreatePolicy
             "you must "
             "delete an existing version.",
         )
-    version = PolicyVersion(
-        policy.newest + 1, validate_new_policy(request.policy_document, is_managed=True), context.now
-    )
+    text = validate_new_policy(request.policy_document, is_managed=True, issuers=context.store.issuers)
+    version = PolicyVersion(policy.newest + 1, text, context.now)
     default = version.number if request.set_as_default else policy.default
     changed = replace(policy, versions=(*policy.versions, version), newest=version.number, default=default)
     return IamResult(

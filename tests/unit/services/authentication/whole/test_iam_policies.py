@@ -7,6 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 from msgspec.structs import replace
 
+from keystead.core.identities.issuers import put_issuer
 from keystead.core.identities.principals import Identity, put_identity
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.unit.services.authentication.web_identities import GITHUB, World, make_github_token, make_trust_policy
@@ -102,3 +103,52 @@ def test_the_creator_of_a_role_can_tag_its_sessions_unless_a_service_control_pol
     clients.credentials.replace_identities(put_identity(register, replace(register[0], policies=(limit,))))
     with pytest.raises(ClientError, match="sts:TagSession"):
         sts.assume_role(**request)
+
+
+ON_CLAIM = {"Condition": {"StringEquals": {"Cluster-A:sub": "system:serviceaccount:shop:debug"}}}
+DENY_EVERYTHING = {"Effect": "Deny", "Action": "*", "Resource": "*"}
+
+
+def register_cluster(world: World) -> None:
+    """Register an issuer whose name has no dot."""
+    world.set_issuers(put_issuer((world.issuer,), replace(world.issuer, name="cluster-a", url="https://a.example")))
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        DENY_EVERYTHING | ON_CLAIM,
+        DENY_EVERYTHING | {"Condition": {"StringNotLike": {"cluster-a:sub": "system:*"}}},
+        DENY | {"Resource": "arn:aws:s3:::bucket/${cluster-a:sub}/*"},
+    ],
+)
+def test_no_operation_stores_an_identity_policy_with_a_deny_on_a_claim(statement: dict[str, Any]) -> None:
+    world = World()
+    register_cluster(world)
+    iam, document = world.iam, build_policy(DENY, statement)
+    iam.create_user(UserName="ada")
+    managed = iam.create_policy(PolicyName="managed", PolicyDocument=build_policy(DENY))["Policy"]["Arn"]
+    before = world.credentials.current
+    for store, members in (
+        (iam.put_role_policy, {"RoleName": "deploy", "PolicyName": "deny"}),
+        (iam.put_user_policy, {"UserName": "ada", "PolicyName": "deny"}),
+        (iam.create_policy, {"PolicyName": "deny"}),
+        (iam.create_policy_version, {"PolicyArn": managed}),
+    ):
+        with pytest.raises(ClientError, match=r"MalformedPolicyDocument.*trust policy instead"):
+            store(PolicyDocument=document, **members)
+    assert world.credentials.current == before
+
+
+def test_only_a_new_deny_on_a_registered_issuers_claim_is_refused() -> None:
+    world = World()
+    iam, document = world.iam, build_policy(DENY_EVERYTHING | ON_CLAIM)
+    stored = iam.create_policy(PolicyName="stored", PolicyDocument=document)["Policy"]["Arn"]
+    register_cluster(world)
+    iam.attach_role_policy(RoleName="deploy", PolicyArn=stored)
+    world.assume_role(Policy=document)
+    for statement in (
+        DENY_EVERYTHING | ON_CLAIM | {"Effect": "Allow"},
+        DENY_EVERYTHING | {"Condition": {"StringEquals": {"s3:prefix": "a", "ec2:Region": "b", "cluster-b:sub": "c"}}},
+    ):
+        iam.put_role_policy(RoleName="deploy", PolicyName="accepted", PolicyDocument=build_policy(statement))
