@@ -17,7 +17,7 @@ import msgspec
 from multidict import CIMultiDict
 
 from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
-from keystead.core.objects.documents import encode_document
+from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.services.storage.store.object_store import ObjectStore
 from tests.simulators.simulated_host import SettableClock
@@ -108,15 +108,18 @@ class SimObjectStore(ObjectStore):
         parameters = dict(parse_qsl(query, keep_blank_values=True))
         if "cors" in parameters and method != "GET":
             self.cors_rules = body
-        if "/" not in name:
+        if "delete" in parameters:
+            answer = self._delete_objects(name, body)
+        elif method == "GET" and ("retention" in parameters or "legal-hold" in parameters):
+            answer = self._read_lock(name)
+        elif "/" not in name:
             answer = self._handle_bucket_request(method, name, parameters)
         elif "tagging" in parameters:
             answer = await self._handle_tagging(method, name, body)
         elif method == "PUT":
             answer = await (self._copy(name, headers) if COPY_HEADER in headers else self._write(name, headers, body))
         elif method == "DELETE":
-            self.entries.pop(name, None)
-            answer = StoreResponse(204)
+            answer = self._delete(name, parameters)
         else:
             answer = self._read(method, name, headers)
         await self._delay()
@@ -135,6 +138,23 @@ class SimObjectStore(ObjectStore):
             ("Contents", {"Key": path[len(name) + 1 :]}) for path in sorted(self.entries) if path.startswith(prefix)
         ]
         return StoreResponse(200, content=encode_document("Answer", [] if "versioning" in parameters else found))
+
+    def _delete(self, name: str, parameters: Mapping[str, str]) -> StoreResponse:
+        if "uploadId" not in parameters:
+            self.entries.pop(name, None)
+        return StoreResponse(204)
+
+    def _delete_objects(self, bucket: str, body: bytes) -> StoreResponse:
+        keys = [key.text or "" for key in parse_document(body).iterfind("{*}Object/{*}Key")]
+        for key in keys:
+            self.entries.pop(f"{bucket}/{key}", None)
+        return StoreResponse(200, content=encode_document("DeleteResult", [("Deleted", {"Key": key}) for key in keys]))
+
+    def _read_lock(self, name: str) -> StoreResponse:
+        if name not in self.entries:
+            return StoreResponse(404)
+        settings = {header: value for header, value in self.entries[name].headers.items() if "object-lock" in header}
+        return StoreResponse(200, content=encode_document("Answer", settings))
 
     async def _handle_tagging(self, method: str, name: str, body: bytes) -> StoreResponse:
         entry = self.entries.get(name)

@@ -23,6 +23,7 @@ from keystead.core.objects.headers import (
 )
 from keystead.core.objects.requests import ObjectName, ObjectRequest
 from keystead.core.policy.condition_keys import ConditionValue
+from keystead.core.policy.decision import Allow, ExplicitDeny, PolicyDecision
 from keystead.core.protocols.sigv4.s3 import PAYLOAD_HASH_HEADER, S3SignatureFields
 
 ALL_BUCKETS_ARN: Final = "arn:aws:s3:::*"
@@ -32,6 +33,15 @@ SKIPS_DENIED_OBJECTS: Final = b"skips denied objects"
 
 Version 0.9 does not send it, and would delete the denied objects too.
 """
+ASKS_FOR_FURTHER_PERMISSIONS: Final = b"asks for further permissions"
+"""The ``body`` with which a storage service asks which of ``list_further_permissions`` the caller lacks."""
+PROTECTED_RESPONSE_HEADERS: Final = {
+    "x-amz-tagging-count": "s3:GetObjectTagging",
+    "x-amz-object-lock-mode": "s3:GetObjectRetention",
+    "x-amz-object-lock-retain-until-date": "s3:GetObjectRetention",
+    "x-amz-object-lock-legal-hold": "s3:GetObjectLegalHold",
+}
+"""The headers of GetObject and HeadObject that need a permission of their own, as in Amazon S3."""
 _OBJECT_LOCK_ACTIONS: Final = ("s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning")
 """CreateBucket needs these too if it turns on Object Lock, and with it versioning."""
 _EXTRA_ACTION_BY_HEADER: Final = {
@@ -55,6 +65,10 @@ class RequiredS3Permission(msgspec.Struct, frozen=True, gc=False):
     """Whether the resource is the source of a copy."""
     needs_allow: bool = True
     """False if it is enough that no policy denies it explicitly."""
+
+    def is_denied_by(self, decision: PolicyDecision) -> bool:
+        """Whether a caller for whom the policies reach this decision lacks the permission."""
+        return not isinstance(decision, Allow) if self.needs_allow else isinstance(decision, ExplicitDeny)
 
     @property
     def resource(self) -> str:
@@ -101,6 +115,27 @@ def list_required_permissions(
             needed.append(RequiredS3Permission(f"{read}Tagging", source, in_source=True))
             needed.append(RequiredS3Permission("s3:PutObjectTagging", target))
     return tuple(needed)
+
+
+def list_further_permissions(
+    request: ObjectRequest, deleted: Sequence[tuple[str, str]]
+) -> dict[str, RequiredS3Permission]:
+    """Return the permissions whose need depends on what is stored, by the names that services exchange for them.
+
+    ``deleted`` lists keys and version IDs. Amazon S3 deletes no unversioned object if either action for deletions is
+    denied, so each entry gets the other action, named by its position. For a read, the names are those of headers.
+    """
+    target, further = request.target, {}
+    if request.operation.name in {"GetObject", "HeadObject"}:
+        for header, action in PROTECTED_RESPONSE_HEADERS.items():
+            is_for_version = target.version and action == "s3:GetObjectTagging"
+            further[header] = RequiredS3Permission("s3:GetObjectVersionTagging" if is_for_version else action, target)
+    elif request.operation.name in {"DeleteObject", "DeleteObjects"}:
+        for position, (key, version) in enumerate(deleted):
+            action, other_version = ("s3:DeleteObject", "") if version else ("s3:DeleteObjectVersion", "null")
+            name = ObjectName(target.bucket, key, other_version)
+            further[str(position)] = RequiredS3Permission(action, name, needs_allow=False)
+    return further
 
 
 def build_request_condition_values(

@@ -29,7 +29,7 @@ from keystead.core.objects.public_access import find_public_statement
 from keystead.core.policy.budget import EvaluationThrottle, PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estimate_cached_policy_bytes
 from keystead.core.policy.condition_keys import ConditionValue
-from keystead.core.policy.decision import Allow, Denial, ExplicitDeny, PolicyDecision, format_denial_reason
+from keystead.core.policy.decision import Allow, Denial, PolicyDecision, format_denial_reason
 from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate_bucket_request
@@ -268,11 +268,16 @@ class StorageAuthorizer:
                 needed,
                 access.list_conditions_inherited_from_upload(verified.parsed, needed, verified.request.data_keys),
             )
-            if not isinstance(decision, Allow) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
+            if not isinstance(decision, Allow) and needed.is_denied_by(decision):
                 deletable.discard((needed.name.key, needed.name.version))
                 if not (can_skip and needed.name.key and (deletable or may_list)):
                     raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
         return tuple(position for position, name in enumerate(verified.request.deleted) if name not in deletable)
+
+    def _list_denied_further_permissions(self, verified: _VerifiedRequest) -> list[str]:
+        decide = self._make_permission_evaluator(verified)
+        further = access.list_further_permissions(verified.parsed, verified.request.deleted)
+        return [name for name, needed in further.items() if needed.is_denied_by(decide(needed, ())[1])]
 
     def _may_reveal_missing_object(self, verified: _VerifiedRequest) -> bool:
         """Whether the caller may be told that the requested object does not exist."""
@@ -346,6 +351,8 @@ class StorageAuthorizer:
         )
         if verified.denied_deletions:
             content = " ".join(map(str, verified.denied_deletions))
+        elif verified.request.body == access.ASKS_FOR_FURTHER_PERMISSIONS:
+            content = " ".join(self._list_denied_further_permissions(verified))
         context = {
             **_build_condition_values(verified),
             VIA_SERVICE_CONDITION_KEY: key_requests.format_via_service_name(verified.region),

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from keystead.core.objects.access import ASKS_FOR_FURTHER_PERMISSIONS
 from keystead.core.objects.buckets import DEFAULT_KEY_ALIAS
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.key_requests import build_mixed_versions_error
@@ -82,6 +83,16 @@ class DataKeyProvider:
         source_record = b"" if source is None else await self._records.read_cached(source.bucket)
         records = {"record": record, "source_record": source_record}
         return await self._authorization.authorize(replace(received.signed, **(records | extra_fields)))
+
+    async def find_denied_permissions(
+        self, request: AuthorizedRequest, deleted: tuple[tuple[str, str], ...] = ()
+    ) -> set[str]:
+        """Return the names of those of ``access.list_further_permissions`` that the caller lacks.
+
+        An authentication service of version 0.10 names none. Raises the same errors as ``authorize_request``.
+        """
+        decision = await self.authorize_request(request, deleted=deleted, body=ASKS_FOR_FURTHER_PERMISSIONS)
+        return set(decision.request.content.split())
 
     async def generate_data_key(self, request: AuthorizedRequest, *, has_parts: bool) -> DataKey:
         """Return a new data key for the object being uploaded. Raises ServiceError or PeerUnavailable."""

@@ -6,6 +6,8 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from hashlib import md5
+from http import HTTPStatus
+from itertools import compress
 from typing import Final
 from xml.etree.ElementTree import Element
 
@@ -17,6 +19,7 @@ from keystead.core.objects.key_encoding import decode_object_key, encode_object_
 from keystead.core.objects.requests import ObjectName
 from keystead.core.protocols.authentication import MAX_OBJECTS_PER_DELETE_REQUEST
 from keystead.errors import ServiceError
+from keystead.services.storage.encryption.data_key_provider import DataKeyProvider
 from keystead.services.storage.records.part_records import gather_in_batches
 from keystead.services.storage.requests import AuthorizedRequest
 from keystead.services.storage.responses import convert_etags_for_object_store, extract_object_headers
@@ -94,6 +97,38 @@ def split_deletions(request: AuthorizedRequest) -> tuple[list[Deletion], list[Ob
     allowed = [entry for position, entry in enumerate(listed) if position not in denied_positions]
     denied = [listed[position].name for position in sorted(denied_positions)]
     return allowed, denied, is_quiet
+
+
+async def find_protected_objects(
+    store: ObjectStore, key_provider: DataKeyProvider, request: AuthorizedRequest, deletions: Sequence[Deletion]
+) -> set[ObjectName]:
+    """Return the allowed deletions that would destroy an unversioned object despite a Deny of the other action.
+
+    Call this with the request's locks, which keep the bucket's versioning from changing.
+    """
+    if not deletions:
+        return set()
+    deleted = tuple([(entry.name.key, entry.name.version) for entry in deletions])
+    denied_positions = await key_provider.find_denied_permissions(request, deleted)
+    denied = [entry.name for position, entry in enumerate(deletions) if str(position) in denied_positions]
+    versioning = await read_versioning(store, request.parsed.target.bucket) if denied else ""
+    if not versioning:
+        return set(denied)
+    if versioning == "Enabled":
+        return set()
+    # While versioning is suspended, a deletion without a version ID destroys the version null too.
+    names = [name for name in denied if name.version in ("", NULL_VERSION)]
+    are_unversioned = await gather_in_batches([partial(_has_null_version, store, name) for name in names])
+    return set(compress(names, are_unversioned))
+
+
+async def _has_null_version(store: ObjectStore, name: ObjectName) -> bool:
+    """Whether the object has a version ``null`` that is not a delete marker."""
+    response, body = await store.read("HEAD", build_object_path(name), f"versionId={NULL_VERSION}")
+    if response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
+        return False
+    require_success(response, body)
+    return True
 
 
 def format_deletions(deletions: Sequence[Deletion], *, is_quiet: bool) -> bytes:

@@ -11,13 +11,14 @@ from aiohttp.web import BaseRequest, Response, StreamResponse
 from multidict import CIMultiDict
 
 from keystead.core.objects import layout
+from keystead.core.objects.access import PROTECTED_RESPONSE_HEADERS
 from keystead.core.objects.attributes import PARTS_ATTRIBUTE, parse_requested_attributes, render_attributes
 from keystead.core.objects.descriptions import parse_object_metadata_headers, select_persistent_headers
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage.bodies import RequestBody
-from keystead.services.storage.handlers.deletions import Deletion, delete_object
+from keystead.services.storage.handlers.deletions import Deletion, delete_object, find_protected_objects
 from keystead.services.storage.handlers.object_handler import ObjectHandlerBase
 from keystead.services.storage.requests import AuthorizedRequest
 from keystead.services.storage.responses import (
@@ -72,12 +73,22 @@ class ObjectHandler(ObjectHandlerBase):
             request.parsed.target, select_headers(request.parsed.headers, _READ_CONDITION_HEADERS)
         )
         stored_object.response.close()
-        response = Response(headers=_build_response_headers(stored_object, stored_object.description, request))
+        response = Response(headers=await self._build_headers(request, stored_object, stored_object.description))
         start, end = await self._select_range(
             request, stored_object, response, lambda: self._decrypt_part_sizes(request, stored_object)
         )
         response.headers["Content-Length"] = str(end - start)
         return response
+
+    async def _build_headers(
+        self, request: AuthorizedRequest, stored_object: StoredObject, description: Mapping[str, str]
+    ) -> CIMultiDict[str]:
+        """Return the response headers of GetObject or HeadObject, without those that the caller may not read."""
+        headers = _build_response_headers(stored_object, description, request)
+        if any(name in headers for name in PROTECTED_RESPONSE_HEADERS):
+            for name in await self._key_provider.find_denied_permissions(request):
+                headers.popall(name, None)
+        return headers
 
     async def get_attributes(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
         """Serve GetObjectAttributes."""
@@ -155,7 +166,7 @@ class ObjectHandler(ObjectHandlerBase):
             (key,) = await self._key_provider.decrypt_data_keys(request, stored_object.data_keys)
             with key:
                 description = stored_object.verify_metadata_headers(key)
-                response = StreamResponse(headers=_build_response_headers(stored_object, description, request))
+                response = StreamResponse(headers=await self._build_headers(request, stored_object, description))
                 start, end = await self._select_range(
                     request, stored_object, response, lambda: self._read_parts(stored_object, key)
                 )
@@ -200,6 +211,11 @@ class ObjectHandler(ObjectHandlerBase):
         """Delete an object, or put a delete marker in its place."""
         target = request.parsed.target
         deletion = Deletion(target, request.parsed.headers.get("if-match", ""))
+        if await find_protected_objects(self._store, self._key_provider, request, [deletion]):
+            raise ServiceError(
+                "AccessDenied",
+                "Access Denied. A Deny of s3:DeleteObject or s3:DeleteObjectVersion protects this unversioned object.",
+            )
         headers = await delete_object(
             self._store, deletion, select_headers(request.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
         )
