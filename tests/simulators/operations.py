@@ -125,6 +125,16 @@ class SimulatedAuthorizer:
     ) -> None:
         """Do nothing."""
 
+    def distinguishes_keys(self, context: OperationContext, old: VerifiedKeyRecord, new: VerifiedKeyRecord) -> bool:
+        """Return False: ``denied`` applies to all keys."""
+        return False
+
+    def may_gain_access(
+        self, context: OperationContext, actions: Sequence[str], old: VerifiedKeyRecord, new: VerifiedKeyRecord
+    ) -> bool:
+        """Return False, like ``distinguishes_keys``."""
+        return False
+
     def charge_evaluation_steps(self, context: OperationContext, steps: int) -> None:
         """Subtract the steps from the budget."""
         if steps > self.step_budget:

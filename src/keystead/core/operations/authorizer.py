@@ -1,6 +1,7 @@
 """The authorizer, which uses ``core.policy`` to evaluate each permission that an operation requires."""
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import TypeVar
 
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
@@ -17,6 +18,7 @@ from keystead.core.operations.conditions import (
 )
 from keystead.core.operations.context import ActionOnResource, AuthorizationRequest, OperationContext, ValidatedPolicy
 from keystead.core.operations.grant_constraints import EMPTY_ENCRYPTION_CONTEXT
+from keystead.core.policy import successors
 from keystead.core.policy.budget import EvaluationThrottle, PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estimate_cached_policy_bytes
 from keystead.core.policy.condition_keys import ConditionValues
@@ -132,6 +134,21 @@ class PolicyAuthorizer:
             ),
             request,
         )
+
+    def distinguishes_keys(self, context: OperationContext, old: VerifiedKeyRecord, new: VerifiedKeyRecord) -> bool:
+        """Whether the policy that both keys have treats them differently because of their ARNs."""
+        on_old, on_new = (_build_request_without_action(context, key) for key in (old, new))
+        policy = self._get_key_policy(old, context)
+        return self._evaluate_with_rate_limit(context, partial(successors.distinguishes_keys, on_old, on_new, policy))
+
+    def may_gain_access(
+        self, context: OperationContext, actions: Sequence[str], old: VerifiedKeyRecord, new: VerifiedKeyRecord
+    ) -> bool:
+        """Whether the ARN of ``new``, which has the policy of ``old``, may help the caller to one of these actions."""
+        on_old, on_new = (_build_request_without_action(context, key) for key in (old, new))
+        policy, identity = self._get_key_policy(old, context), self._get_attached_policies(context)
+        compare = partial(successors.may_gain_access, actions, on_old, on_new, policy, identity)
+        return self._evaluate_with_rate_limit(context, compare)
 
     def validate_policy(
         self,
@@ -262,6 +279,11 @@ def _build_request_context(context: OperationContext, access: ActionOnResource, 
         # Last, so that a process that supplies condition values cannot override those that the module has verified.
         lambda: context.claims.authenticated_condition_values,
     )
+
+
+def _build_request_without_action(context: OperationContext, key: VerifiedKeyRecord) -> EvaluationRequest:
+    access, caller = ActionOnResource("", key.metadata.arn, key), _get_caller(context)
+    return _build_evaluation_request(context, access, caller, _build_request_context(context, access, caller))
 
 
 def _build_evaluation_request(

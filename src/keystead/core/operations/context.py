@@ -158,6 +158,14 @@ class Authorizer(Protocol):
     ) -> None:
         """Raise AccessDeniedException unless the caller may retire this grant, which the account ``issuer`` created."""
 
+    def distinguishes_keys(self, context: "OperationContext", old: VerifiedKeyRecord, new: VerifiedKeyRecord) -> bool:
+        """Whether the policy that both keys have treats them differently because of their ARNs."""
+
+    def may_gain_access(
+        self, context: "OperationContext", actions: Sequence[str], old: VerifiedKeyRecord, new: VerifiedKeyRecord
+    ) -> bool:
+        """Whether the ARN of ``new``, which has the policy of ``old``, may help the caller to one of these actions."""
+
     def validate_policy(
         self,
         context: "OperationContext",

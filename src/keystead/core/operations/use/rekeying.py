@@ -1,12 +1,20 @@
 """ReKey: re-encrypts a ciphertext under another key, creating it if its name is unused (``spec/rekeying.md``)."""
 
+from functools import partial
+from typing import Final
+
 from msgspec.structs import replace
 
 from keystead.core.keys.attachments import decode_tags
 from keystead.core.keys.metadata import BUILT_IN_KEY_STORE_ID, KeyMetadata
 from keystead.core.keys.record import POLICY_ATTACHMENT, TAGS_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.operations import conditions
-from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
+from keystead.core.operations.context import (
+    ActionOnResource,
+    OperationContext,
+    OperationResult,
+    build_record_after_change,
+)
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.named_material import create_key_with_alias
 from keystead.core.operations.lookup import KeyLookup, LookupOfOptionalKeys, LookupOfRequiredKeys
@@ -14,9 +22,12 @@ from keystead.core.operations.operation import Operation, must_hide_key_existenc
 from keystead.core.operations.references import AliasReference, expand_key_name, parse_key_reference
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
 from keystead.core.operations.use.encryption import DecryptionParameters, identify_decryption_key
+from keystead.core.policy.decision import AccessDenied
 from keystead.core.protocols.aws_json import extension, shapes
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.identifiers import AccountId, Region, is_alias_name
+
+_ACTIONS_THAT_READ_DATA: Final = ("kms:Decrypt", "kms:ReEncryptFrom", "keystead:ReKeyToOtherKey")
 
 
 class PermissionCheckOnSourceKey(Shape, frozen=True, kw_only=True):
@@ -124,6 +135,11 @@ def rekey(
             successor_of=old.metadata,
         )
         new = build_record_after_change(context, change)
+    # Only now, because a key that the request creates had no ARN before.
+    if release_request.is_protected_alike and _has_less_protected_arn(context, request, old, new):
+        perform_without_usage_tracking(release, context, replace(release_request, is_protected_alike=False), (old,))
+    if change is not None:
+        _require_access_to_inherited_settings(context, old, new)
     result = perform_without_usage_tracking(reencrypt, context, _build_reencrypt_request(request), (old, new))
     response = extension.ReKeyResponse(
         ciphertext_blob=getattr(result.response, "ciphertext_blob", b""),
@@ -158,7 +174,7 @@ def _build_request_to_create_new_key(old: KeyMetadata, tags: list[shapes.Tag] | 
 def _is_new_key_equally_protected(old: KeyMetadata, new: KeyMetadata | None) -> bool:
     """Whether everyone who can decrypt with the new key can already decrypt with the old key.
 
-    ``new`` is None if the new key has yet to be created. Policy statements that apply to only one key ARN are ignored.
+    ``new`` is None if the new key has yet to be created. ``_has_less_protected_arn`` compares the ARNs afterwards.
 
     The result is False for any other existing key that ReKey did not create from the old key, even if its settings are
     identical. An attacker could have created such a key in advance, and kept access through an alias or a grant.
@@ -175,6 +191,42 @@ def _is_new_key_equally_protected(old: KeyMetadata, new: KeyMetadata | None) -> 
         ) == conditions.get_key_attribute_conditions(old)
     is_successor = (new.account, new.rekeyed_from) == (old.account, old.key_id) and not new.grants
     return is_successor and _get_access_control_settings_of_key(new) == _get_access_control_settings_of_key(old)
+
+
+def _has_less_protected_arn(
+    context: OperationContext, request: extension.ReKeyRequest, old: VerifiedKeyRecord, new: VerifiedKeyRecord
+) -> bool:
+    """Whether statements that name keys protect the data less under a successor.
+
+    This stops a caller who is denied the old key by its ARN from reading the data under the new one.
+    """
+    if old.metadata.arn == new.metadata.arn:
+        return False
+    if context.authorizer.distinguishes_keys(context, old, new):
+        return True
+    may_read_new_key = context.authorizer.may_gain_access(context, _ACTIONS_THAT_READ_DATA, old, new)
+    return may_read_new_key and not _may_decrypt(context, request, old)
+
+
+def _may_decrypt(context: OperationContext, request: extension.ReKeyRequest, key: VerifiedKeyRecord) -> bool:
+    encryption_context = request.encryption_context or {}
+    get_conditions = partial(conditions.get_encryption_context_conditions, encryption_context)
+    access = ActionOnResource("kms:Decrypt", key.metadata.arn, key, get_conditions, lambda: (encryption_context, None))
+    try:
+        context.authorizer.authorize(context, access)
+    except AccessDenied:
+        return False
+    return True
+
+
+def _require_access_to_inherited_settings(
+    context: OperationContext, old: VerifiedKeyRecord, new: VerifiedKeyRecord
+) -> None:
+    """Raise AccessDeniedException if the new key would show the caller a policy or tags that the old key does not."""
+    actions = ("kms:GetKeyPolicy", "kms:ListResourceTags") if old.metadata.tags else ("kms:GetKeyPolicy",)
+    for action in actions:
+        if context.authorizer.may_gain_access(context, (action,), old, new):
+            context.authorizer.authorize(context, ActionOnResource(action, old.metadata.arn, old))
 
 
 def _get_access_control_settings_of_key(key: KeyMetadata) -> tuple[object, ...]:
