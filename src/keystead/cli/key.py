@@ -11,7 +11,7 @@ import typer
 from keystead.cli.connection_options import add_connection_options
 from keystead.cli.options import JsonOption
 from keystead.errors import UsageError
-from keystead.host.arguments import parse_unique_pairs
+from keystead.host.arguments import parse_past_time, parse_unique_pairs
 from keystead.host.client_options import ConnectionOptions
 
 
@@ -237,8 +237,13 @@ def show_who_used_key(
 @app.command()
 @add_connection_options
 def rotate(
-    key: KeyArgument,
+    key: Annotated[list[str] | None, typer.Argument(help="Names, IDs or ARNs of the keys.")] = None,
     *,
+    all_keys: Annotated[bool, typer.Option("--all", help="Rotate all keys of your account in this region.")] = False,
+    unless_rotated_since: Annotated[
+        str | None,
+        typer.Option(metavar="TIME", help="Skip keys that were created or rotated since then: 2027-01-31T12:00Z."),
+    ] = None,
     every: Annotated[
         int | None,
         typer.Option(metavar="DAYS", min=90, max=2560, help="Instead of now, rotate automatically with this period."),
@@ -247,14 +252,27 @@ def rotate(
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
-    """Give a key new key material. Data that was encrypted earlier can still be decrypted."""
-    from keystead.client.key_rotation import rotate_key, schedule_rotation
+    """Give keys new key material. Data that was encrypted earlier can still be decrypted.
 
+    With several keys, it goes on after a key that it cannot rotate, names those keys, and exits with 6.
+    """
+    from keystead.client.bulk_rotation import rotate_keys
+    from keystead.client.key_rotation import rotate_key, schedule_rotation
+    from keystead.output.printing import TerminalDialog, print_result
+
+    keys = key or []
+    if bool(keys) == all_keys:
+        raise UsageError("it is not clear which keys to rotate", "either name the keys, or pass --all")
     if every and never:
         raise UsageError("--every and --never contradict each other", "omit one of them")
+    if len(keys) != 1 or unless_rotated_since is not None:
+        if every or never:
+            raise UsageError("--every and --never apply to one key", "name one key, and omit --unless-rotated-since")
+        since = None if unless_rotated_since is None else parse_past_time(unless_rotated_since)
+        raise typer.Exit(print_result(rotate_keys(connection, keys, since, TerminalDialog()), as_json=as_json))
     if every or never:
-        raise typer.Exit(schedule_rotation(connection, key, every, as_json=as_json))
-    raise typer.Exit(rotate_key(connection, key, as_json=as_json))
+        raise typer.Exit(schedule_rotation(connection, keys[0], every, as_json=as_json))
+    raise typer.Exit(rotate_key(connection, keys[0], as_json=as_json))
 
 
 @app.command()

@@ -1,7 +1,7 @@
 """``keystead key rotate``: rotates a key now, or sets its automatic rotation."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
@@ -35,7 +35,7 @@ def rotate_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
             warning = f"warning: the rotation of {key} has begun, but without kms:DescribeKey its end was not checked"
             advice = f"before you re-encrypt data, have the key's owner check that this lists the rotation: {check}"
             return print_result(key_id, "started", warning, advice, as_json=as_json)
-        if is_multi_region and not _wait_for_new_material(client, key_id, old_material):
+        if is_multi_region and wait_for_new_material(client, {key_id: old_material}):
             problem = f"the rotation of {key} has begun, but it uses its old material until every region has the new"
             advice = f"before you re-encrypt data, check that this lists the rotation: {check}"
             print_result(key_id, "pending", problem, advice, as_json=as_json)
@@ -47,12 +47,15 @@ def _fetch_current_material(client: "KmsClient", key_id: str) -> str | None:
     return (find_key(client, key_id) or {}).get("CurrentKeyMaterialId")
 
 
-def _wait_for_new_material(client: "KmsClient", key_id: str, old_material: str | None) -> bool:
+def wait_for_new_material(client: "KmsClient", old_materials: Mapping[str, str | None]) -> list[str]:
+    """Wait until multi-Region keys have left these materials, and return the keys that were last seen with them."""
+    waiting = list(old_materials)
     for _ in range(_MAX_CHECKS):
-        if _fetch_current_material(client, key_id) not in {old_material, None}:
-            return True
+        waiting = [key for key in waiting if _fetch_current_material(client, key) in {old_materials[key], None}]
+        if not waiting:
+            break
         time.sleep(_CHECK_INTERVAL_SECONDS)
-    return False
+    return waiting
 
 
 def schedule_rotation(options: ConnectionOptions, key: str, days: int | None, *, as_json: bool) -> int:

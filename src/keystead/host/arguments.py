@@ -5,9 +5,11 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
 from keystead.errors import UsageError
+from keystead.host.clock import HostClock
 from keystead.host.terminal import print_message
 
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_MAX_CLOCK_SKEW_MS: Final = 300_000
 
 
 def parse_pairs(values: Iterable[str] | None, option: str) -> list[tuple[str, str]]:
@@ -46,3 +48,11 @@ def parse_time(text: str, default_zone: tzinfo | None = None) -> int:
     if zone is None:
         raise UsageError(f"{text} has no time zone", "add Z for UTC, or an offset such as +01:00")
     return (moment.replace(tzinfo=zone) - _EPOCH) // timedelta(milliseconds=1)
+
+
+def parse_past_time(text: str) -> int:
+    """Parse a time with its zone, which may come from another computer's clock; raises UsageError for a future one."""
+    time = parse_time(text)
+    if time > HostClock().now() + _MAX_CLOCK_SKEW_MS:
+        raise UsageError(f"{text} is in the future", "check the date and the time zone")
+    return time
