@@ -66,8 +66,9 @@ class Header(NamedTuple):
 class Identity:
     """A private key, expanded from its seed as in draft-ietf-hpke-pq."""
 
-    def __init__(self, seed: bytes) -> None:
-        """``seed`` has ``SEED_BYTES`` random bytes."""
+    def __init__(self, seed: bytes, created: int = 0) -> None:
+        """``seed`` has ``SEED_BYTES`` random bytes. ``created`` is in milliseconds since the epoch, or 0 if unknown."""
+        self.created = created
         expanded = hashlib.shake_256(seed).digest(_MLKEM_SEED_BYTES + 32)
         mlkem = MLKEM768PrivateKey.from_seed_bytes(expanded[:_MLKEM_SEED_BYTES])
         x25519 = X25519PrivateKey.from_private_bytes(expanded[_MLKEM_SEED_BYTES:])
@@ -77,12 +78,12 @@ class Identity:
         self.recipient = bech32.encode(_RECIPIENT_PREFIX, public)
 
     @classmethod
-    def parse(cls, line: str) -> "Identity":
+    def parse(cls, line: str, created: int = 0) -> "Identity":
         """Parse a line that ``age-keygen -pq`` or ``format`` wrote; raises FormatError, without quoting the line."""
         seed = bech32.decode(_IDENTITY_PREFIX, line.lower())
         if len(seed) != SEED_BYTES:
             raise FormatError("the key has the wrong size")
-        return cls(seed)
+        return cls(seed, created)
 
     def format(self) -> str:
         """Return the secret line of an identity file."""

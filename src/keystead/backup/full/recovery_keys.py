@@ -1,8 +1,10 @@
 """Recovery keys, which stay with operators, and the file in which a host lists them as recipients."""
 
 import os
-from contextlib import nullcontext
-from dataclasses import dataclass, field
+import re
+from contextlib import nullcontext, suppress
+from dataclasses import asdict, dataclass, field
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +14,7 @@ from keystead.core.key_text import (
     find_age_identities,
 )
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
+from keystead.host.arguments import parse_time
 from keystead.host.safe_paths import read_regular_file, write_new_file
 from keystead.host.service_user import act_as_owner
 from keystead.host.small_files import read_small_file
@@ -29,6 +32,8 @@ WRITER_DIRECTORY: Final = Path("backup-writer")
 KEYS_FILE: Final = WRITER_DIRECTORY / "keys"
 _FINGERPRINT_BYTES: Final = 8
 _TAG_KEY_BYTES: Final = 32
+_CREATION_COMMENT_PATTERN: Final = re.compile(rb"# created: ([!-~]+)")
+"""As ``age-keygen`` writes it."""
 
 
 @dataclass(frozen=True)
@@ -39,6 +44,8 @@ class Recipient:
     salt: bytes
     tag_key: bytes = field(repr=False)
     added: int
+    created: int = 0
+    """When the recovery key was created, if its file says so. A restored host adds the same key again."""
 
     @property
     def fingerprint(self) -> str:
@@ -63,7 +70,10 @@ class WriterKeys(msgspec.Struct, frozen=True):
     @property
     def digest(self) -> str:
         """A value that changes with the settings that affect a backup."""
-        return sha256(msgspec.json.encode({"recipients": self.recipients, "root_secrets": self.root_secrets})).hex()
+        recipients = [asdict(recipient) for recipient in self.recipients]
+        for recipient in recipients:
+            del recipient["created"]  # version 0.10 must compute the same value
+        return sha256(msgspec.json.encode({"recipients": recipients, "root_secrets": self.root_secrets})).hex()
 
 
 def compute_fingerprint(public_key: str) -> str:
@@ -85,27 +95,35 @@ def add_recipient(keys: WriterKeys, identity: age.Identity) -> WriterKeys:
     if len(keys.recipients) >= MAX_RECIPIENTS:
         raise ForbiddenError(f"backups already have {MAX_RECIPIENTS} recipients", "remove or replace one of them")
     salt = SystemRandomness().generate_bytes(SALT_BYTES)
-    recipient = Recipient(identity.recipient, salt, derive_tag_key(identity, salt), HostClock().now())
+    recipient = Recipient(identity.recipient, salt, derive_tag_key(identity, salt), HostClock().now(), identity.created)
     return msgspec.structs.replace(keys, recipients=(*keys.recipients, recipient))
 
 
 def read_recovery_key(path: Path) -> age.Identity:
     """Return the key in an age identity file, which may be a pipe; raises OperatorError."""
     try:
-        lines = find_age_identities(read_small_file(path))
+        content = read_small_file(path)
     except OSError as error:
         raise NotFoundError(
             f"cannot read the recovery key {path}: {error.strerror}", "check the path after --recovery-key"
         ) from None
+    lines = find_age_identities(content)
     if len(lines) > 1:
         raise ForbiddenError(f"{path} has {len(lines)} recovery keys", "save each key in a file of its own")
     try:
-        return age.Identity.parse("".join(lines))
+        return age.Identity.parse("".join(lines), _parse_creation_time(content))
     except FormatError:
         raise ForbiddenError(
             f"{path} exists, but is not a recovery key, or is damaged",
             "use another copy of the recovery key, which is a file with one line that begins with AGE-SECRET-KEY-PQ-1",
         ) from None
+
+
+def _parse_creation_time(content: bytes) -> int:
+    if comment := _CREATION_COMMENT_PATTERN.search(content):
+        with suppress(UsageError):
+            return parse_time(comment[1].decode())
+    return 0
 
 
 def load_or_create_recovery_key(path: Path, *backed_up_directories: Path) -> age.Identity:
@@ -125,9 +143,11 @@ def load_or_create_recovery_key(path: Path, *backed_up_directories: Path) -> age
         return identity
     seed = bytearray(age.SEED_BYTES)
     SystemRandomness().fill(seed)
-    identity = age.Identity(bytes(seed))
+    identity = age.Identity(bytes(seed), HostClock().now())
     fingerprint = compute_fingerprint(identity.recipient)
-    text = f"# Keystead recovery key {fingerprint}\n# public key: {identity.recipient}\n{identity.format()}\n"
+    created = datetime.fromtimestamp(identity.created / 1000, UTC).isoformat(timespec="milliseconds")
+    text = f"# Keystead recovery key {fingerprint}\n# created: {created}\n"
+    text += f"# public key: {identity.recipient}\n{identity.format()}\n"
     write_secret_file(path, text.encode())
     print_message(f"created the recovery key {fingerprint} in {path}")
     return identity
