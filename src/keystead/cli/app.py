@@ -211,14 +211,43 @@ def show_host_status(
     check: Annotated[
         bool, typer.Option("--check", help="For monitoring: list only what is wrong, and fail on any problem.")
     ] = False,
+    exposed_at: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Instead, list the secrets in use that an intruder knows whose access ended then: 2027-01-31T12:00Z.",
+        ),
+    ] = None,
+    not_exposed: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME",
+            help="A host, module, operator or recovery key that the intruder never had. Can be repeated.",
+        ),
+    ] = None,
+    backup_keys: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="The file of a backup job, which dates its recovery keys for --exposed-at."),
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Show whether keys can be used, and what needs attention.
 
     Exits with 0 if keys can be used. The backups that it shows never contain the audit trails.
+    With --exposed-at, exits with 6 while it finds a secret to replace. See docs/how-to/incidents.md.
     """
-    from keystead.admin.status.host_status import check_status
     from keystead.output.printing import print_result
+
+    if exposed_at is None and (not_exposed or backup_keys):
+        raise UsageError("--not-exposed and --backup-keys need --exposed-at", "add --exposed-at TIME")
+    if exposed_at is not None:
+        from keystead.admin.status.exposure.command import check_exposure
+
+        if check:
+            raise UsageError("--check and --exposed-at ask different questions", "run the command once for each")
+        result = check_exposure(data, exposed_at, not_exposed or [], backup_keys, as_json=as_json)
+        raise typer.Exit(print_result(result, as_json=as_json))
+    from keystead.admin.status.host_status import check_status
 
     raise typer.Exit(print_result(check_status(data, check=check), as_json=as_json))
 

@@ -145,6 +145,18 @@ def list_fingerprints(bundle: bytes) -> list[str]:
     return sorted(certificate.fingerprint(SHA256()).hex() for certificate in _load_certificates(bundle))
 
 
+def read_creation_time(bundle: bytes, *, only_generated: bool = False) -> int | None:
+    """Return when the first certificate was issued, or else the oldest that Keystead generated; None without one."""
+    times = []
+    for certificate in _load_certificates(bundle):
+        start = certificate.not_valid_before_utc
+        is_generated = certificate.not_valid_after_utc - start == _VALIDITY + _MAX_CLOCK_SKEW
+        if is_generated or not only_generated:
+            issued = start + _MAX_CLOCK_SKEW if is_generated else start
+            times.append(int(issued.timestamp() * 1000))
+    return min(times if only_generated else times[:1], default=None)
+
+
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)

@@ -1,0 +1,1 @@
+"""``keystead status --exposed-at``: what an intruder knows, and is still in use."""

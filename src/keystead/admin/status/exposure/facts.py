@@ -1,0 +1,190 @@
+"""Collects the ages of an installation's secrets, on a host or in the pod of an authentication service."""
+
+import asyncio
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Final
+
+from keystead import errors
+from keystead.admin.cluster.endpoints import CLUSTER_VIEW
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.domain.host_removal import read_host_history
+from keystead.admin.iam.host_lookup import HostKeyLookup, LookupOptions
+from keystead.admin.iam.principals import read_identity_store
+from keystead.backup.full import recovery_keys
+from keystead.backup.state.continuous_files import read_catalog
+from keystead.client.bulk_rotation import search_keys
+from keystead.core import exposure
+from keystead.core.domain.genesis import verify_genesis_document
+from keystead.core.domain.hosts import HostPart, group_services_by_host
+from keystead.core.identities.key_history import list_access_keys
+from keystead.core.identities.store import IdentityStore
+from keystead.host import certificate_store, data_directory, service_names
+from keystead.host.advice import format_command, get_layout
+from keystead.host.config import production
+from keystead.host.layout import LayoutName
+from keystead.host.small_files import read_certificate_file
+from keystead.output.coverage import Unread
+from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores.drill_log import read_backups_of_all_jobs, read_job_backups
+from keystead.persistence.stores.sealed_file import list_key_file_names
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
+from keystead.persistence.stores.stream_reports import read_stream_reports
+from keystead.primitives.server_certificates import read_creation_time
+
+_SELECT_VERSION_DATES: Final = """
+SELECT version, min(decided), max(installed) FROM domain_installations
+JOIN domain_tokens ON hash = domain_installations.token GROUP BY version
+"""
+_SELECT_KEY_COUNTS: Final = "SELECT account, amount FROM living_keys WHERE amount > 0"
+_SELECT_FIRST_ENCRYPTED_BACKUP: Final = "SELECT min(taken) FROM backups WHERE proof IS NOT NULL"
+
+
+class Survey:
+    """Reads all regions of a host. Its methods raise OperatorError, OSError and RepositoryError."""
+
+    def __init__(self, data: Path) -> None:
+        self._data = data_directory.find_shared_services_directory(data)
+        self.directories: dict[str, Path] = {}
+        """By region."""
+        self.hosts: dict[str, str] = {}
+        """The name of each module's and service's host, by ID, as far as the domain has hosts."""
+        self.job_recipients: set[str] = set()
+        self.recovery_members: set[str] = set()
+        self.unread: list[Unread] = []
+        self._recovery_keys: dict[str, int] = {}
+        self._backups: list[exposure.Backup] = []
+        self._first_backup = exposure.NEVER
+
+    def collect_facts(self, unexposed_names: Collection[str], backup_keys: Path | None) -> exposure.Facts:
+        """``backup_keys`` has the recipients of a job, whose file Keystead cannot find by itself."""
+        read_domain(DomainDocumentLocation(data=self._data))  # explains a missing installation
+        installations = data_directory.read_region_installations(self._data)
+        self.directories = {installation.region: directory for directory, installation in installations.items()}
+        regions = [self._read_region(name, directory) for name, directory in self.directories.items()]
+        if backup_keys is not None:
+            if not backup_keys.is_file():
+                raise errors.NotFoundError(f"there is no file {backup_keys}", "check the path after --backup-keys")
+            self._add_recipients(backup_keys)
+        store = read_identity_store(self._data)
+        return exposure.Facts(
+            regions=regions,
+            recovery_keys=self._recovery_keys,
+            backups=self._backups,
+            first_backup=self._first_backup,
+            tls_keys=_read_tls_dates(self._data),
+            identity_store_date=_date_identity_store(self._data, store),
+            identity_store_replacements=[key.created_at for key in store.key_store_keys],  # none is ever removed
+            access_keys=list_access_keys(store),
+            has_fixed_service_keys=get_layout().name is LayoutName.COMPOSE,
+            unexposed_ids=self._resolve_names(unexposed_names, regions),
+        )
+
+    def _read_region(self, name: str, directory: Path) -> exposure.RegionFacts:
+        domain = read_domain(DomainDocumentLocation(data=directory))
+        parts_by_host = group_services_by_host(domain.state, read_host_history(domain))
+        self.hosts |= {part.id.hex(): host for host, parts in parts_by_host.items() for part in parts}
+        self.recovery_members |= {
+            key.hex() for key in domain.state.members_by_id.keys() - domain.state.active_member_ids
+        }
+        dates, key_counts = asyncio.run(self._read_database(directory))
+        if CLUSTER_VIEW.get() is None:
+            self._add_recipients(directory / recovery_keys.KEYS_FILE)
+            catalog = read_catalog(directory)
+            entries = catalog.entries if catalog else ()
+            self._backups += [exposure.Backup(entry.taken, entry.recipients) for entry in entries]
+        return exposure.RegionFacts(
+            name=name,
+            state=domain.state,
+            dates=dates,
+            operators=_list_operator_terms(domain),
+            keys=[key for account, count in key_counts.items() for key in self._read_keys(name, account, count)],
+        )
+
+    async def _read_database(self, directory: Path) -> tuple[dict[int, exposure.VersionDate], dict[str, int]]:
+        async with open_database_context(data_directory.locate_repository(directory)) as database:
+            version_rows = await database.fetch(_SELECT_VERSION_DATES)
+            key_rows = await database.fetch(_SELECT_KEY_COUNTS)
+            ((first_backup,),) = await database.fetch(_SELECT_FIRST_ENCRYPTED_BACKUP)
+            job_backups = await read_backups_of_all_jobs(database)
+            last_job = await read_job_backups(database)
+            reports = await read_stream_reports(database) or []
+        self._first_backup = min(self._first_backup, first_backup or exposure.NEVER)
+        self._backups += [exposure.Backup(backup.taken, backup.recipients) for backup in job_backups]
+        self.job_recipients.update(last_job[-1].recipients if last_job else ())
+        newest = {report.host: report for report in sorted(reports, key=lambda report: report.complete_at)}
+        reported = {key for host in self.hosts.values() if host in newest for key in newest[host].recipients}
+        # The database names the recipients of jobs and of other hosts, but not their ages.
+        self._recovery_keys = dict.fromkeys(sorted(self.job_recipients | reported), 0) | self._recovery_keys
+        dates = {version: exposure.VersionDate(accepted, installed) for version, accepted, installed in version_rows}
+        return dates, {row[0]: row[1] for row in key_rows}
+
+    def _add_recipients(self, file: Path) -> None:
+        recipients = recovery_keys.read_writer_keys(file).recipients
+        self._recovery_keys |= {recipient.fingerprint: recipient.created for recipient in recipients}
+
+    def _read_keys(self, region: str, account: str, count: int) -> list[exposure.KmsKey]:
+        """Ask the modules as the account's root user, because the dates of a key are sealed."""
+        try:
+            lookup = HostKeyLookup(LookupOptions(data=self._data, region=region, ca_bundle=None), account)
+            found = search_keys(lookup.client)
+        except (errors.OperatorError, errors.ServiceError) as error:
+            what = f"all keys of account {account} in {region} are counted, because they cannot be read: {error}"
+            self.unread.append(Unread(what, f"see {format_command('status')}, and the policies of its root user"))
+            return [exposure.KmsKey(0, can_rotate=True)] * count
+        return [exposure.KmsKey(key.material_date, can_rotate=not key.obstacle) for key in found]
+
+    def _resolve_names(self, names: Collection[str], regions: list[exposure.RegionFacts]) -> frozenset[str]:
+        parts: list[HostPart] = [member for region in regions for member in region.state.members]
+        parts += [operator for region in regions for operator in region.state.operators]
+        fingerprints = {*self._recovery_keys, *(key for backup in self._backups for key in backup.recipients)}
+        known = [(part.id.hex(), part.name) for part in parts]
+        known += [*self.hosts.items(), *((fingerprint, fingerprint) for fingerprint in fingerprints)]
+        for name in set(names) - {name for _, name in known}:
+            raise errors.NotFoundError(
+                f"{name!r} is not a host, module, operator or recovery key of this installation",
+                "give --not-exposed a name that the command lists without that option",
+            )
+        return frozenset(part_id for part_id, name in known if name in names)
+
+
+def _list_operator_terms(domain: DomainDirectory) -> list[exposure.OperatorTerm]:
+    """Changes of operators are never pruned from the history."""
+    founders = verify_genesis_document(domain.genesis).operators
+    terms = {operator.id: exposure.OperatorTerm(operator, 0) for operator in founders}
+    for before, token in domain.iter_verified_tokens():
+        version = token.state.version
+        for operator in token.state.operators:
+            added = terms[operator.id].added if operator.id in terms else version
+            terms[operator.id] = exposure.OperatorTerm(operator, added)
+        for removed in before.operators_by_id.keys() - token.state.operators_by_id.keys():
+            terms[removed] = terms[removed]._replace(removed=version)
+    return sorted(terms.values(), key=lambda term: term.operator.name)
+
+
+def _date_identity_store(data: Path, store: IdentityStore) -> int:
+    # An earlier session key still admits sessions. The store's own key has no date but that of its file.
+    keys = (*store.session_keys, *store.bucket_keys[:1], *store.key_store_keys[:1])
+    files = [data / service_names.AUTHENTICATION_SERVICE / name for name in list_key_file_names(IDENTITY_STORE_NAME)]
+    written = [int(file.stat().st_mtime * 1000) for file in files if file.exists()]
+    return min(*(key.created_at for key in keys), *written) if keys else 0
+
+
+def _read_tls_dates(data: Path) -> dict[str, int]:
+    chains: Mapping[str, bytes]
+    trust = b""
+    if cluster := CLUSTER_VIEW.get():
+        chains = {service: server.chain for service, server in cluster.servers.items()}
+    elif directory := production.find_configuration_directory(data):
+        chains = certificate_store.read_chains(directory.parents[1])
+        trust = certificate_store.read_trust(directory.parents[1]).everything
+    else:
+        services = (*certificate_store.HTTPS_SERVICES, service_names.KMIP_SERVICE)
+        servers = production.load_configurations(data / data_directory.RUN_DIRECTORY, services)
+        files = {service: data / server.tls_cert for service, server in servers.items() if server.tls_cert}
+        chains = {service: read_certificate_file(file) for service, file in files.items()}
+    dates = {service: read_creation_time(chain) or 0 for service, chain in chains.items() if chain}
+    if (oldest_trusted := read_creation_time(trust, only_generated=True)) is not None:
+        dates[production.TRUST_FILE.name] = oldest_trusted
+    return dates
