@@ -221,7 +221,7 @@ def remove_operator(
 ) -> None:
     """Remove an operator permanently.
 
-    If a person leaves, more must be done: see docs/how-to/operators-and-quorums.md#when-someone-leaves.
+    If a person leaves, more must be done: see docs/how-to/incidents.md.
     """
     from keystead.core.domain.change_request import RemoveOperator
     from keystead.core.domain.rule_syntax import find_operator

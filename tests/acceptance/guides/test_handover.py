@@ -1,4 +1,4 @@
-"""Follows the manual from the first operator to a team, and through the checklist for someone who leaves."""
+"""Follows the manual from the first operator to a team, and through the steps for an operator who leaves."""
 
 import json
 import shlex
@@ -9,6 +9,7 @@ from botocore.exceptions import ClientError
 
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.guides.transcripts import read_transcript_steps, run_in_one_shell
+from tests.acceptance.incident import read_step
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.hosts import pages
@@ -17,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.timeout(600)]
 PAGE = "operators-and-quorums.md"
 
 
-def test_after_the_checklist_no_secret_of_the_first_operator_works(tmp_path):
+def test_a_team_goes_on_without_the_first_operator(tmp_path):
     """Automatic rotation is turned on as its guide says. Only the waiting periods are shorter."""
     data = tmp_path / "keystead-data"
 
@@ -44,9 +45,19 @@ def test_after_the_checklist_no_secret_of_the_first_operator_works(tmp_path):
             *(command.removeprefix(".venv/bin/") for command, _ in read_transcript_steps(f"docs/how-to/{PAGE}")),
         )
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / "cy"], check=True)
-        values = {"NAME": "first", "OLD_KEY_ID": old_key_id, "--retired-keys": "--retired-keys --yes"}
-        checklist = pages.substitute("\n".join(pages.read_commands(PAGE, "When someone leaves")), values)
-        assert type_commands(checklist)[-1] == "check passed"
+        steps = [*read_step("1."), *read_step("3.")[:2], *read_step("4."), *read_step("6."), *read_step("8.")[:2]]
+        values = {
+            "NAME": "first",
+            "OLD_KEY_ID": old_key_id,
+            "--sign-with operator_key --sign-with cy": "--sign-with operator_key",
+            "--sign-with cy": "--sign-with cy --sign-with ada",
+            "--sign-with operator_key": "--sign-with ada --sign-with ben",
+            "begin --key operator_key": "begin --key ada",
+            "--retired-keys --key operator_key": "--retired-keys --yes --key ada --key ben",
+        }
+        (data / "credentials").unlink()
+        checklist = pages.substitute("\n".join(steps), values)
+        assert type_commands(checklist, "keystead status --check")[-1] == "check passed"
 
         assert type_commands('eval "$(keystead env)" && keystead decrypt sealed') == ["salaries"]
         with pytest.raises(ClientError, match="UnrecognizedClient"):

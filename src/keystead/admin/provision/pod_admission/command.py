@@ -141,7 +141,7 @@ def _warn_about_lost_volumes(state: DomainState, keys: plan.PodKeys) -> None:
     if plan.list_lost_modules(state, keys):
         print_message(
             "warning: a former module's volume can decrypt the current domain keys",
-            "unless it is destroyed, rotate them afterwards: see docs/how-to/rotate-domain-keys.md",
+            "unless it is destroyed, replace them and the KMS keys afterwards: see docs/how-to/incidents.md",
             "a lost module cannot confirm that, so shredding receipts for the existing keys will stay SHRED_PENDING",
             "if you still have its volume, stop here: see docs/how-to/kubernetes-operations.md#remove-a-module",
         )

@@ -1,0 +1,225 @@
+"""Keeps a copy of a host's disk, follows ``incidents.md`` under ``keystead up``, and then tries the copy."""
+
+import asyncio
+import re
+import shlex
+import subprocess
+from contextlib import ExitStack
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.bootstrap.runtime.service_config import load_operator_identity
+from keystead.core.protocols.module_session.messages import Identify
+from keystead.errors import Refusal
+from keystead.host.system import HostClock
+from keystead.primitives.randomness import SystemRandomness
+from keystead.transport.modules.module_client import ModuleClient, keep_connected
+from keystead.transport.modules.session_keeper import SessionRenewer
+from keystead.transport.unix import UnixNetwork
+from tests.acceptance import incident
+from tests.acceptance.domain_operator import remove_delay_before_retirement
+from tests.acceptance.guides.transcripts import run_in_one_shell
+from tests.acceptance.incident import Ciphertexts, KeptCopy, Report, read_step
+from tests.acceptance.probes import get_outcome, wait_until
+from tests.acceptance.service import only_sqlite, read_rotation, run_keystead_command, running_keystead
+from tests.hosts import pages
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), only_sqlite("the copy of the disk has the database")]
+ACCEPTED_KEYS = ["operator", "coordinator", "authentication", "cryptography"]
+KINDS = [
+    *("recovery-key", "operator-key", "module", "service-key", "domain-key", "tls-key", "identity-store"),
+    *("access-key", "kms-keys", "unrotatable-keys"),
+]
+
+
+class Host:
+    """An installation with TLS and the identity service, and its operator's shell."""
+
+    def __init__(self, folder: Path, stack: ExitStack) -> None:
+        self.folder, self.data, self._stack = folder, folder / "keystead-data", stack
+        self.exposed_at = ""
+        self.recovery_key = "recovery.key"
+        self.start()
+
+    def start(self) -> None:
+        options = ("--identity", "--identity-port", "0", "--tls-name", "localhost")
+        self.service = self._stack.enter_context(running_keystead(self.data, *options))
+
+    def stop(self) -> None:
+        self._stack.close()
+
+    def type(self, *commands: str) -> str:
+        script = "\n".join(("data=$PWD/keystead-data", *commands))
+        return "\n".join(run_in_one_shell([script], self.folder)[0])
+
+    def run(self, command: str) -> subprocess.CompletedProcess[str]:
+        return run_keystead_command(*shlex.split(command.removeprefix("keystead ")), cwd=self.folder)
+
+    def read_credentials(self, exports: str = "") -> dict[str, str]:
+        values = dict(re.findall(r"(AWS_\w+)='?([^'\s]+)", exports or self.type("keystead env")))
+        names = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
+        return {"region_name": "us-east-1"} | {name.lower(): values[name] for name in names if name in values}
+
+    def connect(self, credentials: dict[str, str], ca_bundle: Path | None = None):
+        trusted = ca_bundle or self.service.environment["AWS_CA_BUNDLE"]
+        return incident.create_client(self.service.endpoint, credentials, str(trusted))
+
+    def read_report(self) -> Report:
+        (command,) = read_step("See what is left")
+        return Report(self.run(f"{command.replace('TIME', self.exposed_at)} --json").stdout)
+
+    def restore(self, name: str) -> Path:
+        self.type("keystead backup now")
+        return incident.restore(self.folder / "backups", self.folder / self.recovery_key, self.folder / name)
+
+    def require_left(self, first_kind: str) -> None:
+        """Require that this step and all later ones are listed, and that the operator can restore a backup."""
+        assert self.read_report().kinds == KINDS[KINDS.index(first_kind) :]
+        assert "proved" in self.type(f"keystead backup drill --recovery-key {self.recovery_key} 2>&1")
+
+
+def replace_module(host: Host, old: str) -> None:
+    add, remove = pages.find_commands(incident.PAGE, "On one host", "module add", "module remove")
+    fingerprint = re.findall(r"--fingerprint (\S+)", host.type(f"{add} 2>&1 || true"))[0]
+    host.type(f"{add} --fingerprint {fingerprint}", remove.replace("module-1", old))
+
+
+def replace_service_key(host: Host, service: str) -> None:
+    commands = read_step("On one host")
+    start = next(index for index, command in enumerate(commands) if command.startswith("service="))
+    *swapping, change_rules, _restart, remove = commands[start + 1 :]
+    choice = incident.choose_service(service)
+    host.type(choice, *swapping, change_rules if service == "coordinator" else "")
+    host.stop()
+    host.start()
+    host.type(choice, remove)
+
+
+def list_accepted_keys(host: Host, copy: KeptCopy, module: str) -> list[str]:
+    """Return whose keys in the copy still work: at the coordinator, or for a session with a module."""
+    keys = {name: copy.data / name / "operator_key" for name in ACCEPTED_KEYS}
+    accepted = [
+        name for name in ACCEPTED_KEYS[:2] if not host.run(f"rotation throttle 0 --key {keys[name]}").returncode
+    ]
+    return accepted + [name for name in ACCEPTED_KEYS[2:] if asyncio.run(is_granted_session(host, keys[name], module))]
+
+
+async def is_granted_session(host: Host, key: Path, module: str) -> bool:
+    domain = read_domain(DomainDocumentLocation(data=host.data))
+    renewer = SessionRenewer(load_operator_identity(str(key)), domain, HostClock(), SystemRandomness(), lambda: None)
+    client = ModuleClient(UnixNetwork(), f"unix:{host.data}/run/{module}.sock", SystemRandomness())
+    async with keep_connected(client):
+        await client.send_admin_request(Identify())  # waits for the connection
+        try:
+            await renewer._negotiate([client])  # noqa: SLF001 - the public method never gives up
+        except Refusal:
+            return False
+    return True
+
+
+def test_the_copy_outlasts_a_rotation_but_not_the_procedure(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        host = Host(tmp_path, stack)
+        host.type(
+            "cp $data/operator/operator_key . && mkdir backups && ssh-keygen -q -t ed25519 -N '' -f cy",
+            "keystead domain request --sign-with operator_key change-parameters --retirement 1s",
+            'eval "$(keystead env)" && keystead key create payroll && keystead key create seal --spec HMAC_256',
+            "keystead access grant app --key payroll && keystead principal put user/leaver",
+            "keystead backup setup --to backups --recovery-key recovery.key",
+        )
+        stolen = host.read_credentials()
+        earlier = Ciphertexts.create(host.connect(stolen), "alias/payroll")
+        host.stop()
+        remove_delay_before_retirement(host.data, 5)
+        copy = KeptCopy(incident.copy_directory(host.data, tmp_path / "copy"), stolen)
+        host.exposed_at = datetime.now(UTC).isoformat()
+        host.start()
+
+        show_that_rotations_are_not_enough(host, copy, stolen)
+        session = host.read_credentials(host.type("keystead principal session root"))
+        assert get_outcome(host.connect(session).list_keys) == "served"
+        follow_procedure(host, stolen["aws_access_key_id"])
+
+        client = host.connect(host.read_credentials())
+        assert all(client.decrypt(CiphertextBlob=blob)["Plaintext"] for blob in earlier)
+        later = Ciphertexts.create(client, "alias/payroll")
+        restored = host.restore("later")
+        for credentials in (stolen, session):
+            assert get_outcome(host.connect(credentials).list_keys) not in {"served", "none"}
+        assert not list_accepted_keys(host, copy, "module-3")
+        assert get_outcome(host.connect(stolen, copy.data / "cryptography/tls.pem").list_keys) == "none"
+
+    newest = max((tmp_path / "backups").glob("*/full-*.age"), key=lambda file: file.stat().st_mtime)
+    assert host.run(f"restore --from {newest} --recovery-key recovery.key --data opened").returncode
+    incident.restore(newest, tmp_path / "new.key", tmp_path / "opened")
+    assert copy.decrypt_alone(*earlier, *later) == [True, True, False, False]
+    assert copy.decrypt_with(restored, *later) == [False, False]
+    copy.require_shut_out(restored)
+    incident.restore(tmp_path / "before-incident", tmp_path / "recovery.key", tmp_path / "set-aside")
+
+
+def show_that_rotations_are_not_enough(host: Host, copy: KeptCopy, stolen: dict[str, str]) -> None:
+    host.type("keystead rotation begin --key operator_key")
+    wait_until(lambda: read_rotation(host.data)["stage"] == "retired")
+    assert list_accepted_keys(host, copy, "module-1") == ACCEPTED_KEYS
+    host.type(
+        "keystead shred finish --retired-keys --yes --key operator_key",
+        'keystead principal replace-keys --end-sessions && eval "$(keystead env)" && keystead key rotate payroll',
+    )
+    later = Ciphertexts.create(host.connect(stolen), "alias/payroll")
+    assert copy.decrypt_with(host.restore("too-early"), *later) == [True, True]
+    assert host.read_report().kinds == KINDS
+
+
+def follow_procedure(host: Host, old_key_id: str) -> None:
+    values = {"NAME": "leaver", "OLD_KEY_ID": old_key_id, "START": host.exposed_at, "/mnt/backup": "backups"}
+    (host.folder / pages.find_inline_code(incident.PAGE, "1. End the access", "keystead-data/")).unlink()
+    host.type(pages.substitute("\n".join((*read_step("1."), *read_step("2."))), values))
+    host.require_left("recovery-key")
+
+    host.type(*read_step("3.")[:2])
+    host.recovery_key = "new.key"
+    host.require_left("operator-key")
+
+    host.type(*read_step("4."), "cp cy operator_key")
+    host.require_left("module")
+
+    host.type(pages.find_commands(incident.PAGE, "On one host", "tar --create")[0])
+    for module in ("module-1", "module-2"):
+        replace_module(host, module)
+    host.require_left("service-key")
+    for service in ("coordinator", "authentication", "cryptography", "identity"):
+        replace_service_key(host, service)
+    host.require_left("domain-key")
+
+    begin, drop = read_step("6.")
+    host.type(begin, f"{drop} --yes")
+    host.require_left("tls-key")
+
+    host.stop()
+    host.type("rm $data/*/tls.pem")
+    host.start()
+    host.require_left("identity-store")
+
+    replace_keys, *issuing = read_step("8.")
+    host.type(replace_keys)
+    host.require_left("access-key")
+    host.type(*(command.replace("APP", "app") for command in issuing))
+    host.require_left("kms-keys")
+
+    (rotate,) = read_step("9.")
+    report = host.read_report()
+    rotate = rotate.replace("SINCE", report.rotate_since)
+    assert rotate in report.list_advice("kms-keys")[0]
+    for summary in ("3 rotated, 0 skipped", "0 rotated, 3 skipped"):
+        printed = host.type(f'eval "$(keystead env)" && {rotate} 2>&1 || echo "status $?"')
+        assert all(words in printed for words in (summary, "seal: keys of the type HMAC_256", "status 6")), printed
+
+    checked = host.type(*(command.replace("TIME", host.exposed_at) for command in read_step("10.")))
+    assert "left to replace: none found" in checked
+    assert "safe" not in checked
+    assert host.read_report().kinds == ["unrotatable-keys"]
+    host.type("keystead audit verify && keystead status --check")
