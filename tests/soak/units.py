@@ -57,6 +57,7 @@ LONG_STORIES = (
     "acceptance/domain/test_old_domains.py",
     "containers/",
     "cluster/test_emergencies.py",
+    "cluster/test_incident.py",
     "cluster/test_life_of_pods.py",
     "hosts/test_whole_life.py",
     "hosts/test_upgrades.py",
