@@ -1,7 +1,7 @@
 """``keystead key rotate`` for several keys, or for all of an account."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Literal
 
@@ -54,7 +54,7 @@ def rotate_keys(options: ConnectionOptions, names: Sequence[str], since: int | N
     outcomes: dict[str, Outcome] = {}
     old_materials = {}
     with connect(options) as client:
-        keys = _look_up_keys(client, names, with_dates=since is not None) if names else search_keys(client)
+        keys = _look_up_keys(client, names, with_dates=since is not None) if names else list(search_keys(client))
         for number, key in enumerate(keys, 1):
             try:
                 outcome = outcomes[key.id] = _rotate_key(client, key, since)
@@ -71,16 +71,14 @@ def rotate_keys(options: ConnectionOptions, names: Sequence[str], since: int | N
     return _build_result(list(outcomes.values()))
 
 
-def search_keys(client: "KmsClient") -> list[Candidate]:
-    """Return the keys of the caller's account and region; raises ServiceError, OperatorError."""
-    keys = []
-    for found in client.list_all("Keystead.SearchKeys", "Keys", IncludeRotation=True, Limit=_SEARCH_PAGE_SIZE):
+def search_keys(client: "KmsClient") -> Iterator[Candidate]:
+    """Yield the keys of the caller's account and region; raises ServiceError, OperatorError."""
+    for found in client.iter_all("Keystead.SearchKeys", "Keys", IncludeRotation=True, Limit=_SEARCH_PAGE_SIZE):
         metadata, rotation = found["KeyMetadata"], found.get("Rotation", {})
         name = min(found["Aliases"], default=metadata["KeyId"]).removeprefix(ALIAS_PREFIX)
         date = _date_material(metadata, rotation.get("LastDate") or rotation.get("FirstDate"))
         obstacle = "it protects a KMIP object; have its client re-key" if found.get("KmipClient") else ""
-        keys.append(Candidate(name, metadata["Arn"], metadata, date, obstacle or _find_obstacle(metadata)))
-    return keys
+        yield Candidate(name, metadata["Arn"], metadata, date, obstacle or _find_obstacle(metadata))
 
 
 def _look_up_keys(client: "KmsClient", names: Sequence[str], *, with_dates: bool) -> list[Candidate]:

@@ -3,7 +3,7 @@
 import json
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -106,12 +106,15 @@ class KmsClient:
 
         Raises ServiceError and OperatorError.
         """
+        return list(self.iter_all(operation, member, **members))
+
+    def iter_all(self, operation: str, member: str, **members: object) -> Iterator[dict[str, Any]]:
+        """Like ``list_all``, but with only one page in memory."""
         page = self.request(operation, **members)
-        items: list[dict[str, Any]] = page[member]
+        yield from page[member]
         while page.get("Truncated"):
             page = self.request(operation, **members, Marker=page["NextMarker"])
-            items += page[member]
-        return items
+            yield from page[member]
 
     def get_caller_identity(self) -> CallerIdentity:
         """Return the principal that Keystead identifies from the credentials; raises OperatorError."""

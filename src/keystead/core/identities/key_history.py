@@ -41,11 +41,11 @@ def list_access_keys(store: IdentityStore) -> list[AccessKey]:
 
 def _find_administrators(store: IdentityStore) -> set[str]:
     """Return the IDs of those who may be allowed to call AWS IAM, or to assume a role that is. Denials are ignored."""
-    trust_policies = "".join({identity.trust for identity in store.identities})
+    trusted = {name for identity in store.identities for name in identity.trust.split('"')}
     return {
         identity.unique_id
         for identity in resolve_all_managed_policies(store.identities, store.policies)
-        if identity.kind == "root" or identity.unique_id in trust_policies or _allows_identity_actions(identity)
+        if identity.kind == "root" or identity.unique_id in trusted or _allows_identity_actions(identity)
     }
 
 

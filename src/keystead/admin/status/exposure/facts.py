@@ -128,12 +128,11 @@ class Survey:
         """Ask the modules as the account's root user, because the dates of a key are sealed."""
         try:
             lookup = HostKeyLookup(LookupOptions(data=self._data, region=region, ca_bundle=None), account)
-            found = search_keys(lookup.client)
+            return [exposure.KmsKey(key.material_date, not key.obstacle) for key in search_keys(lookup.client)]
         except (errors.OperatorError, errors.ServiceError) as error:
             what = f"all keys of account {account} in {region} are counted, because they cannot be read: {error}"
             self.unread.append(Unread(what, f"see {format_command('status')}, and the policies of its root user"))
             return [exposure.KmsKey(0, can_rotate=True)] * count
-        return [exposure.KmsKey(key.material_date, can_rotate=not key.obstacle) for key in found]
 
     def _resolve_names(self, names: Collection[str], regions: list[exposure.RegionFacts]) -> frozenset[str]:
         parts: list[HostPart] = [member for region in regions for member in region.state.members]
