@@ -37,7 +37,7 @@ def choose_service(service: str) -> str:
     """Return the line that sets the page's variables for a service. The page shows it for the coordinator."""
     if service == "coordinator":
         return pages.find_commands(PAGE, "On one host", "service=")[0]
-    return f"service={service} permissions='--permission {OPERATOR_PERMISSION_BY_SERVICE[service].name.lower()}'"
+    return f"service={service} permission={OPERATOR_PERMISSION_BY_SERVICE[service].name.lower()}"
 
 
 class Report:

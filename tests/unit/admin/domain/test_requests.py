@@ -85,7 +85,7 @@ def test_the_first_operators_key_is_suggested_only_if_its_signature_counts(tmp_p
 
 @pytest.mark.parametrize(
     ("command", "page"),
-    [("domain request remove-operator", "operators-and-quorums.md"), ("audit verify", "audit-trail.md")],
+    [("domain request remove-operator", "incidents.md"), ("audit verify", "audit-trail.md")],
 )
 def test_help_names_the_guide_for_the_remaining_steps(capsys, command, page) -> None:
     assert run_cli([*command.split(), "--help"]) == 0
