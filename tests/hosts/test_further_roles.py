@@ -123,7 +123,7 @@ def test_a_host_is_set_up_with_hsms_and_gets_another_one(site: Site) -> None:
 
     host.run("cp first.toml third.toml")
     add_module(site, host, *pages.read_commands(HSM_PAGE, "Add a module with an HSM under systemd"))
-    assert site.type_command(host, "keystead domain show").count("slot pkcs11 with domain keys") == 3
+    assert site.type_command(host, "keystead domain show").count("root secret in pkcs11 with domain keys") == 3
     host.lose_power()
     host.boot()
     wait_for_status(host, "3, 3 of them live")
@@ -135,7 +135,7 @@ def test_a_module_stores_its_root_secret_in_the_memory_of_other_modules(site: Si
     old = Ciphertext(site)
     page = ("keep-root-secrets-in-memory.md", "With systemd or another service manager")
     add_module(site, host, *pages.read_commands(*page))
-    assert "module-3  active  slot memory" in site.type_command(host, "keystead domain show")
+    assert "module-3  active  root secret in memory" in site.type_command(host, "keystead domain show")
     wait_until(lambda: "root secret kept" in host.run("journalctl -u keystead-module@3"))
     host.run("systemctl restart keystead-module@3")
     wait_for_status(host, "3, 3 of them live")

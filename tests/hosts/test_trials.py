@@ -111,7 +111,7 @@ def test_a_service_has_hsms_and_a_key_store(site: Site) -> None:
         host.try_run(adding)
         fingerprint = "$(grep -om1 'SHA256:[A-Za-z0-9+/]*' keystead-data/logs/module-3.log)"
         host.run(f"keystead module add --sign-with keystead-data/operator/operator_key --fingerprint {fingerprint}")
-        assert host.run("keystead domain show").count("slot pkcs11 with domain keys") == 3
+        assert host.run("keystead domain show").count("root secret in pkcs11 with domain keys") == 3
     starting = pages.find_inline_code(KEY_STORE_PAGE, "With `keystead up`", "keystead up")
     with run_trial_service(host, starting) as kms:
         in_store = encrypt_under_new_key(kms, Origin="AWS_CLOUDHSM", CustomKeyStoreId=create_connected_key_store(kms))

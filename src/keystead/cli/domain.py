@@ -21,7 +21,7 @@ def show(
     domain: DomainIdOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Verify the domain's signatures, and show its members, operators, quorum rules, domain keys and key holders."""
+    """Verify the domain's signatures, and show its modules, operators, quorum rules and domain keys."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.overview import show_domain
 
@@ -66,7 +66,7 @@ def install_approved_change(
     key: Annotated[
         Path | None,
         typer.Option(
-            help="Key file of the submitting operator, who needs the govern or carry permission.",
+            help="Key file of the operator or coordinator who submits the change.",
             show_default="the key created by keystead up, or the key of this host's coordinator",
         ),
     ] = None,

@@ -33,7 +33,7 @@ ExpectedFingerprint = Annotated[str, typer.Option(help="The fingerprint that was
 app = typer.Typer()
 settings = typer.Typer(
     name="settings",
-    help="Carry the installation's certificates, services and backup settings to an admitted host, without SSH.",
+    help="Copy the installation's certificates, services and backup settings to an admitted host, without SSH.",
     no_args_is_help=True,
 )
 app.add_typer(settings)

@@ -77,9 +77,7 @@ def write_receipt(
     key_id: Annotated[str, typer.Argument(help="ID or ARN of the shredded key. Shredding has removed its names.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    key: Annotated[
-        Path | None, typer.Option(help="Key file of an operator with the govern or carry permission.")
-    ] = None,
+    key: Annotated[Path | None, typer.Option(help="Key file of the operator or coordinator who asks for it.")] = None,
     output: Annotated[
         Path | None, typer.Option("--output", "-o", help="File for the receipt. Default: KEY_ID.receipt.")
     ] = None,

@@ -517,7 +517,7 @@ def test_a_switched_installation_prunes_its_history_and_keeps_its_receipts(tmp_p
         host.change("change-parameters --retirement 1h")
         shown = host.run("domain show")
         assert "the history is bounded" in shown
-        assert "branch IDs are salted" in shown
+        assert "(--salted-branch-ids)" in shown
 
         wait_until(lambda: "7 to 11" in host.run("domain history"))
         entries = json.loads(host.run("domain history --json"))

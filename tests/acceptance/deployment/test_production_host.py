@@ -59,7 +59,7 @@ def test_a_new_host_serves_clients(hosts: list[ProductionHost], database: str) -
     shown = run_keystead_command("domain", "show", "--data", report["data"]).stdout
     assert all(f"host-a-module-{number} " in shown for number in (1, 2, 3))
     assert "host-a  may link" in shown
-    assert "constitutional: 2 of (ada, ben, cy)" in " ".join(shown.split())
+    assert "(--constitutional): 2 of (ada, ben, cy)" in " ".join(shown.split())
     password = first.root / "new password"
     password.write_text("new")
     assert run_json_command("host", "password", str(password), "--root", str(first.root))["roles"] == [

@@ -154,7 +154,7 @@ def build_change_to_edit_rules(
     default = quorum.replace_operators(default, successors)
     if options := list(_suggest_wider_rules(state, default, routine)):
         raise ForbiddenError(
-            "the new constitutional quorum must be able to sign every change, but another rule is stricter",
+            "the quorum of --constitutional must be able to sign every change, but another rule is stricter",
             f"add its operators to those rules, for example with: {' '.join(options)}",
         )
     return change_request.ReplaceQuorumRules(quorum.QuorumRules(default, tuple(routine)))

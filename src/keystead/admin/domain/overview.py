@@ -17,6 +17,7 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import create_table, format_elapsed, style_text
+from keystead.output.plain_words import explain_permissions, reword
 from keystead.output.printing import create_console
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
@@ -116,16 +117,18 @@ def print_state(report: DomainStateReport) -> None:
     for title, lines in report.state.items():
         if lines:
             console.print()
-            console.print(title, style="bold")
+            console.print(reword(title), style="bold")
             omitted = lines[:-_MAX_PRINTED_DROPPED_KEYS] if title == change_preview.DROPPED_KEYS_TITLE else ()
             if omitted:
                 console.print(f"  {len(omitted)} earlier ones, which --json lists")
             for line in lines[len(omitted) :]:
-                console.print(f"  {line}")
+                console.print(f"  {reword(line)}")
+            for explanation in explain_permissions(lines):
+                console.print(explanation, style="dim")
     if report.warnings:
         console.print()
     for warning in report.warnings:
-        console.print(warning, style="yellow")
+        console.print(reword(warning), style="yellow")
 
 
 def build_domain_history_entries(

@@ -25,6 +25,12 @@ from keystead.transport.clients.coordinator_client import fetch_rotation_status,
 from keystead.transport.unix import UnixNetwork
 
 _PROGRESS_INTERVAL_SECONDS: Final = 1.0
+_MEANING_BY_STAGE: Final = {
+    "fenced": "nothing new is stored under the old domain key",
+    "resealing": "the keys are being encrypted under the new domain key",
+    "resealed": "the keys are now encrypted under the new domain key",
+    "retired": "the old domain key is out of use, but not destroyed yet",
+}
 _RUNNING_STAGES: Final = frozenset(
     stage.name.lower()
     for stage in (RotationStage.PLANNED, RotationStage.ADDED, RotationStage.FENCED, RotationStage.RESEALING)
@@ -163,7 +169,8 @@ def print_rotation(report: RotationReport) -> None:
     paused = style_text(
         f", paused; to continue: {format_command('rotation', 'resume')}" if report.paused else "", "yellow"
     )
-    console.print(f"rotation {report.number} ({report.cause}): {report.stage}", paused, sep="")
+    meaning = f" ({_MEANING_BY_STAGE[report.stage]})" if report.stage in _MEANING_BY_STAGE else ""
+    console.print(f"rotation {report.number} ({report.cause}): {report.stage}{meaning}", paused, sep="")
     console.print(f"keys       {report.done} rewrapped, {report.left} left{_format_rate(report)}")
     if report.left_behind:
         console.print(f"shredding  {report.left_behind} keys marked for shredding are not rewrapped")

@@ -57,7 +57,8 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
         has_buckets = bool(credentials.current.storage) or (data / OBJECT_STORE_DIRECTORY).is_dir()
     if has_buckets and SealingKeyPurpose.BUCKETS in purposes:
         print_message(
-            f"copy the object store again when {format_command('status')} says that its buckets are resealed",
+            f"copy the object store again when {format_command('status')} says that its buckets are resealed, "
+            "which means that they are encrypted under the new key",
             f"earlier copies of it open only with a Keystead backup from before {format_time(now)}: keep the last "
             "such backup for as long as you need them, because automatic backups expire",
         )

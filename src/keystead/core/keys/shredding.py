@@ -36,7 +36,7 @@ class ShreddingEvent(Enum):
     """Steps of shredding."""
 
     MARKED = "marked for shredding"
-    COPIES_UNREADABLE = "no related key sends material, all domain keys dropped, no holder outstanding"
+    COPIES_UNREADABLE = "no related key sends material, all domain keys dropped, no module may still have them"
 
 
 TRANSITIONS: Final[Mapping[tuple[ShreddingStatus, ShreddingEvent], ShreddingStatus]] = {

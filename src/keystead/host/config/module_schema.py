@@ -38,11 +38,11 @@ class ModuleConfiguration(AuditTrailConfiguration, frozen=True, forbid_unknown_f
     """Where the root secret that encrypts the module's file is stored: in another file, only in the memory of
     ``keepers``, or in the hardware security module behind ``device``."""
     device: SetByUp[str] = ""
-    """Address of the device service for the module's hardware security module; required for the slot ``pkcs11``."""
+    """Address of the device service for the module's HSM; required if ``root_slot`` is ``pkcs11``."""
     keeper: SetByUp[str | None] = None
     """Address at which the module holds the root secrets of the host's other modules; only this user may connect."""
     keepers: SetByUp[str] = ""
-    """Pattern of the ``keeper`` sockets, such as ``/run/keystead/module-*/keeper``; needed for the slot ``memory``."""
+    """Pattern of the ``keeper`` sockets, such as ``/run/keystead/module-*/keeper``; for root secrets in memory."""
     attestation_roots: SetByUp[list[str]] = []
     """PEM files with the root certificates of attestation documents; without any, recipients are rejected."""
     key_stores: SetByUp[list[str]] = []

@@ -229,7 +229,7 @@ def test_lowering_a_quorum_threshold_prints_a_warning(
     monkeypatch.chdir(tmp_path)
     rules = ["change-rules", "--constitutional", "1 of (ada, ben, cy)"]
     assert run_keystead("domain", "request", *copied_domain_options, "--output", "weaker.request", *rules) == 0
-    assert "weaker quorum for constitutional changes: 1 instead of 2" in capsys.readouterr().out
+    assert "weaker quorum for changes without a rule of their own: 1 instead of 2" in capsys.readouterr().out
     same = ["change-rules", "--constitutional", "2 of (ada, ben)"]
     assert run_keystead("domain", "request", *copied_domain_options, "--output", "same.request", *same) == 0
     assert "weaker" not in capsys.readouterr().out

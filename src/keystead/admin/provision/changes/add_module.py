@@ -31,7 +31,9 @@ def start_module(
     pin = read_document(Path(device.pin_file)) if device else b""
     name, member = _reserve_names(state, domain)
     if name in current and root_slot not in {None, current[name].root_slot}:
-        raise ForbiddenError(f"{name} already has the slot {current[name].root_slot}", "omit --root-slot and --device")
+        raise ForbiddenError(
+            f"{name} already keeps its root secret in {current[name].root_slot}", "omit --root-slot and --device"
+        )
     settings = derive_settings(current)
     modules, devices = dict(settings.modules), dict(settings.devices)
     modules.setdefault(name, root_slot == "memory")

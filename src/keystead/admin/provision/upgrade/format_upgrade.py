@@ -105,14 +105,13 @@ def _advise_history_switches(data: Path) -> None:
         if settings.has_salted_branch_ids:
             return
         options = ["--salted-branch-ids"]
-        problem = "until branch IDs are salted, a restored domain can repeat a drop, and so match that drop's receipts"
+        problem = "a receipt can still count for a restored domain in which its key works again"
         if not settings.has_bounded_history:
             options.insert(0, "--bounded-history")
             problem = "until the domain's history is bounded, each rotation enlarges it permanently"
         command = format_command("domain", "request", "change-parameters", *options, data=data)
-        print_message(
-            problem, f"once partner regions and recovery computers are upgraded, have a quorum approve: {command}"
-        )
+        condition = "once partner regions, and the computers on which you use a recovery member, are upgraded"
+        print_message(problem, f"{condition}, have a quorum approve: {command}")
 
 
 def _wait_until_format_level_is_written(level: int) -> None:

@@ -135,7 +135,7 @@ function renderDomain(domain) {
             ),
         card(
             "Members",
-            table("Members", ["Module", "State", "Version", "Root slot", "ID"], domain.Members.map(renderMemberRow)),
+            table("Members", ["Module", "State", "Version", "Root secret", "ID"], domain.Members.map(renderMemberRow)),
         ),
         domain.Hosts.length > 0 &&
             card(

@@ -429,6 +429,6 @@ async function renderMissingKey(id, error, signal) {
                 ["Waiting for region", shredding.AwaitedRegion],
             ),
         ),
-        card("Modules that had its domain keys", table("Holders", ["Module", "Root slot", "Sealing key"], holders)),
+        card("Modules that had its domain keys", table("Modules", ["Module", "Root secret", "Sealing key"], holders)),
     ];
 }

@@ -45,7 +45,7 @@ def test_a_waiting_module_keeps_its_root_slot(root, capsys) -> None:
     add_module(root)
     before = read_all(root)
     add_module(root, "--root-slot", "memory")
-    assert "module-3 already has the slot file" in capsys.readouterr().err
+    assert "module-3 already keeps its root secret in file" in capsys.readouterr().err
     assert read_all(root) == before
 
 

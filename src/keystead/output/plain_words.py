@@ -1,0 +1,43 @@
+"""Puts released wording into plain words for people. ``--json`` keeps it, because programs may match it."""
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+_PLAIN_BY_RELEASED_PHRASE: Final = {
+    "  slot ": "  root secret in ",
+    "one with another slot": "a module that keeps its root secret in a file or an HSM",
+    "holders of sealing keys": "sealing keys, with which modules receive the domain keys",
+    "constitutional: ": "every change without its own rule (--constitutional): ",
+    "constitutional changes": "changes without a rule of their own",
+    "recovery computers": "the computers on which you use a recovery member",
+    "branch IDs are salted: a drop that is repeated after a restore does not revive its receipts": (
+        "new receipts do not count for a copy that is restored from before their erasure (--salted-branch-ids)"
+    ),
+    "a history with salted branch IDs": "the domain's history afterwards",
+    "without salted branch IDs, a restored domain can then repeat a drop, and match that drop's receipts": (
+        "without --salted-branch-ids, a receipt can then count for a restored domain in which its key still works"
+    ),
+}
+_RELEASED_PHRASE_PATTERN: Final = re.compile("|".join(map(re.escape, _PLAIN_BY_RELEASED_PHRASE)))
+_MEANING_BY_PERMISSION: Final = {
+    "govern": "approve changes to the domain",
+    "carry": "deliver approved changes to the modules",
+    "serve": "pass clients' requests to the modules",
+    "vouch": "tell the modules who has signed a request",
+    "link": "connect to other hosts",
+    "identify": "pass on AWS STS and AWS IAM requests",
+    "kmip": "pass on the requests of KMIP clients",
+}
+_PERMISSIONS_PATTERN: Final = re.compile(r"  may ([a-z, ]+?)  ")
+
+
+def reword(line: str) -> str:
+    """Return a line about a domain without the terms that only its specification explains."""
+    return _RELEASED_PHRASE_PATTERN.sub(lambda match: _PLAIN_BY_RELEASED_PHRASE[match[0]], line)
+
+
+def explain_permissions(lines: Iterable[str]) -> list[str]:
+    """Return a line for each permission that these lines give to an operator."""
+    named = {name for line in lines for names in _PERMISSIONS_PATTERN.findall(line) for name in names.split(", ")}
+    return [f"  ({name}: {meaning})" for name, meaning in _MEANING_BY_PERMISSION.items() if name in named]
