@@ -66,11 +66,15 @@ SERVICE_PAGES = (
 """Pages that change the domain, or show everything in a new service."""
 SOAK_PAGES = ("docs/how-to/audit-trail.md", "docs/how-to/users-and-roles.md")
 """The slowest pages. Other acceptance tests also verify audit trails and manage users."""
+ERASURE_HEADING = "Get a receipt"
+"""This section drops a domain key, so it cannot share an installation."""
 SEPARATELY_TESTED_PAGES = (
     "docs/how-to/continuous-backup.md",
     "docs/how-to/kmip.md",
     "docs/how-to/prove-an-erasure.md",
+    "docs/how-to/restore.md",
     "docs/how-to/store-objects.md",
+    "docs/how-to/upgrade.md",
     "docs/how-to/web-identity.md",
 )
 
@@ -120,7 +124,7 @@ def test_transcripts_about_keys_print_what_they_show(
     document: str, get_shared_installation: Callable[[str], Service], folder: Path
 ) -> None:
     (folder / "keystead-data").symlink_to(get_shared_installation(document).data)
-    run_transcript(read_transcript_steps(document), folder)
+    run_transcript(read_transcript_steps(document, without=ERASURE_HEADING), folder)
 
 
 @pytest.mark.xdist_group("storage")
@@ -183,22 +187,22 @@ def test_transcripts_about_the_service_print_what_they_show(document: str, folde
         run_transcript(read_transcript_steps(document), folder)
 
 
-def test_transcripts_about_statements_print_what_they_show(folder: Path) -> None:
-    """After a real erasure, with short waits."""
+def test_transcripts_about_an_erasure_print_what_they_show(folder: Path) -> None:
+    """From the shredding to the statement, with short waits."""
     data = folder / "keystead-data"
     with running_keystead(data):
         pass
     settings = data / "run/coordinator.toml"
     settings.write_text(f"rotation_settle = 5\n{settings.read_text()}")
-    erasure = (
+    preparation = (
         "keystead domain request --sign-with keystead-data/operator/operator_key change-parameters --retirement 1s",
         "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key",
-        "KEY=$(keystead key create acme | cut -d / -f 2)",
-        "keystead key allow acme shred; keystead key shred acme --yes; keystead shred finish --yes",
+        'eval "$(keystead env)"; KEY=$(keystead key create tenant | cut -d / -f 2)',
     )
     with running_keystead(data):
-        steps = read_transcript_steps("docs/how-to/prove-an-erasure.md")
-        run_transcript([*((command, []) for command in erasure), *steps], folder)
+        erasure = read_transcript_steps("docs/how-to/shred-a-key.md", only=ERASURE_HEADING)
+        statement = read_transcript_steps("docs/how-to/prove-an-erasure.md")
+        run_transcript([*((command, []) for command in preparation), *erasure, *statement], folder)
 
 
 @pytest.mark.essential

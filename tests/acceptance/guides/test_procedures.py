@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.acceptance.guides.transcripts import read_transcript_steps, run_in_one_shell
+from tests.acceptance.guides.transcripts import read_transcript_steps, run_in_one_shell, run_transcript
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import only_sqlite, running_keystead
 from tests.hosts import pages
@@ -213,3 +213,27 @@ def test_the_last_release_is_restored_from_the_automatic_backups_after_a_finishe
     printed = operator.type(*with_old_version)
     assert "check passed" in printed
     operator.require_decrypted("restored")
+
+
+def test_the_transcript_of_an_upgrade_prints_what_it_shows(operator: Operator) -> None:
+    operator.install_last_release()
+    operator.start()
+    operator.upgrade()
+    run_transcript(read_transcript_steps("docs/how-to/upgrade.md"), operator.folder)
+
+
+def test_the_transcripts_of_a_restore_and_of_its_refusal_print_what_they_show(operator: Operator) -> None:
+    operator.start()
+    operator.type(SET_UP_BACKUPS)
+    newest_segments = []
+    for name in ("orders", "payroll", "invoices"):
+        before = set(operator.folder.glob("backups/*/*.segment"))
+        operator.type(f"keystead key create {name}")
+        newest_segments.append(
+            wait_until(lambda before=before: set(operator.folder.glob("backups/*/*.segment")) - before)
+        )
+    operator.stop()
+    shutil.copytree(operator.folder / "backups", operator.folder / "damaged")
+    lost = max(newest_segments[1]).relative_to(operator.folder / "backups")
+    (operator.folder / "damaged" / lost).unlink()
+    run_transcript(read_transcript_steps("docs/how-to/restore.md"), operator.folder)

@@ -12,6 +12,18 @@ from tests.forking.programs import get_keystead_directory, start_aws_cli
 
 BLOCK = re.compile(r"^```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
 PROMPT = "$ "
+OMISSION = "..."
+EXAMPLE_FOLDER = "/srv/trial"
+"""The working directory, as transcripts show it."""
+VARYING_VALUE = re.compile(
+    r"""
+    \d{4}-\d\d-\d\d(T[\d:]+\+00:00)?  # a date or time
+    | \b[0-9a-f][0-9a-f-]{15,}  # an ID, or the number of a backup
+    | \b\d+[ ](s|min|h|d)\b([ ]\d+[ ](s|min|h)\b)?  # a duration
+    | (?<=127\.0\.0\.1:)\d+  # a port
+    """,
+    re.VERBOSE,
+)
 COMMAND_SEPARATOR = "--- next command ---"
 START_COMMAND = re.compile(r"(?:`|^\$ |^ {4})(?:\.venv/bin/)?((?:make|keystead) up\b[^`#\n]*)", re.MULTILINE)
 
@@ -35,13 +47,18 @@ def start_as_declared(document: str, folder: Path, **settings) -> AbstractContex
     return running_keystead(folder / "keystead-data", *options, *ports, quotas=DEFAULT_QUOTAS, **settings)
 
 
-def read_transcript_steps(document: str) -> list[tuple[str, list[str]]]:
+def read_transcript_steps(document: str, *, only: str = "", without: str = "") -> list[tuple[str, list[str]]]:
     """Return the commands in a document's transcripts, each with the output that the document shows.
 
+    ``only`` and ``without`` are headings.
     Commands of make are left out: they install and start what the tests have installed and started already.
     """
     found: list[tuple[str, list[str]]] = []
-    for block in BLOCK.findall((REPOSITORY / document).read_text()):
+    sections = re.split(r"^#+ (.*)$", (REPOSITORY / document).read_text(), flags=re.MULTILINE)[1:]
+    by_heading = zip(sections[::2], sections[1::2], strict=True)
+    text = "".join(section for heading, section in by_heading if only in {"", heading} and heading != without)
+    assert text, f"{document} has no heading {only!r}"
+    for block in BLOCK.findall(text):
         for line in block.splitlines():
             if line.startswith(PROMPT):
                 found.append((line.removeprefix(PROMPT), []))
@@ -53,12 +70,32 @@ def read_transcript_steps(document: str) -> list[tuple[str, list[str]]]:
 def run_transcript(transcript: list[tuple[str, list[str]]], folder: Path) -> list[list[str]]:
     """Type the commands into one shell, and return the output of each.
 
-    Fails if a command fails, or prints something else than the document shows.
+    Fails if a command fails, or prints something else than the document shows. If the document shows a message or
+    leaves out lines, the output includes standard error, as on a terminal.
     """
-    printed = run_in_one_shell([command for command, _ in transcript], folder)
+    commands = [f"{{ {command}\n}} 2>&1" if _shows_terminal(shown) else command for command, shown in transcript]
+    printed = run_in_one_shell(commands, folder)
     for (command, shown), found in zip(transcript, printed, strict=True):
-        assert not shown or found == shown, command
+        relocated = [line.replace(str(folder.resolve()), EXAMPLE_FOLDER) for line in found]
+        assert not shown or is_shown(relocated, shown), "\n".join([command, *relocated])
     return printed
+
+
+def _shows_terminal(shown: list[str]) -> bool:
+    return any(line.startswith("keystead: ") or line == OMISSION for line in shown)
+
+
+def is_shown(printed: list[str], shown: list[str]) -> bool:
+    """Return whether a transcript has this output, apart from what differs in each run.
+
+    ``...`` stands for any lines if it is alone on its line, and otherwise for any part of that line.
+    """
+    patterns = []
+    for line in shown:
+        parts = VARYING_VALUE.sub("VALUE", line).split(OMISSION)
+        patterns.append(r"(?:.*\n)*?" if line == OMISSION else ".*".join(map(re.escape, parts)) + r"\n")
+    text = "".join(VARYING_VALUE.sub("VALUE", line.rstrip()) + "\n" for line in printed)
+    return re.fullmatch("".join(patterns), text) is not None
 
 
 def run_in_one_shell(commands: list[str], folder: Path) -> list[list[str]]:
