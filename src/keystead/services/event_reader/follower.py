@@ -142,6 +142,7 @@ class TrailFollower:
                     has_earlier = has_earlier or block.since > 0
                 case GroupedRecordBlock():
                     records += block.accounts
+                    self._accounts = AccountHashChainTracker(2, {})  # the module has linked these records itself
                 case RecordBlock() if position.part == 1:
                     records += self._split_by_account(block)
                 case _:
@@ -164,6 +165,7 @@ class TrailFollower:
         Audit files of format version 1 have no per-account chains, so the reader and the module each compute them. The
         results differ if they started from different sets of files.
         """
-        if self._accounts.ends and self._accounts.ends != listed.ends:
+        # After a restart, this reader knows only the accounts whose events have not all expired.
+        if any(listed.ends.get(account) != head for account, head in self._accounts.ends.items()):
             self._index.restart_indexing_for_module(module, self._position)
         self._accounts = AccountHashChainTracker(2, {})

@@ -417,6 +417,21 @@ def test_a_restarted_module_that_serves_before_it_knows_the_format_level_hides_n
     assert "CompleteSince" not in lookup.look_up()
 
 
+def test_the_first_audit_file_stays_in_the_index_if_the_reader_restarts_before_its_module(lookup):
+    """As in an upgrade. A module that was idle until it learned the format level begins in the new format."""
+    key = lookup.create_key()
+    assert lookup.list_event_names() == ["CreateKey"]
+    lookup.index.close()
+    lookup.start_reader()
+    encrypt(lookup, key)
+    for host in lookup.hosts.values():
+        host.start()
+    lookup.front_ends = lookup.make_front_ends()
+    encrypt(lookup, key)
+    assert lookup.list_event_names() == ["Encrypt", "Encrypt", "CreateKey"]
+    assert "CompleteSince" not in lookup.look_up()
+
+
 def test_an_upgraded_installation_reports_since_when_its_events_are_complete(lookup: EventLookupHost) -> None:
     begin_trails_in_old_format(lookup)
     for _ in range(2):
