@@ -18,6 +18,7 @@ from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host import builtin_database
 from keystead.host.config.toml_io import dump, load
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY as DEFAULT_DATA_DIRECTORY  # noqa: PLC0414 - commands import it from here
+from keystead.host.os_errors import advise_on_os_error
 from keystead.host.safe_paths import require_own_directory
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.host.volumes import require_mounted
@@ -180,9 +181,8 @@ class DataDirectory(msgspec.Struct, frozen=True):
         UsageError if its path is not UTF-8.
         """
         if not _is_utf8(self.path):  # the path is passed to the supervisor as JSON
-            raise UsageError(
-                f"the path {os.fsencode(self.path)!r} is not UTF-8", "choose another directory with --data"
-            )
+            advice = "rename the directory" if os.path.lexists(self.path) else "choose another directory with --data"
+            raise UsageError(f"the path {os.fsencode(self.path)!r} is not UTF-8", advice)
         require_mounted(self.path)
         try:
             self.path.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
@@ -191,9 +191,16 @@ class DataDirectory(msgspec.Struct, frozen=True):
                 self._list_files_left_by_interrupted_setup()
             self.path.chmod(_DIRECTORY_MODE)
         except OSError as error:
-            raise OperatorError(
-                f"cannot use {self.path}: {error.strerror}", "choose another directory with --data"
-            ) from None
+            advice = advise_on_os_error(error)
+            if self._is_known_to_have_no_installation():
+                advice = "for a new installation, choose another directory with --data"
+            raise OperatorError(f"cannot use {self.path}: {error.strerror}", advice) from None
+
+    def _is_known_to_have_no_installation(self) -> bool:
+        try:
+            return not any(self.path.iterdir())
+        except OSError as error:  # a failing disk, or a directory that this user may not read, can hide keys
+            return isinstance(error, FileNotFoundError | NotADirectoryError)
 
     def lock(self) -> int:
         """Lock the directory, and return the file descriptor that holds the lock until this process ends.
@@ -207,7 +214,8 @@ class DataDirectory(msgspec.Struct, frozen=True):
             os.close(descriptor)
             raise ForbiddenError(
                 f"the data directory {self.path} is in use by another keystead process",
-                "stop that process, or choose another directory with --data (or with 'make up DATA=DIRECTORY')",
+                "use or stop that process. Only for a second installation, with other keys, "
+                "choose another directory with --data (or with 'make up DATA=DIRECTORY')",
             ) from None
         return descriptor
 
@@ -289,7 +297,8 @@ class DataDirectory(msgspec.Struct, frozen=True):
         if foreign:
             raise ForbiddenError(
                 f"{self.path} is not empty and has no {INSTALLATION_FILE}: it holds {', '.join(foreign[:5])}",
-                f"choose an empty directory with --data, or restore {INSTALLATION_FILE} from a backup",
+                f"if it has keys, restore {INSTALLATION_FILE} from a backup; "
+                "for a new installation, choose an empty directory with --data",
             )
         return names
 

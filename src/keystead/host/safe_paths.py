@@ -61,9 +61,7 @@ def require_own_directory(directory: Path) -> None:
     """
     if directory.stat().st_uid != os.geteuid():
         how = f" ({prefix}keystead ...)" if (prefix := format_runuser_prefix(directory)) else ""
-        raise ForbiddenError(
-            f"{directory} belongs to another user", f"run the command as that user{how}, or name another directory"
-        )
+        raise ForbiddenError(f"{directory} belongs to another user", f"run the command as that user{how}")
 
 
 def format_runuser_prefix(path: Path) -> str:

@@ -289,7 +289,8 @@ class BoundSocket:
                 raise
         except OSError as error:
             raise OperatorError(
-                f"cannot listen at {address}: {error.strerror}", "choose another directory, or fix its permissions"
+                f"cannot listen at {address}: {error.strerror}",
+                "check that its directory exists, and that this user can write there",
             ) from None
         self.socket.listen(_LISTEN_BACKLOG)
 

@@ -1,7 +1,9 @@
 """The data directory: its lock, its first start, and the remains of an interrupted one."""
 
+import errno
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -84,6 +86,16 @@ def test_a_path_that_cannot_be_a_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "data").write_text("")
     with pytest.raises(OperatorError, match="choose another directory"):
         DataDirectory(tmp_path / "data").prepare()
+
+
+@pytest.mark.parametrize("number", [errno.EROFS, errno.EIO, errno.EPERM])
+def test_no_advice_leads_away_from_a_directory_with_keys(tmp_path: Path, monkeypatch, number: int) -> None:
+    (tmp_path / "installation.toml").touch()
+    monkeypatch.setattr(Path, "chmod", Mock(side_effect=OSError(number, os.strerror(number))))
+    with pytest.raises(OperatorError, match=os.strerror(number)) as refused:
+        DataDirectory(tmp_path).prepare()
+    assert "--data" not in refused.value.next_step
+    assert ("mount it for writing" in refused.value.next_step) == (number != errno.EPERM)
 
 
 def test_the_first_start_is_complete_once_recorded(tmp_path: Path) -> None:
