@@ -166,6 +166,24 @@ groups:
           next_step: Run "keystead health" with its configuration, which says why. A restart does not help.
           runbook: docs/how-to/troubleshooting.md#requests-fail
 
+      - alert: KeysteadProcessCrashing
+        # A process that is down at the moment of a scrape reports nothing.
+        expr: max_over_time(keystead_recent_crashes[5m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.process }} has crashed {{ $value }} times within 15 minutes.'
+          next_step: Read its log. If that shows no error, check whether it runs out of memory. The alert ends by itself.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
+
+      - alert: KeysteadSelfTestFailing
+        expr: keystead_self_test_failed > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.process }} cannot use {{ $labels.target }}: {{ $labels.reason }}.'
+          next_step: Run "keystead status". Repair the disk or the object store, and keep the files.
+          runbook: docs/how-to/troubleshooting.md#requests-fail
+
       - alert: KeysteadNoMetrics
         expr: absent(keystead_ready)
         for: 5m

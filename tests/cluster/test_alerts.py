@@ -155,6 +155,13 @@ def test_a_pod_that_never_starts_fires_an_alert_although_it_has_no_series(metric
     expect_alert(tmp_path, series, alert, "16m", is_firing=not has_pod)
 
 
+@pytest.mark.parametrize(
+    ("crashes", "is_firing"), [("0 1 2 2", False), ("0 1 2 3", True), ("0 1 3 stale", True), ("3 3 0 0", False)]
+)
+def test_repeated_crashes_fire_an_alert_that_ends_by_itself(crashes, is_firing, tmp_path):
+    expect_alert(tmp_path, {"keystead_recent_crashes": crashes}, "KeysteadProcessCrashing", "12m", is_firing=is_firing)
+
+
 def expect_alert(directory, series, alert, time, *, is_firing):
     query = f'count(ALERTS{{alertstate="firing", alertname="{alert}"}})'
     expected = [{"labels": "{}", "value": 1}] if is_firing else []

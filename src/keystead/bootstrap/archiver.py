@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -74,7 +75,12 @@ async def _serve(configuration: AuditConfiguration, archiver: Archiver) -> None:
     stopped = asyncio.create_task(wait_for_stop_signal())
     group = configuration.group_may_connect
     async with serve_monitoring(
-        monitoring_report, HostClock(), configuration.monitoring, configuration.metrics_port, group_may_connect=group
+        monitoring_report,
+        HostClock(),
+        configuration.monitoring,
+        configuration.metrics_port,
+        group_may_connect=group,
+        self_tests=create_disk_tests(configuration.directory),
     ):
         await asyncio.wait((archiver_task, stopped), return_when=asyncio.FIRST_COMPLETED)
     if archiver_task.done():

@@ -19,6 +19,7 @@ from keystead.bootstrap.runtime.audit_export import serve_audit_trail
 from keystead.bootstrap.runtime.loop_thread import run_on_own_thread
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core import common_metrics, metrics
 from keystead.core.audit.identity_events import build_event_for_local_action
@@ -65,7 +66,7 @@ def serve(config_path: Path) -> int:
     process_count = cores.compute_authentication_service_count(cores.resolve_core_count(configuration.cores))
     apply_cache_setting(configuration.cache_mib, process_count)
     process_number = prefork.start_workers(
-        process_count, "authentication", configuration.listen, configuration.monitoring
+        process_count, "authentication", configuration.monitoring, configuration.listen
     )
     harden_process(strict=False)
     sys.setswitchinterval(_GIL_SWITCH_INTERVAL_SECONDS)
@@ -138,6 +139,7 @@ class _AuthenticationProcess:
 
         directory = Path(configuration.directory)
         self._volume = VolumeMonitor(directory, self._clock, self._measure_expiring_trail)
+        self._self_tests = create_disk_tests(directory, created_on_demand=directory / trail.directory_name)
         self._file_cache, self._snapshots = StoreFileCache(directory), IdentityStoreCache()
         disk = DiskWithIdentityStoreCache(self._file_cache)
         self._credentials = CredentialStore(disk, self._randomness, self._snapshots, self._file_cache.read_file_version)
@@ -209,6 +211,7 @@ class _AuthenticationProcess:
                     configuration.monitoring,
                     group_may_connect=configuration.group_may_connect,
                     number=process_number,
+                    self_tests=self._self_tests,
                 ),
             ):
                 self._volume.poll()

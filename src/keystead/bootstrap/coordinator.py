@@ -19,6 +19,7 @@ from keystead.backup.state import copy_mark
 from keystead.bootstrap.runtime.continuous_backup import build_continuous_backup, read_drill_metrics
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.service_config import load_operator_identity, watch_module_addresses
 from keystead.core import metrics
 from keystead.core.common_metrics import SampleSource
@@ -218,6 +219,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
             configuration.monitoring,
             configuration.metrics_port,
             group_may_connect=group,
+            self_tests=create_disk_tests(*_list_directories(configuration), created_on_demand=journal_copy.path.parent),
         ):
             if await standby.wait_for_leadership(database, network, configuration.listen, get_leader_address, stopped):
                 log.info("leads")
@@ -242,6 +244,14 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         await key_index.close()
         await journal_copy.close()
         await database.close()
+
+
+def _list_directories(configuration: CoordinatorConfiguration) -> list[Path]:
+    """Return the directories that the coordinator writes to."""
+    directories = [Path(configuration.domain_directory), Path(configuration.operator_key).parent]
+    if not is_postgresql_url(configuration.repository):
+        directories.append(Path(configuration.repository).parent)
+    return directories
 
 
 async def _build_monitoring_report(

@@ -9,6 +9,7 @@ import msgspec
 
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
@@ -73,8 +74,11 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
         return agent.build_report()
 
     listener = await network.listen(configuration.listen, lambda: RequestConnection(respond, lambda _: None))
+    self_tests = create_disk_tests(configuration.directory)
     async with (
-        serve_monitoring(build_report, clock, configuration.monitoring, group_may_connect=group_may_connect),
+        serve_monitoring(
+            build_report, clock, configuration.monitoring, group_may_connect=group_may_connect, self_tests=self_tests
+        ),
         asyncio.TaskGroup() as tasks,
     ):
         retention_clock = RetentionClock(HostDisk(folders.own), clock, last_ran=0)

@@ -10,6 +10,7 @@ from typing import Final
 
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.audit.archiving import RetentionPolicy
@@ -83,8 +84,11 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
         return MonitoringReport("", (*reader.collect_samples(), *volume.collect_samples()))
 
     group, port = configuration.group_may_connect, configuration.metrics_port
+    self_tests = create_disk_tests(configuration.directory)
     async with (
-        serve_monitoring(monitoring_report, clock, configuration.monitoring, port, group_may_connect=group),
+        serve_monitoring(
+            monitoring_report, clock, configuration.monitoring, port, group_may_connect=group, self_tests=self_tests
+        ),
         asyncio.TaskGroup() as tasks,
     ):
         background_tasks = [

@@ -12,6 +12,7 @@ from typing import Any
 from keystead.backup.state import copy_mark
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.service_config import load_operator_identity, parse_tcp_address
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core import ports
@@ -71,6 +72,7 @@ async def _serve(configuration: schema.KeyStoresConfiguration, domain: domain_di
         configuration.monitoring,
         configuration.metrics_port,
         group_may_connect=group,
+        self_tests=create_disk_tests(configuration.directory),
     ):
         await _serve_while_holding_lease(configuration, domain, sample_sources)
 

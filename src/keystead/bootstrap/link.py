@@ -10,6 +10,7 @@ from typing import Final
 from keystead.bootstrap.runtime.domain_versions import find_version_problem
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.service_config import (
     CONFIGURATION_POLL_INTERVAL_SECONDS,
     load_operator_identity,
@@ -112,7 +113,12 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
         group = configuration.group_may_connect
         async with (
             serve_monitoring(
-                monitoring_report, clock, configuration.monitoring, configuration.metrics_port, group_may_connect=group
+                monitoring_report,
+                clock,
+                configuration.monitoring,
+                configuration.metrics_port,
+                group_may_connect=group,
+                self_tests=create_disk_tests(configuration.domain_directory),
             ),
             _serve_probes(configuration, domain, contacts),
         ):

@@ -21,6 +21,7 @@ from msgspec.structs import asdict
 from keystead.bootstrap.runtime.audit_export import serve_audit_trail
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import apply_cache_setting, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.bootstrap.runtime.trust_anchors import TrustedRegions, load_trusted_key, watch_partner_domains
 from keystead.core import emergency_mode
@@ -118,12 +119,16 @@ async def _serve(
         )
 
     group = configuration.group_may_connect
+    trail_directory = Path(configuration.directory) / AUDIT_DIRECTORY
+    self_tests = create_disk_tests(configuration.directory, created_on_demand=trail_directory)
     async with (
-        serve_monitoring(monitoring_report, clock, configuration.monitoring, group_may_connect=group),
+        serve_monitoring(
+            monitoring_report, clock, configuration.monitoring, group_may_connect=group, self_tests=self_tests
+        ),
         open_root_slot(configuration, disk, randomness, event_log) as slot,
     ):
         state_store = store.open_state_store(slot, disk, randomness)
-        log = HostLog(Path(configuration.directory) / AUDIT_DIRECTORY)
+        log = HostLog(trail_directory)
         host = OperatingSystemInterfaces(
             clock, randomness, log, _request_shutdown, partial(_is_in_emergency_mode, clock)
         )

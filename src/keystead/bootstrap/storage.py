@@ -16,12 +16,15 @@ from aiohttp.web import Server
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.self_tests import SelfTest, create_disk_tests
 from keystead.bootstrap.runtime.served_region import (
     ServedRegion,
     build_components_for_region,
     require_readable_key_repository,
 )
 from keystead.core import metrics
+from keystead.core.common_metrics import OBJECT_STORE_TARGET
+from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.core.ports import Clock
 from keystead.core.protocols.authentication import S3RequestBatch
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -58,6 +61,8 @@ from keystead.transport.proxy_protocol import TrustedProxies
 _BackgroundTask: TypeAlias = Coroutine[object, object, None]
 _LOCK_FILE: Final = "objects.lock"
 """It is beside the operator key, because the service may not write to the directory of a SQLite repository."""
+_STORE_TEST_TIMEOUT_SECONDS: Final = 2.0
+"""A report must arrive within three."""
 _LISTEN_BACKLOG: Final = 1024
 _SHUTDOWN_TIMEOUT_SECONDS: Final = 30.0
 """How long requests in flight may continue when the service stops."""
@@ -149,6 +154,7 @@ def serve(config: Path) -> int:
             configuration.monitoring,
             configuration.metrics_port,
             group_may_connect=configuration.group_may_connect,
+            self_tests=_create_self_tests(store, configuration.object_store_folder),
         )
         tls = None if certificate is None else certificate.context
         listener.listen(_LISTEN_BACKLOG)
@@ -256,6 +262,13 @@ def _create_connection_tasks(
         ),
         service_config.watch_module_addresses(config, schema.StorageConfiguration, apply_configuration, log_failure),
     ]
+
+
+def _create_self_tests(store: ObjectStore, embedded_directory: str | None) -> list[SelfTest]:
+    # The object need not exist: a store that says so has answered, and has accepted the credentials.
+    read_object = partial(store.get, f"{SYSTEM_BUCKET}/self-test")
+    store_test = SelfTest(OBJECT_STORE_TARGET, read_object, _STORE_TEST_TIMEOUT_SECONDS, _STORE_TEST_TIMEOUT_SECONDS)
+    return [store_test, *create_disk_tests(embedded_directory)] if embedded_directory else [store_test]
 
 
 async def _build_monitoring_report(

@@ -57,6 +57,14 @@ PROCESS_START_TIME_METRIC: Final = _define_common_metric(
 FAILING_WORK_METRIC: Final = _define_common_metric(
     "gauge", "keystead_work_failing_seconds", "How long background work has kept failing, by its log event", "event"
 )
+RECENT_CRASHES_METRIC: Final = _define_common_metric(
+    "gauge", "keystead_recent_crashes", "Unclean exits of the service's processes within the last 15 minutes"
+)
+FAILED_SELF_TEST_METRIC: Final = _define_common_metric(
+    "gauge", "keystead_self_test_failed", "1 while a directory or the object store is unusable", "target", "reason"
+)
+OBJECT_STORE_TARGET: Final = "object store"
+"""Every other target of a self-test is a directory."""
 CACHE_BUDGET_BYTES_METRIC: Final = _define_common_metric(
     "gauge", "keystead_cache_budget_bytes", "Memory that all caches may use together"
 )

@@ -16,6 +16,7 @@ from keystead.host.config import schema
 from keystead.host.config.module_schema import ROOT_SECRET_ID_FILE
 from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import RUN_DIRECTORY, RegionDirectory
+from keystead.host.run_record import locate_run_record
 from keystead.host.system import HostDisk
 
 DEFAULT_MODULE_NAMES: Final = ("module-1", "module-2")
@@ -62,9 +63,10 @@ def format_socket_address(name: str) -> str:
     return f"unix:{RUN_DIRECTORY / name}.sock"
 
 
-def locate_exit_marker(name: str) -> Path:
-    """Return the file that ``keystead up`` touches when a service exits, relative to its region's directory."""
-    return Path("run", f"{name}.exited")
+def list_run_records(directory: Path) -> dict[str, Path]:
+    """Return the run record of each service that ``keystead up`` has ever started in a region's directory."""
+    pattern = locate_run_record(format_monitoring_address("*"))
+    return {file.name.partition(".")[0]: file for file in sorted(directory.glob(str(pattern)))}
 
 
 def format_monitoring_address(name: str) -> str:

@@ -1,5 +1,6 @@
 """The host's clock, disk and append-only log: implementations of the protocols in ``core.ports``."""
 
+import errno
 import os
 import time
 from collections.abc import Iterator
@@ -30,6 +31,22 @@ def fsync_directory(directory: Path) -> None:
     """Make the entries of a directory durable."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def try_writing(directory: Path) -> None:
+    """Write to a directory's disk; raises OSError. The file has no name, so no backup sees it, and it never stays."""
+    try:
+        descriptor = os.open(directory, os.O_WRONLY | os.O_TMPFILE | os.O_CLOEXEC, _FILE_MODE)
+    except OSError as error:
+        # Linux has checked the mount and the permissions before it finds that a file system lacks such files.
+        if error.errno == errno.EOPNOTSUPP:
+            return
+        raise
+    try:
+        os.write(descriptor, b"\0")
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
@@ -77,7 +94,7 @@ class HostDisk:
             os.close(opened)
             raise OperatorError(
                 f"the directory {self._directory} is in use",
-                "stop the process that uses it, or choose another directory",
+                "stop the process that uses it",
                 is_transient=True,
             ) from None
         self._lock_descriptor = opened  # set only on success: this object may already hold the lock

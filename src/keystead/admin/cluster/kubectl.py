@@ -29,6 +29,9 @@ class Pod(msgspec.Struct, frozen=True):
     is_ready: bool
     containers: tuple[str, ...]
     """The containers that are running."""
+    node: str = ""
+    is_node_silent: bool = False
+    """Whether Kubernetes has marked the pod as not ready although its containers were, as after the loss of a node."""
 
 
 class Cluster(msgspec.Struct, frozen=True):
@@ -87,13 +90,18 @@ class Cluster(msgspec.Struct, frozen=True):
 
     def list_pods(self) -> list[Pod]:
         """Return the pods of the services, apart from those that are being deleted."""
+        return self.list_current_and_terminating_pods()[0]
+
+    def list_current_and_terminating_pods(self) -> tuple[list[Pod], list[Pod]]:
+        """Return the pods of the services. A StatefulSet replaces a terminating pod only once that has ended."""
         selector = f"{_ROLE_LABEL},{_ROLE_LABEL}!=backup"
         items = msgspec.json.decode(self.run("get", "pods", "--selector", selector, "--output", "json"))["items"]
         if not items:
             raise NotFoundError(
                 f"there are no Keystead pods in the namespace {self.namespace}", "check --namespace and --context"
             )
-        return [_parse_pod(item) for item in items if _is_current(item)]
+        current = [_parse_pod(item) for item in items if _is_current(item)]
+        return current, [_parse_pod(item) for item in items if "deletionTimestamp" in item["metadata"]]
 
     def find_pod(self, role: str) -> Pod:
         """Return a pod in which this service runs, if possible a ready one."""
@@ -158,4 +166,7 @@ def _parse_pod(item: Mapping[str, Any]) -> Pod:
     conditions = {condition["type"]: condition["status"] for condition in status.get("conditions", ())}
     containers = [*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())]
     running = tuple(container["name"] for container in containers if "running" in container.get("state", ()))
-    return Pod(metadata["name"], metadata["labels"][_ROLE_LABEL], conditions.get("Ready") == "True", running)
+    is_ready = conditions.get("Ready") == "True"
+    is_node_silent = not is_ready and conditions.get("ContainersReady") == "True"
+    node = item.get("spec", {}).get("nodeName", "")
+    return Pod(metadata["name"], metadata["labels"][_ROLE_LABEL], is_ready, running, node, is_node_silent)

@@ -8,17 +8,12 @@ from pathlib import Path
 import msgspec
 
 from keystead.errors import PeerUnavailable, UsageError
+from keystead.host.config.common_schema import MonitoringSettings
 from keystead.host.config.toml_io import load
 from keystead.host.exit_status import ExitStatus
 from keystead.output.result import Result
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork, is_listening, list_worker_addresses
-
-
-class _MonitoringSettings(msgspec.Struct, frozen=True):
-    """The one field that the configuration files of all services share."""
-
-    monitoring: str | None = None
 
 
 class HealthReport(msgspec.Struct, frozen=True):
@@ -90,7 +85,7 @@ def _describe_missing_response(config: Path) -> str:
 
 def read_monitoring_address(config: Path) -> str | None:
     """Return the monitoring address in a service's configuration, if any; raises OperatorError."""
-    return load(config, _MonitoringSettings).monitoring
+    return load(config, MonitoringSettings).monitoring
 
 
 def query_health(config: Path) -> HealthReport:

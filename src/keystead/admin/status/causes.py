@@ -6,10 +6,17 @@ from typing import Final
 from keystead.admin.common.finding import Finding
 from keystead.admin.status.report import FindingReport
 
-_DEPENDENT_SERVICES: Final = """process-failing identity-service-failing kmip-not-ready
+_DEPENDENT_SERVICES: Final = """process-failing identity-service-failing kmip-not-ready storage-not-ready
     unit-not-ready:identity unit-not-ready:kmip unit-not-ready:storage
     pod-failing:cryptography pod-failing:identity pod-failing:kmip pod-failing:storage"""
 SYMPTOMS_BY_CAUSES: Final = {
+    "service-slow": "service-hanging",
+    "service-hanging service-missing": "no-report:same process-failing:same",
+    "service-hanging:cryptography": "front-end-unreachable",
+    "service-hanging:coordinator": "coordinator-unreachable",
+    "service-hanging:authentication": "authentication-unreachable",
+    "service-hanging:identity service-missing:identity unit-unreachable:identity": "identity-service-failing",
+    "disk-unwritable": "module-trail-failing identity-trail-failing",
     "backup-target-missing": """continuous-backup-failing full-backup-failing full-backup-needed full-backup-overdue
         backup-target-not-compared""",
     "continuous-backup-failing:target-full": "full-backup-failing:target-full",
@@ -24,23 +31,25 @@ SYMPTOMS_BY_CAUSES: Final = {
     "other-region-failing": "no-module database-unreadable",
     "database-unreadable database-no-primary": f"""database-not-checked loss-detection-failing background-work-failing
         continuous-backup-failing:other full-backup-failing:other {_DEPENDENT_SERVICES}""",
-    "pod-failing:module pod-not-ready:module": "no-module",
+    "pod-failing:module pod-not-ready:module pod-missing:module": "no-module",
     "module-trail-failing": "no-module",
     "no-module": f"module-unreachable:all pod-failing:authentication authentication-unreachable {_DEPENDENT_SERVICES}",
     "identity-store-key-missing": "identity-store-outdated",
     "identity-store-missing identity-store-outdated": "authentication-unreachable process-failing:authentication",
-    "pod-failing:authentication pod-not-ready:authentication": "authentication-unreachable",
+    "pod-failing:authentication pod-not-ready:authentication pod-missing:authentication": "authentication-unreachable",
     "authentication-unreachable clock-wrong": _DEPENDENT_SERVICES,
     "clock-wrong": "clocks-differ",
-    "pod-failing:cryptography pod-not-ready:cryptography": "front-end-unreachable",
-    "pod-failing:coordinator pod-not-ready:coordinator": "coordinator-unreachable database-not-checked",
-    "pod-failing:identity pod-not-ready:identity unit-unreachable:identity": "identity-service-failing",
+    "pod-failing:cryptography pod-not-ready:cryptography pod-missing:cryptography": "front-end-unreachable",
+    "pod-failing:coordinator pod-not-ready:coordinator pod-missing:coordinator": """coordinator-unreachable
+        database-not-checked no-report:coordinator pod-not-ready:serving""",
+    "pod-failing:identity pod-not-ready:identity pod-missing:identity": "identity-service-failing",
     "service-not-running service-slow": "identity-service-failing database-server-failing",
 }
 """Names are separated by spaces. Each is a code, or ``code:subject`` for only some findings with that code.
 
 Of several possible causes, the first counts. The subject of a host that is not connected is ``disconnected``.
-That of an unreachable module is ``all`` if no other is reachable either.
+That of an unreachable module is ``all`` if no other is reachable either. That of a symptom is ``same`` if its
+cause has the same subject.
 """
 
 
@@ -53,7 +62,7 @@ def find_root_cause(symptom: Finding, findings: Sequence[Finding], disconnected:
 
     for causes, symptoms in SYMPTOMS_BY_CAUSES.items():
         for cause in findings:
-            if is_among(symptom, symptoms) and is_among(cause, causes):
+            if is_among(cause, causes) and is_among(symptom, symptoms.replace(":same", f":{cause.subject}")):
                 return find_root_cause(cause, findings, disconnected) or cause
     return None
 

@@ -1,6 +1,7 @@
 """``keystead --namespace NAME status``: gathers the facts of all pods, and judges them like those of one host."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -8,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from msgspec import field
 from msgspec.structs import replace
 
 from keystead.admin.cluster.endpoints import Server, build_endpoint, read_servers
@@ -17,18 +19,23 @@ from keystead.admin.cluster.pod_facts import FactsRequest, PodFacts
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.status import facts, judging, volumes
 from keystead.admin.status.report import FindingReport, StatusReport
+from keystead.admin.status.service_states import ServiceState, list_failed_tests
 from keystead.backup.full.create import require_installation
 from keystead.core import metrics
+from keystead.core.common_metrics import RECENT_CRASHES_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable, UnreachableError
 from keystead.host import service_names
 from keystead.host.advice import complete_commands, format_command, format_remote_command, select_cluster
 from keystead.host.config import production
+from keystead.host.config.pods import BACKUP_SERVICE, format_host_name, parse_pod_name
+from keystead.host.config.service_table import SERVICES
 from keystead.host.layout import KubernetesLayout, LayoutName
 from keystead.host.system import HostClock
 
 _ROLES_WITH_FIRST_FILES: Final = frozenset({service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE})
 _FIRST_FILES_SELECTOR: Final = "app.kubernetes.io/component=first-files"
+_LOST_NODE_ADVICE: Final = "bring that node back, or follow docs/how-to/kubernetes-restore.md#recover-from-a-lost-node"
 
 
 class StatusRequest(Message, frozen=True):
@@ -40,11 +47,14 @@ class StatusRequest(Message, frozen=True):
     unarchived_files: dict[str, int]
     check: bool
     has_first_files: bool
+    replicas: dict[str, int] = field(default_factory=dict)
+    """How many pods each workload should have."""
+    terminating: list[Pod] = field(default_factory=list)
 
 
 def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
     """Return the status of the installation; raises OperatorError."""
-    pods = cluster.list_pods()
+    pods, terminating = cluster.list_current_and_terminating_pods()
     with ThreadPoolExecutor() as threads:
         answers = list(zip(pods, threads.map(partial(_fetch_facts, cluster), pods), strict=True))
     # A file that the first reading lacks may have been on its way.
@@ -52,7 +62,9 @@ def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
     counts = [_count_unarchived_files(pod, _fetch_facts(cluster, pod)) for pod in lagging]
     unarchived = {name: number for count in counts for name, number in count.items()}
     first_files = cluster.run("get", "secrets", "--selector", _FIRST_FILES_SELECTOR, "--output", "name")
-    request = StatusRequest(cluster, read_servers(cluster), answers, unarchived, check, bool(first_files.strip()))
+    has_first_files = bool(first_files.strip())
+    servers, replicas = read_servers(cluster), cluster.count_replicas()
+    request = StatusRequest(cluster, servers, answers, unarchived, check, has_first_files, replicas, terminating)
     try:
         coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
         with cluster.connect(coordinator.name, coordinator.role) as pipe:
@@ -117,7 +129,36 @@ def _merge_services(request: StatusRequest) -> facts.ServiceFacts:
         unarchived_files=request.unarchived_files,
         volumes=[volume for pod, found in request.pods for volume in _list_pod_volumes(pod, found)],
         broken_trails=dict(_find_broken_trails(request)),
+        states=[state for pod, found in request.pods for state in _list_states(pod, found)],
+        serving_pods=_list_serving_pods(request),
     )
+
+
+def _list_states(pod: Pod, found: PodFacts) -> Iterator[ServiceState]:
+    """Yield the state of each service that answers. The pod's own finding names the others."""
+    for service, report in found.reports.items():
+        if report is not None and service != BACKUP_SERVICE:  # the findings about backups cover that container
+            counts = (int(sample.value) for sample in report.samples if sample.metric == RECENT_CRASHES_METRIC.name)
+            yield ServiceState(service, pod.name, crashes=next(counts, None), failed_tests=list_failed_tests([report]))
+
+
+def _read_link_peers(found: PodFacts) -> dict[str, int]:
+    """Return the hosts that a pod is configured to connect to, each with 1 if it is connected."""
+    return facts.read_values(found.reports.get(service_names.HOST_LINK_SERVICE), metrics.HOST_CONNECTED_METRIC.name)
+
+
+def _list_serving_pods(request: StatusRequest) -> list[str]:
+    """Return the pods with keys or users that serve. Readiness cannot tell: a module's needs the coordinator too."""
+    front_ends = [found for pod, found in request.pods if pod.role == service_names.FRONT_END_SERVICE]
+    reached = {host for found in front_ends for host, is_connected in _read_link_peers(found).items() if is_connected}
+    serving = []
+    for pod, found in request.pods:
+        service = parse_pod_name(pod.name)
+        report = found.reports.get(service) or found.reports.get(pod.role)
+        works = report is not None and not report.problem
+        if pod.role in _ROLES_WITH_FIRST_FILES and works and format_host_name(service) in reached:
+            serving.append(pod.name)
+    return serving
 
 
 def _list_pod_volumes(pod: Pod, found: PodFacts) -> list[volumes.VolumeReport]:
@@ -141,7 +182,38 @@ def _judge(known: facts.HostFacts, request: StatusRequest) -> StatusReport:
     return judging.build_checked_report(known) if request.check else judging.build_report(known)
 
 
+def _find_missing_pods(request: StatusRequest) -> Iterator[Finding]:
+    """Compare the pods with their workloads, and with the peers that the chart has configured for the links."""
+    peers = {host for _, found in request.pods for host in _read_link_peers(found)}
+    configured = Counter(parse_pod_name(host).partition("-")[0] for host in peers) + Counter(request.servers.keys())
+    present = Counter(pod.role for pod, _ in request.pods)
+    for role in sorted(SERVICES):
+        wanted = max(configured[role], request.replicas.get(format_host_name(role), 0))
+        if present[role] >= wanted:
+            continue
+        what = f"the {role} service has " + (f"{present[role]} of its {wanted} pods" if present[role] else "no pod")
+        kind = "deployments" if role in request.servers else "statefulsets"
+        step = request.cluster.format_command("describe", kind)
+        if stuck := [f"{pod.name} on {pod.node}" for pod in request.terminating if pod.role == role]:
+            what += f", and waits for the end of {', '.join(stuck)}"
+            step = f"if that takes more than a few minutes, {_LOST_NODE_ADVICE}"
+        yield Finding("pod-missing", Severity.PROBLEM, what, step, subject=role)
+
+
+def _describe_unready_pod(pod: Pod, found: PodFacts, restart: str, request: StatusRequest) -> Finding:
+    what, subject = "does not answer" if pod.is_ready else "is not ready", pod.role
+    step = request.cluster.format_command("describe", "pod", pod.name) + restart
+    if pod.is_node_silent and not found.reports:
+        what, step = f"is not ready, because its node {pod.node} does not respond", _LOST_NODE_ADVICE
+    elif pod.role == service_names.SECURITY_MODULE and pod.name in _list_serving_pods(request):
+        what = "serves requests, but is not ready until it has compared its domain with the coordinator's"
+        subject = "serving"
+    return Finding("pod-not-ready", Severity.PROBLEM, f"{pod.name} {what}", step, subject=subject)
+
+
 def _find_pod_problems(request: StatusRequest) -> Iterator[Finding]:
+    missing = list(_find_missing_pods(request))
+    yield from missing
     for pod, found in request.pods:
         problems = {name: report.problem if report else "does not answer" for name, report in found.reports.items()}
         is_silent = None in found.reports.values() or (pod.role in pod.containers and not found.reports)
@@ -155,15 +227,10 @@ def _find_pod_problems(request: StatusRequest) -> Iterator[Finding]:
             what = f"in {pod.name}, {complete_commands(reasons)}"
             yield Finding("pod-failing", Severity.PROBLEM, what, advice, subject=pod.role)
         elif not pod.is_ready or not found.reports:
-            what = "does not answer" if pod.is_ready else "is not ready"
-            step = request.cluster.format_command("describe", "pod", pod.name) + restart
-            yield Finding("pod-not-ready", Severity.PROBLEM, f"{pod.name} {what}", step, subject=pod.role)
-    for service in sorted(request.servers.keys() - {pod.role for pod, _ in request.pods}):
-        step = request.cluster.format_command("describe", "deployments")
-        yield Finding("pod-missing", Severity.PROBLEM, f"the {service} service has no pod", step)
+            yield _describe_unready_pod(pod, found, restart, request)
     # Until a pod exists and is ready, its Secret may be the only copy of its keys.
     has_holders = _ROLES_WITH_FIRST_FILES.issubset(pod.role for pod, _ in request.pods)
-    if request.has_first_files and has_holders and all(pod.is_ready for pod, _ in request.pods):
+    if request.has_first_files and has_holders and not missing and all(pod.is_ready for pod, _ in request.pods):
         delete = request.cluster.format_command("delete", "secret", "--selector", _FIRST_FILES_SELECTOR)
         what = "the Secrets with the first files still exist, and a copy of them decrypts keys"
         yield Finding("first-files-remain", Severity.PROBLEM, what, delete)

@@ -28,10 +28,10 @@ from keystead.admin.status import journal_reach, next_steps, readiness, replicat
 from keystead.admin.status.domain_history import measure_directory
 from keystead.admin.status.erasures import ErasuresReport, check_erasures
 from keystead.admin.status.report import HostReport
+from keystead.admin.status.service_states import ServiceState, collect_states
 from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, list_volumes
 from keystead.backup.state import copy_mark
 from keystead.backup.state.drill_facts import DrillFacts, read_drill_facts
-from keystead.bootstrap.supervisor.children import MAX_STARTUP_BACKOFF_SECONDS
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.backup.ways_back import has_dependable_way
@@ -46,7 +46,6 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names
 from keystead.host.advice import get_layout
-from keystead.host.config import production
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     SHARED_USER_ISOLATION,
@@ -93,10 +92,10 @@ _QUERIED_SERVICES: Final = (
     service_names.AUDIT_ARCHIVER_SERVICE,
     service_names.EVENT_READER_SERVICE,
     service_names.KEY_STORE_SERVICE,
+    service_names.JWKS_FETCHER_SERVICE,
+    service_names.METRICS_SERVICE,
 )
 _COORDINATOR_ADDRESS: Final = service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
-_MAX_SECONDS_BETWEEN_RESTARTS: Final = 3 * MAX_STARTUP_BACKOFF_SECONDS
-"""With jitter, and the time that a start takes."""
 _ARCHIVER_POLL_SECONDS: Final = 0.25
 _MAX_ARCHIVER_POLLS: Final = 20
 
@@ -117,8 +116,9 @@ class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
     """As for ``next_steps.find_problems``."""
     process_ids: Mapping[str, int | None] = {}
     """Of this host's modules, by service name, if one is slow."""
-    silent: list[str] = []
-    """The services that listen or keep exiting, and sent no report."""
+    states: list[ServiceState] = []
+    serving_pods: list[str] | None = None
+    """The module and authentication pods that work, and that a front end reaches; None outside Kubernetes."""
     unarchived_files: Mapping[str, int] = {}
     """The number of audit files that each lagging archive or log collector lacks."""
     broken_trails: Mapping[str, str] = {}
@@ -129,6 +129,11 @@ class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
     def is_serving(self) -> bool:
         """Whether the front end can use keys, which it can for a while without a database primary."""
         return bool(self.components) and all(works for name, works in self.components.items() if name != "primary")
+
+    @property
+    def silent(self) -> list[str]:
+        """The services that should run, and of which a process sent no report."""
+        return [state.service for state in self.states if state.is_missing or state.hanging]
 
     @property
     def disconnected_hosts(self) -> list[str]:
@@ -310,7 +315,8 @@ async def _add_coordinator(services: ServiceFacts) -> ServiceFacts:
 
 
 async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFacts:
-    queried = [*_QUERIED_SERVICES, *service_names.read_module_list(Path())]
+    modules = service_names.read_module_list(Path())
+    queried = [*_QUERIED_SERVICES, *modules, *map(service_names.format_device_service_name, modules)]
     sockets = [_COORDINATOR_ADDRESS, *map(find_monitoring_address, queried)]
     if endpoint.isolation == SHARED_USER_ISOLATION and not any(map(is_listening, sockets)):
         # This installation is stopped, so whatever answers on its port is another one.
@@ -318,6 +324,7 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
     components = await _query_components(endpoint, endpoint.url, service_names.FRONT_END_SERVICE)
     reports = await asyncio.gather(*map(_query_processes, queried))
     processes = dict(zip(queried, reports, strict=True))
+    states = collect_states(processes, HostClock().now())
     first = {service: processes[service][service] for service in processes}
     connected = read_values(first[service_names.HOST_LINK_SERVICE], metrics.HOST_CONNECTED_METRIC.name)
     hosts = [HostReport(name, bool(value)) for name, value in connected.items()]
@@ -332,22 +339,11 @@ async def _query_services(endpoint: Endpoint, verify_command: str) -> ServiceFac
         hosts=hosts,
         slow=slow,
         process_ids=service_checks.find_module_processes() if slow else {},
-        silent=[name for name in first if first[name] is None and _should_report(name)],
+        states=states,
         volumes=await _query_volumes(first),
         broken_trails={name: verify_command for name in first if list_broken_trails(first[name])},
         unarchived_files=await _count_unarchived_files(first[service_names.AUDIT_ARCHIVER_SERVICE]),
     )
-
-
-def _should_report(service: str) -> bool:
-    """Whether a service listens, or ``keystead up`` or Docker is still trying to restart it."""
-    marker = service_names.locate_exit_marker(service)
-    if get_layout().name is LayoutName.COMPOSE:
-        marker = production.locate_start_marker(service)
-    with suppress(OSError):
-        if abs(HostClock().now() / 1000 - marker.stat().st_mtime) < _MAX_SECONDS_BETWEEN_RESTARTS:
-            return True
-    return is_listening(find_monitoring_address(service))
 
 
 async def _query_volumes(reports: Mapping[str, MonitoringReport | None]) -> list[VolumeReport]:

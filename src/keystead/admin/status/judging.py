@@ -14,7 +14,7 @@ from keystead.admin.kmip import status as kmip_status
 from keystead.admin.provision.database import database_servers
 from keystead.admin.provision.database.database_servers import ServerReport
 from keystead.admin.repository import clock
-from keystead.admin.status import causes, domain_history, next_steps, service_warnings, volumes
+from keystead.admin.status import causes, domain_history, next_steps, service_faults, service_warnings, volumes
 from keystead.admin.status.event_reach import find_start_of_events
 from keystead.admin.status.facts import HostFacts, is_left_out_of_backups
 from keystead.admin.status.report import (
@@ -76,6 +76,7 @@ def build_report(facts: HostFacts) -> StatusReport:
         automatic_rotation=facts.schedule,
         events_since=find_start_of_events(services.list_reports(service_names.EVENT_READER_SERVICE)),
         volumes=services.volumes,
+        serving_pods=services.serving_pods,
         gap=next((failure.what for failure in _find_check_failures(facts, ())), None),
     )
 
@@ -95,7 +96,8 @@ def list_failed_checks(facts: HostFacts) -> list[str]:
 
 def list_findings(facts: HostFacts) -> list[Finding]:
     """Return each finding once, although several processes may report it, with the most urgent first."""
-    found = [*_find_problems(facts), *_find_faults(facts), *facts.missing, *_find_recommendations(facts)]
+    found = [*service_faults.find_service_faults(facts), *_find_problems(facts), *_find_faults(facts)]
+    found += [*facts.missing, *_find_recommendations(facts)]
     found += _find_hidden_causes(facts, {finding.code: finding for finding in found})
     found += facts.database.replication_findings
     found += _find_drill_findings(facts)

@@ -26,7 +26,7 @@ from keystead.output.formatting import format_command
 
 FRONT_END_OR_COORDINATOR_SENTINEL: Final = "service"
 """An entry of the ``running`` set that means that the front end or the coordinator accepts connections."""
-_OVERLOAD_ADVICE: Final = "the host may be overloaded, so try again; if it stays so, "
+OVERLOAD_ADVICE: Final = "the host may be overloaded, so try again; if it stays so, "
 
 
 def advise_module_restart(
@@ -66,7 +66,7 @@ def find_problems(
     log = layout.advise_log(service_names.FRONT_END_SERVICE)
     if not components and domain is None and FRONT_END_OR_COORDINATOR_SENTINEL in running:
         what = "the service runs, but does not answer in time"
-        yield Finding("service-slow", Severity.PROBLEM, what, _OVERLOAD_ADVICE + log)
+        yield Finding("service-slow", Severity.PROBLEM, what, OVERLOAD_ADVICE + log)
         return
     if not components and domain is None and layout.name is not LayoutName.KUBERNETES:
         step = f"start it: {layout.advise_start()}"
@@ -135,7 +135,7 @@ def _find_domain_problems(
         if not module.reachable and (module.name in disconnected_services or module.name.startswith(prefixes)):
             continue  # its host is reported; removing only the module would leave the host's other keys valid
         if not module.reachable and module.name in running:
-            step = f"{_OVERLOAD_ADVICE}{get_layout().advise_log(ALL_MODULES)}; if it hangs, {restart(module.name)}"
+            step = f"{OVERLOAD_ADVICE}{get_layout().advise_log(ALL_MODULES)}; if it hangs, {restart(module.name)}"
             yield Finding("module-slow", Severity.PROBLEM, f"{module.name} cannot be reached, although it runs", step)
         else:
             yield from _find_module_problems(module, domain, data)
@@ -192,7 +192,7 @@ def find_systemd_service_problems(
         log = get_layout().advise_log(service)
         if service in slow:
             what = f"{unit} runs, but does not answer in time"
-            step = f"{_OVERLOAD_ADVICE}{log}; if it hangs, {get_layout().advise_restart(service)}"
+            step = f"{OVERLOAD_ADVICE}{log}; if it hangs, {get_layout().advise_restart(service)}"
             yield Finding("unit-slow", Severity.PROBLEM, what, step)
         elif report is None:
             step = suggest_log_or_start(service)

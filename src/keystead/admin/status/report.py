@@ -126,5 +126,7 @@ class StatusReport(msgspec.Struct, frozen=True):
     layout: LayoutName | None = None
     findings: list[FindingReport] = []
     """All that needs attention, most urgent first. ``--check`` adds the findings that only it looks for."""
+    serving_pods: list[str] | None = None
+    """The module and authentication pods that work, and that a front end reaches; None outside Kubernetes."""
     gap: str | None = None
     """The first of the findings that only ``--check`` lists: a lack of backups, or of an answer."""

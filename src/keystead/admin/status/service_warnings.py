@@ -52,7 +52,7 @@ def find_faults(facts: HostFacts) -> Iterator[Finding]:
             yield Finding("kmip-not-ready", Severity.WARNING, what, step, separator="; ")
         yield from kmip_status.find_service_warnings(report, now)
     for report in services.list_reports(service_names.STORAGE_SERVICE):
-        yield from _find_storage_warnings(report)
+        yield from _find_storage_warnings(report, has_units=facts.has_units)
     yield from _find_coordinator_warnings(facts)
     for service, reports in services.processes.items():
         if any(reports.values()):  # there is none if this user may not connect
@@ -115,7 +115,7 @@ def find_blind_spots(facts: HostFacts) -> Iterator[Finding]:
     for service in dict.fromkeys([*expected, *facts.services.silent]):
         if not facts.services.list_reports(service):
             step = f"read its log, or run this command as root ({get_layout().locate_log(service)})"
-            yield Finding("no-report", Severity.WARNING, f"the {service} service sent no report", step)
+            yield Finding("no-report", Severity.WARNING, f"the {service} service sent no report", step, subject=service)
 
 
 def _find_coordinator_warnings(facts: HostFacts) -> Iterator[Finding]:
@@ -187,7 +187,11 @@ def _find_identity_service_warnings(facts: HostFacts) -> Iterator[Finding]:
         yield from find_certificate_warnings(report, facts.now / 1000, "the identity service")
 
 
-def _find_storage_warnings(report: MonitoringReport) -> Iterator[Finding]:
+def _find_storage_warnings(report: MonitoringReport, *, has_units: bool) -> Iterator[Finding]:
+    if report.problem and not has_units:  # with units, it is among the problems
+        what = f"the storage service is not ready: {complete_commands(report.problem)}"
+        step = get_layout().advise_log(service_names.STORAGE_SERVICE)
+        yield Finding("storage-not-ready", Severity.WARNING, what, step, separator="; ")
     if count := _read_maximum(report, metrics.INVALID_LIFECYCLE_RULES_METRIC):
         buckets = f"{count:.0f} of the buckets, which the storage service logs as lifecycle_rules_invalid"
         what = f"invalid lifecycle rules can delete too much in {buckets}"

@@ -95,6 +95,8 @@ def _describe_service(report: StatusReport, data: Path) -> Iterator[str]:
         disconnected = ", ".join(host.name for host in report.hosts if not host.connected)
         state = f"not connected: {disconnected}" if disconnected else "all connected"
         yield f"hosts      {len(report.hosts) + 1}, {state}"
+    if report.serving_pods is not None:
+        yield f"serving    {', '.join(report.serving_pods) or 'no module or authentication pod is known to serve'}"
     if report.database:
         yield f"database   {database_servers.format_summary(report.database_servers) or report.database}"
 

@@ -1,17 +1,20 @@
 """Exposes a service's health and metrics on its monitoring socket, and over HTTP for Prometheus."""
 
+import asyncio
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from mmap import PAGESIZE
 from pathlib import Path
 from typing import Final
 
+from keystead.bootstrap.runtime.self_tests import SelfTest
 from keystead.core import common_metrics
 from keystead.core.common_metrics import Sample
 from keystead.core.failing_work import FAILING_WORK
 from keystead.core.ports import Clock
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.run_record import locate_run_record, read_run_record
 from keystead.primitives.cache import PROCESS_BUDGET
 from keystead.transport.monitoring import ReadReport, ReportSender, read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address
@@ -28,6 +31,7 @@ async def serve_monitoring(
     *,
     group_may_connect: bool = False,
     number: int = 1,
+    self_tests: Sequence[SelfTest] = (),
 ) -> AsyncIterator[None]:
     """Serve health and metrics while the context is active.
 
@@ -38,11 +42,16 @@ async def serve_monitoring(
     started = clock.now() / 1000
 
     async def report() -> MonitoringReport:
+        testing = asyncio.gather(*(test.collect_samples() for test in self_tests))
         service_report = await read()
         failures = FAILING_WORK.measure_failures(clock.monotonic())
         failing = [common_metrics.FAILING_WORK_METRIC.sample(seconds, event) for event, seconds in failures.items()]
-        samples = (*service_report.samples, *failing, *_read_process_samples(started), *_read_cache_samples())
-        return MonitoringReport(service_report.problem, samples)
+        samples = [*service_report.samples, *failing, *_read_process_samples(started), *_read_cache_samples()]
+        samples += [sample for failed in await testing for sample in failed]
+        # The record is that of all workers together.
+        if number == 1 and monitoring is not None and (record := read_run_record(locate_run_record(monitoring))):
+            samples.append(common_metrics.RECENT_CRASHES_METRIC.sample(record.count_recent_crashes(clock.now())))
+        return MonitoringReport(service_report.problem, tuple(samples))
 
     listener = None
     if monitoring is not None:

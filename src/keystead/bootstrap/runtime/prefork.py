@@ -10,9 +10,11 @@ import os
 import signal
 import sys
 import time
+from pathlib import Path
 from typing import Final
 
 from keystead.bootstrap.runtime.process import ServiceLog
+from keystead.host import run_record
 from keystead.host.system import HostClock
 from keystead.transport import unix
 
@@ -24,20 +26,21 @@ _HANDLED_SIGNALS: Final = _STOP_SIGNALS | {signal.SIGCHLD}
 _MAX_SIGNAL_WAIT_SECONDS: Final = 3600.0
 
 
-def start_workers(count: int, service: str, *addresses: str | None) -> int:
+def start_workers(count: int, service: str, monitoring: str | None = None, *addresses: str) -> int:
     """Fork ``count`` workers of a service. In each worker, this call returns the worker's number (from 1).
 
-    Each worker has its own sockets, whose paths are derived from ``addresses`` and the worker's number (see
+    Each worker has its own sockets, whose paths are derived from these addresses and the worker's number (see
     ``transport.unix``). Leftover sockets with higher numbers are removed. If ``count`` is 1, the calling process is the
     worker.
     """
-    for address in filter(None, addresses):
+    for address in filter(None, (monitoring, *addresses)):
         unix.remove_extra_worker_sockets(address, count)
-    return 1 if count == 1 else fork_workers(count, ServiceLog(service, HostClock()))
+    record_file = None if monitoring is None else run_record.locate_run_record(monitoring)
+    return 1 if count == 1 else fork_workers(count, ServiceLog(service, HostClock()), record_file)
 
 
-def fork_workers(count: int, log: ServiceLog) -> int:
-    """Fork ``count`` workers. Returns once in each worker, with its number.
+def fork_workers(count: int, log: ServiceLog, record_file: Path | None = None) -> int:
+    """Fork ``count`` workers, whose crashes go into a run record. Returns once in each worker, with its number.
 
     The calling process stays in this function as their parent. It raises SystemExit after a signal has stopped the
     workers, or if a worker fails on its very first start.
@@ -45,16 +48,17 @@ def fork_workers(count: int, log: ServiceLog) -> int:
     gc.collect()
     gc.freeze()  # a collection would write to the memory that all of them share
     signal.pthread_sigmask(signal.SIG_BLOCK, _HANDLED_SIGNALS)
-    return _WorkerSupervisor(count, log).run()
+    return _WorkerSupervisor(count, log, record_file).run()
 
 
 class _WorkerSupervisor:
     """The parent process, which keeps one worker running for each worker number."""
 
-    def __init__(self, count: int, log: ServiceLog) -> None:
+    def __init__(self, count: int, log: ServiceLog, record_file: Path | None) -> None:
         from keystead.bootstrap.supervisor.children import create_restart_backoff  # noqa: PLC0415 - slow
 
         self._log = log
+        self._record_file = record_file
         self._restarts = {number: create_restart_backoff() for number in range(1, count + 1)}
         self._start_times = dict.fromkeys(self._restarts, 0.0)
         """When to start each worker that is not running, by worker number."""
@@ -77,8 +81,11 @@ class _WorkerSupervisor:
             if received is not None and received.si_signo in _STOP_SIGNALS:
                 self._stop_workers()
                 sys.exit(0)
-            for number, uptime, status in self._reap_workers():
+            exited = self._reap_workers()
+            for number, uptime, status in exited:
                 self._schedule_restart(number, uptime, status)
+            if self._record_file is not None and any(run_record.is_crash(status) for _, _, status in exited):
+                run_record.record_crash(self._record_file)
 
     def _fork_worker(self, number: int) -> bool:
         """Fork a worker; return True in the worker and False in the parent."""

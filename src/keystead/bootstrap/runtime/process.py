@@ -9,7 +9,7 @@ import resource
 import signal
 import sys
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from importlib import import_module
 from pathlib import Path
 from struct import Struct
@@ -20,6 +20,7 @@ import msgspec
 import uvloop
 
 from keystead.bootstrap import ServiceName
+from keystead.bootstrap.runtime.run_tracking import track_run
 from keystead.core import failpoints, log_throttle, ports
 from keystead.core.failing_work import FAILING_WORK
 from keystead.core.printable import escape_unprintable_json
@@ -218,6 +219,11 @@ def run_service(service: str, config: Path, supervisor: int | None = None) -> in
 
     An error is printed to standard error as one line, and also sent to the ``supervisor`` file descriptor, if given.
     """
+    with track_run(config) if supervisor is None else nullcontext():  # a supervisor keeps the run record itself
+        return _run_entry_point(service, config, supervisor)
+
+
+def _run_entry_point(service: str, config: Path, supervisor: int | None) -> int:
     try:
         arm_failpoints(os.environ)
         request_long_scheduler_slices()

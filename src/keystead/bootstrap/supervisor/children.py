@@ -21,8 +21,9 @@ from keystead.core.backoff import Backoff
 from keystead.core.log_throttle import LogThrottle
 from keystead.core.ports import Randomness
 from keystead.errors import OperatorError
+from keystead.host import run_record
 from keystead.host.plan import ProcessSpec
-from keystead.host.service_names import locate_exit_marker
+from keystead.host.service_names import format_monitoring_address
 from keystead.host.terminal import read_startup_error
 
 _LISTENING_POLL_INTERVAL_SECONDS: Final = 0.05
@@ -53,6 +54,10 @@ class _Child(msgspec.Struct, eq=False):
     startup_error: OperatorError | None = None
     """Why the last start failed, if an operator has to act."""
     startup_crashes: int = 0
+
+    @property
+    def record_file(self) -> Path:
+        return self.spec.directory / run_record.locate_run_record(format_monitoring_address(self.spec.log.stem))
 
 
 def set_parent_death_signal(number: signal.Signals, parent: int) -> None:
@@ -90,6 +95,7 @@ class Supervisor:
     def add(self, service: ProcessSpec) -> None:
         """Start a process and keep it running. Processes are stopped in the reverse order of their addition."""
         child = _Child(service)
+        run_record.record_start(child.record_file)
         self._children.append((child, asyncio.create_task(self._keep_running(child))))
 
     def list_processes_not_listening(self) -> list[str]:
@@ -114,13 +120,15 @@ class Supervisor:
         for running in [running for running in self._children if running[0].spec.name == name]:
             self._children.remove(running)
             child, task = running
+            run_record.record_stop(child.record_file)
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
             await _stop_process(child)
 
     async def stop(self) -> None:
         """Stop all processes, newest first, and wait until they have exited."""
-        for _, task in self._children:
+        for child, task in self._children:
+            run_record.record_stop(child.record_file)
             task.cancel()
         await asyncio.gather(*(task for _, task in self._children), return_exceptions=True)
         for child, _ in reversed(self._children):
@@ -145,10 +153,8 @@ class Supervisor:
                     if not refusal.is_transient:
                         max_delay = MAX_STARTUP_BACKOFF_SECONDS
                         self._handle_startup_error(child, refusal)
-                elif not self.startup_error.done():
-                    self._count_startup_crash(child)
-            with suppress(OSError):  # only status reads it, and reports a full disk by itself
-                (spec.directory / locate_exit_marker(spec.log.stem)).touch(0o600)
+                else:
+                    self._count_crash(child)
             uptime = loop.time() - started
             if is_new and (not self.startup_error.done() or self.startup_error.cancelled()):
                 self._report(f"{spec.name} {event}; its log is {spec.log}")
@@ -156,9 +162,14 @@ class Supervisor:
                 restarts.next_delay(uptime, max_delay) * (1 + self._randomness.generate_bytes(1)[0] / 256)
             )
 
-    def _count_startup_crash(self, child: _Child) -> None:
-        """Treat a process that keeps failing without a report like one that has reported the end of its log."""
-        if child.process is not None and child.process.returncode not in {0, -signal.SIGKILL}:
+    def _count_crash(self, child: _Child) -> None:
+        """Record an unclean exit. If such exits keep Keystead from starting, report the end of the process's log."""
+        status = _get_exit_status(child)
+        if run_record.is_crash(status):
+            run_record.record_crash(child.record_file)
+        if self.startup_error.done():
+            return
+        if status not in {0, -signal.SIGKILL}:
             child.startup_crashes += 1
         if child.startup_crashes >= MAX_CRASHES_AT_STARTUP:
             cause = _read_last_line(child.spec.log) or _describe_exit(child)
@@ -175,8 +186,12 @@ class Supervisor:
             )
 
 
+def _get_exit_status(child: _Child) -> int:
+    return 0 if child.process is None else child.process.returncode or 0
+
+
 def _describe_exit(child: _Child) -> str:
-    status = 0 if child.process is None else child.process.returncode or 0
+    status = _get_exit_status(child)
     return f"signal {-status}" if status < 0 else f"status {status}"
 
 

@@ -18,7 +18,7 @@ from keystead.bootstrap.supervisor.children import Supervisor
 from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE
 from keystead.core.ports import Network, Randomness
 from keystead.errors import KeysteadError, OperatorError, PeerUnavailable, Refusal
-from keystead.host import endpoint, service_names, volumes
+from keystead.host import endpoint, run_record, service_names, volumes
 from keystead.host.config import supervised
 from keystead.host.config.service_table import SERVICES, select_generated_certificates, select_tls_servers
 from keystead.host.data_directory import (
@@ -102,6 +102,8 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
         directory.begin_initialization()
     for subdirectory in (RUN_DIRECTORY, LOG_DIRECTORY):
         (location.directory / subdirectory).mkdir(exist_ok=True)
+    for file in service_names.list_run_records(location.directory).values():
+        run_record.end_interrupted_run(file)  # this start may omit the service
     trusted = {name: service.is_enabled(plan) for name, service in SERVICES.items() if service.publishes_key}
     if location.is_initial_region:  # an existing domain may not list it; an operator then adds its key
         trusted[service_names.IDENTITY_SERVICE] = plan.identity is not None

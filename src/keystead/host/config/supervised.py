@@ -40,6 +40,12 @@ from keystead.host.terminal import try_print_message
 
 _TRUSTED_REGIONS_FILE: Final = RUN_DIRECTORY / "partners.toml"
 """Lists the domains of the host's other regions, for a region's modules."""
+_SERVICES_AWAITED_AT_MONITORING_SOCKET: Final = (
+    service_names.METRICS_SERVICE,
+    service_names.AUDIT_ARCHIVER_SERVICE,
+    service_names.STORAGE_SERVICE,
+)
+"""They have no other Unix socket, and ``status`` would miss them if Keystead were called ready before they listen."""
 _PATHS_USED_BY_UP_COMMAND: Final = service_table.LayoutPaths(
     state=Path(),
     domain=DOMAIN_DIRECTORY,
@@ -237,7 +243,7 @@ def _prepare_process(name: str, kind: str, configuration: msgspec.Struct, locati
     # Replaced atomically: the running process reloads it periodically.
     HostDisk(location.directory / RUN_DIRECTORY).write(path.name, dump(configuration).encode())
     listener = getattr(configuration, "listener", None)
-    sockets = {service_names.METRICS_SERVICE: RUN_DIRECTORY / f"{name}.monitoring.sock"}  # it has no other Unix socket
+    sockets = dict.fromkeys(_SERVICES_AWAITED_AT_MONITORING_SOCKET, RUN_DIRECTORY / f"{name}.monitoring.sock")
     return ProcessSpec(
         name=format_process_name(name, location),
         arguments=("serve", kind, "--config", str(path)),

@@ -45,6 +45,7 @@ from keystead.admin.status import (
 )
 from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
 from keystead.admin.status.report import HostReport, StatusReport
+from keystead.admin.status.service_states import ServiceState
 from keystead.admin.status.volumes import VolumeReport
 from keystead.backup.state import state_files
 from keystead.backup.state.drill_facts import DrillFacts
@@ -59,7 +60,7 @@ from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.backup.ways_back import Backup, WayBack, WayKind, find_ways_back
 from keystead.core.clock_gaps import Gap
-from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_WORK_METRIC, Sample
+from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_WORK_METRIC, OBJECT_STORE_TARGET, Sample
 from keystead.core.domain.history_size import HistorySize
 from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainSettings, DomainState, RootSlotKind
 from keystead.core.domain_key_rotation.replicas import Replica
@@ -277,6 +278,26 @@ def break_kmip_service() -> Iterator[Finding]:
     yield from judge_report("kmip", problem="REASON")
 
 
+@occurs_in(UP, SYSTEMD, COMPOSE)
+def plant_faults_in_services() -> Iterator[Finding]:
+    yield from judge_services(states=[ServiceState("events", is_missing=True)])
+    yield from judge_services(states=[ServiceState("coordinator", hanging={"coordinator": 1234})])
+    yield from judge_services(states=[ServiceState("module-1", crashes=3)])
+
+
+@occurs_in(*LayoutName)
+def make_disk_read_only() -> Iterator[Finding]:
+    failed = {"module-1": "Read-only file system"}
+    yield from judge_services(states=[ServiceState("module-1", crashes=None, failed_tests=failed)])
+
+
+@occurs_in(UP)
+def break_embedded_object_store() -> Iterator[Finding]:
+    storage = ServiceState("storage", failed_tests={OBJECT_STORE_TARGET: "ServiceUnavailable"})
+    yield from judge_services(states=[storage, ServiceState("object-store")])
+    yield from judge_report("storage", problem="REASON")
+
+
 @occurs_in(UP, SYSTEMD, KUBERNETES)
 def break_archive() -> Iterator[Finding]:
     yield from judge_report("audit", BLOCKED_AUDIT_CLEANUPS_METRIC.sample(1))
@@ -286,6 +307,7 @@ def break_archive() -> Iterator[Finding]:
 @occurs_in(UP, SYSTEMD)
 def break_storage() -> Iterator[Finding]:
     yield from judge_report("storage", metrics.INVALID_LIFECYCLE_RULES_METRIC.sample(2))
+    yield from judge_services(states=[ServiceState("storage", failed_tests={OBJECT_STORE_TARGET: "AccessDenied"})])
     yield stored_objects.OWN_STORAGE_FINDING
     for resealed in (1, 2):
         store = SimpleNamespace(
@@ -454,6 +476,8 @@ def break_pods() -> Iterator[Finding]:
     ]
     request = cluster_status.StatusRequest(CLUSTER, {"kmip": None}, pods, {}, check=True, has_first_files=True)
     yield from cluster_status._find_pod_problems(request)
+    yield from cluster_status._find_pod_problems(replace(request, servers={}))
+    yield from judge_services(states=[ServiceState("module-1", "keystead-module-1", crashes=3)])
 
 
 @occurs_in(*LayoutName)

@@ -85,8 +85,8 @@ def test_the_verdict_does_not_overlook_that_there_is_no_backup():
 
 
 def test_the_verdict_does_not_overlook_what_could_not_be_checked():
-    report = judging.build_report(change_services(silent=["events"]))
-    assert describe(report)[0] == "keys can be used, but the events service sent no report"
+    report = judging.build_report(change_services({"coordinator": None}))
+    assert describe(report)[0] == "keys can be used, but the coordinator service sent no report"
     report = judging.build_report(replace(SOUND, database=DatabaseFacts(error=RepositoryUnavailable("denied"))))
     assert describe(report)[0] == "keys can be used, but the keys and backups could not be checked: denied"
 

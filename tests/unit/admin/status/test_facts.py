@@ -1,7 +1,6 @@
 """``keystead status`` tells an archive that lags from one that is just receiving a file."""
 
 import asyncio
-import os
 from itertools import chain, repeat
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -9,13 +8,15 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from keystead.admin.common.monitoring import find_monitoring_address
-from keystead.admin.status import facts
+from keystead.admin.status import facts, service_states
 from keystead.bootstrap import event_reader
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.supervisor import children
+from keystead.core.common_metrics import PROCESS_START_TIME_METRIC
 from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
+from keystead.host import run_record
 from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION, Endpoint, write_endpoint_file
 from keystead.host.layout import ComposeLayout
@@ -26,7 +27,6 @@ from keystead.host.service_names import (
     EVENT_READER_SERVICE,
     format_monitoring_address,
     format_socket_address,
-    locate_exit_marker,
 )
 from keystead.host.system import HostClock
 from keystead.primitives.randomness import SystemRandomness
@@ -82,18 +82,18 @@ def test_an_optional_service_that_keeps_exiting_is_missed(tmp_path, monkeypatch)
             ProcessSpec(name=AUDIT_ARCHIVER_SERVICE, arguments=(), log=Path(f"{AUDIT_ARCHIVER_SERVICE}.log"))
         )
         await exits.get()
+        found = await facts.collect_facts(tmp_path)
         await supervisor.stop()
+        return found
 
-    asyncio.run(crash())
-    assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == [AUDIT_ARCHIVER_SERVICE]
-    os.utime(locate_exit_marker(AUDIT_ARCHIVER_SERVICE), (0, 0))
+    assert asyncio.run(crash()).services.silent == [AUDIT_ARCHIVER_SERVICE]
     assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == []
 
 
 def test_an_event_reader_that_docker_keeps_restarting_is_missed(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(production, "RUNTIME_DIRECTORY", tmp_path)
-    monkeypatch.setattr(facts, "get_layout", ComposeLayout)
+    monkeypatch.setattr(service_states, "get_layout", ComposeLayout)
     monkeypatch.setattr(event_reader, "harden_process", Mock())
     Path(EVENT_READER_SERVICE).mkdir()
     write_endpoint_file(tmp_path, Endpoint("http://127.0.0.1:0", "eu-central-1", isolation=SEPARATE_USERS_ISOLATION))
@@ -101,3 +101,17 @@ def test_an_event_reader_that_docker_keeps_restarting_is_missed(tmp_path, monkey
     with pytest.raises(OperatorError):
         event_reader.serve(Path("missing.toml"))
     assert asyncio.run(facts.collect_facts(tmp_path)).services.silent == [EVENT_READER_SERVICE]
+
+
+@pytest.mark.parametrize(("seconds_since_stop", "is_missing"), [(100, False), (-100, True)])
+def test_a_profile_that_ended_before_all_other_services_began_is_not_missing(
+    tmp_path, monkeypatch, seconds_since_stop, is_missing
+):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(service_states, "get_layout", ComposeLayout)
+    Path("run").mkdir()
+    record = run_record.locate_run_record(format_monitoring_address(EVENT_READER_SERVICE))
+    run_record.record_stop(record)
+    started = PROCESS_START_TIME_METRIC.sample(record.stat().st_mtime + seconds_since_stop)
+    processes = {"coordinator": {"coordinator": MonitoringReport("", (started,))}, "events": {"events": None}}
+    assert any(state.is_missing for state in service_states.collect_states(processes, 0)) == is_missing

@@ -11,8 +11,9 @@ from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.status.erasures import ErasuresReport, PendingErasure
 from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
-from keystead.admin.status.judging import build_report, list_failed_checks
+from keystead.admin.status.judging import build_checked_report, build_report, list_failed_checks
 from keystead.admin.status.report import HostReport
+from keystead.admin.status.service_states import ServiceState
 from keystead.admin.status.volumes import VolumeReport
 from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
@@ -68,7 +69,6 @@ DECAYED = {
     "could not be checked": replace(SOUND, database=DatabaseFacts(error=RepositoryUnavailable("locked"))),
     "no archive": replace(SOUND, missing=[Finding("code", Severity.MISSING, "no archive", "")]),
     "/archive lacks 1": replace(SOUND, services=replace(SOUND.services, unarchived_files={"/archive": 1})),
-    "audit service sent no report": replace(SOUND, services=replace(SOUND.services, silent=["audit"])),
     "cryptography service sent no report": with_report("cryptography", None),
     "this host has ended": with_report("cryptography", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
     "identity service has ended": with_report("identity", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
@@ -94,6 +94,18 @@ def test_decay_fails_the_check_although_keys_can_be_used(reason: str) -> None:
     (failure,) = list_failed_checks(DECAYED[reason])
     assert reason in failure
     assert build_report(DECAYED[reason]).healthy
+
+
+def test_a_missing_service_is_the_cause_of_its_own_silence_only():
+    states = [ServiceState("audit", is_missing=True)]
+    report = build_checked_report(
+        replace(SOUND, services=replace(with_report("coordinator", None).services, states=states))
+    )
+    assert [(finding.what, finding.cause and finding.cause.code) for finding in report.findings] == [
+        ("the audit service should run, but does not", None),
+        ("the coordinator service sent no report", None),
+        ("the audit service sent no report", "service-missing"),
+    ]
 
 
 def test_a_full_disk_is_named_instead_of_the_modules():

@@ -9,11 +9,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from keystead.bootstrap.runtime.prefork import STARTUP_FAILURE_EXIT_STATUS
+from keystead.host.run_record import read_run_record
 
 PROGRAM = """
 import os, signal, sys
 from keystead.bootstrap.runtime.prefork import start_workers
-number = start_workers(3, "test")
+number = start_workers(3, "test", {monitoring!r})
 {act}
 os.write(1, b"%d %d\\n" % (number, os.getpid()))
 signal.pause()
@@ -21,9 +22,9 @@ signal.pause()
 
 
 @contextmanager
-def run_process_group(act: str = "") -> Iterator[subprocess.Popen[str]]:
+def run_process_group(act: str = "", monitoring: str | None = None) -> Iterator[subprocess.Popen[str]]:
     """Run three processes, each of which writes its number and id; ``act`` is what they do before."""
-    command = [sys.executable, "-c", PROGRAM.format(act=act)]
+    command = [sys.executable, "-c", PROGRAM.format(act=act, monitoring=monitoring)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as parent:
         try:
             yield parent
@@ -51,6 +52,15 @@ def test_a_process_that_ends_is_replaced_by_another_one_with_its_number() -> Non
         assert parent.wait(30) == 0
         assert parent.stderr is not None
         assert '"event":"process_ended","process":2,"status":-9' in parent.stderr.read()
+
+
+def test_the_crash_of_a_worker_counts_for_its_service(tmp_path) -> None:
+    with run_process_group(monitoring=f"unix:{tmp_path}/m") as parent:
+        processes = read_started_pids(parent, 3)
+        for number, end in ((1, signal.SIGTERM), (2, signal.SIGKILL)):
+            os.kill(processes[number], end)
+            read_started_pids(parent, 1)
+    assert len(read_run_record(tmp_path / "m.runs").crash_times_ms) == 1
 
 
 def test_workers_exit_with_their_parent() -> None:
