@@ -68,7 +68,9 @@ class Cluster:
 
 
 @contextmanager
-def run_cluster(folder: Path, images: Mapping[str, Image], *, is_ipv6: bool = False) -> Iterator[Cluster]:
+def run_cluster(
+    folder: Path, images: Mapping[str, Image], *, is_ipv6: bool = False, watches_nodes: bool = False
+) -> Iterator[Cluster]:
     """Run a cluster within the block, in which this thread is on the operator's machine.
 
     Pods know that machine as ``db.example`` and ``bucket.example``. The operator's directory has ``deploy`` of the
@@ -90,7 +92,7 @@ def run_cluster(folder: Path, images: Mapping[str, Image], *, is_ipv6: bool = Fa
     with (
         machine.enter(),
         _run_database(desk, addresses.machine) as database,
-        run_control_plane(folder / "control", addresses.machine) as api,
+        run_control_plane(folder / "control", addresses.machine, watches_nodes=watches_nodes) as api,
         run_dns(folder / "control", addresses.machine) as resolver,
         run_nodes(api, folder, network, machine, addresses, images) as nodes,
     ):

@@ -97,8 +97,12 @@ class Api:
 
 
 @contextmanager
-def run_control_plane(folder: Path, address: str) -> Iterator[Api]:
-    """Run etcd, API server, controllers and scheduler of a new cluster. Clients use the file ``kubeconfig``."""
+def run_control_plane(folder: Path, address: str, *, watches_nodes: bool = False) -> Iterator[Api]:
+    """Run etcd, API server, controllers and scheduler of a new cluster. Clients use the file ``kubeconfig``.
+
+    Only a test that loses a node needs ``watches_nodes``, with which a node on a busy machine can count as lost too.
+    """
+    controllers = f"{_CONTROLLERS},nodelifecycle,podgc" if watches_nodes else _CONTROLLERS
     assert Path("/proc/thread-self/ns/net").readlink() != _MACHINE_NETWORK, "the control plane needs its own network"
     folder.mkdir()
     names = (LOCALHOST, x509.DNSName(ISSUER_HOST), x509.IPAddress(ip_address(address)))
@@ -141,6 +145,6 @@ def run_control_plane(folder: Path, address: str) -> Iterator[Api]:
         )
         poll_until(api.is_ready, "the API server")
         alone = (f"--kubeconfig={configuration}", "--leader-elect=false", "--secure-port=0")
-        start("kube-controller-manager", *alone, f"--controllers={_CONTROLLERS}", f"--root-ca-file={certificate}")
+        start("kube-controller-manager", *alone, f"--controllers={controllers}", f"--root-ca-file={certificate}")
         start("kube-scheduler", *alone)
         yield api

@@ -50,6 +50,10 @@ class Nodes:
         pods = self._api.list_objects("/api/v1/pods")
         return {pod["metadata"]["name"]: pod for pod in pods if "deletionTimestamp" not in pod["metadata"]}
 
+    def cut_off(self, node: str) -> None:
+        """Disconnect a node for good. The operator's machine reaches Services through ``node-1``."""
+        self._networks[_NODE_NUMBERS.index(int(node.removeprefix("node-")))].run("ip", "link", "set", "eth0", "down")
+
     def read_logs(self) -> str:
         """Return the last lines of each container, and the cluster's last warnings."""
         files = sorted(self._folder.glob("node-*/files/var/log/pods/*/*/*.log"))
