@@ -43,7 +43,10 @@ async def serve_monitoring(
 
     async def report() -> MonitoringReport:
         testing = asyncio.gather(*(test.collect_samples() for test in self_tests))
-        service_report = await read()
+        try:
+            service_report = await read()
+        except OSError as error:  # without a report, it would seem to hang, and a restart does not repair a disk
+            service_report = MonitoringReport(f"the service cannot examine its files: {error.strerror}", ())
         failures = FAILING_WORK.measure_failures(clock.monotonic())
         failing = [common_metrics.FAILING_WORK_METRIC.sample(seconds, event) for event, seconds in failures.items()]
         samples = [*service_report.samples, *failing, *_read_process_samples(started), *_read_cache_samples()]

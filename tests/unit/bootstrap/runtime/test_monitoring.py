@@ -54,3 +54,14 @@ def test_a_port_in_use_is_reported(tmp_path: Path) -> None:
         with pytest.raises(OperatorError, match="cannot serve metrics"):
             asyncio.run(script(taken.getsockname()[1]))
     assert not (tmp_path / "monitoring").exists()
+
+
+def test_a_service_whose_disk_fails_says_so_instead_of_seeming_to_hang(tmp_path: Path) -> None:
+    async def read_disk() -> MonitoringReport:
+        raise OSError(5, "Input/output error")
+
+    async def script() -> MonitoringReport:
+        async with serve_monitoring(read_disk, SettableClock(), f"unix:{tmp_path}/monitoring"):
+            return await read_report(UnixNetwork(), f"unix:{tmp_path}/monitoring")
+
+    assert asyncio.run(script()).problem == "the service cannot examine its files: Input/output error"
