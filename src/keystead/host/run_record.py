@@ -52,16 +52,9 @@ def read_run_record(file: Path) -> RunRecord | None:
 
 
 def record_start(file: Path) -> None:
-    """Note that a service is starting."""
-    end_interrupted_run(file)
-    _update_record(file, should_run=True)
-
-
-def end_interrupted_run(file: Path) -> None:
-    """Count a crash if the last run of a service, which is not running, has not ended with a stop."""
-    record = read_run_record(file)
-    if record is not None and record.should_run:
-        _update_record(file, should_run=False, has_crashed=True)
+    """Note that a service is starting. It has crashed if its last run did not end with a stop."""
+    last = read_run_record(file) or RunRecord()
+    _update_record(file, should_run=True, has_crashed=last.should_run)
 
 
 def record_crash(file: Path) -> None:

@@ -64,7 +64,7 @@ def format_socket_address(name: str) -> str:
 
 
 def list_run_records(directory: Path) -> dict[str, Path]:
-    """Return the run record of each service that ``keystead up`` has ever started in a region's directory."""
+    """Return the run record of each service that ``keystead up`` has started in a region's directory."""
     pattern = locate_run_record(format_monitoring_address("*"))
     return {file.name.partition(".")[0]: file for file in sorted(directory.glob(str(pattern)))}
 

@@ -18,7 +18,7 @@ from keystead.bootstrap.supervisor.children import Supervisor
 from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE
 from keystead.core.ports import Network, Randomness
 from keystead.errors import KeysteadError, OperatorError, PeerUnavailable, Refusal
-from keystead.host import endpoint, run_record, service_names, volumes
+from keystead.host import endpoint, service_names, volumes
 from keystead.host.config import supervised
 from keystead.host.config.service_table import SERVICES, select_generated_certificates, select_tls_servers
 from keystead.host.data_directory import (
@@ -88,7 +88,15 @@ def _run_startup_plan(argument: str, ready: Callable[[], object], timeout_second
     if timeout_seconds is not None:
         directories = [location.directory for location in plan.region_directories]
         timeout_seconds = extend_startup_timeout(timeout_seconds, *directories)
+        _forget_earlier_runs(directories)
     run_event_loop(_supervise_until_stopped(plan, ready, timeout_seconds))
+
+
+def _forget_earlier_runs(directories: Sequence[Path]) -> None:
+    """Remove the run records of an earlier ``keystead up``, which may have had other services."""
+    for directory in directories:
+        for file in service_names.list_run_records(directory).values():
+            file.unlink()
 
 
 def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
@@ -102,8 +110,6 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
         directory.begin_initialization()
     for subdirectory in (RUN_DIRECTORY, LOG_DIRECTORY):
         (location.directory / subdirectory).mkdir(exist_ok=True)
-    for file in service_names.list_run_records(location.directory).values():
-        run_record.end_interrupted_run(file)  # this start may omit the service
     trusted = {name: service.is_enabled(plan) for name, service in SERVICES.items() if service.publishes_key}
     if location.is_initial_region:  # an existing domain may not list it; an operator then adds its key
         trusted[service_names.IDENTITY_SERVICE] = plan.identity is not None
