@@ -12,6 +12,7 @@ _DEPENDENT_SERVICES: Final = """process-failing identity-service-failing kmip-no
 SYMPTOMS_BY_CAUSES: Final = {
     "service-slow": "service-hanging",
     "service-hanging service-missing": "no-report:same process-failing:same",
+    "module-slow module-unreachable unit-slow unit-unreachable": "no-report:same",
     "service-hanging:cryptography": "front-end-unreachable",
     "service-hanging:coordinator": "coordinator-unreachable",
     "service-hanging:authentication": "authentication-unreachable",

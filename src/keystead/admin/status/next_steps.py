@@ -136,7 +136,8 @@ def _find_domain_problems(
             continue  # its host is reported; removing only the module would leave the host's other keys valid
         if not module.reachable and module.name in running:
             step = f"{OVERLOAD_ADVICE}{get_layout().advise_log(ALL_MODULES)}; if it hangs, {restart(module.name)}"
-            yield Finding("module-slow", Severity.PROBLEM, f"{module.name} cannot be reached, although it runs", step)
+            what = f"{module.name} cannot be reached, although it runs"
+            yield Finding("module-slow", Severity.PROBLEM, what, step, subject=module.name)
         else:
             yield from _find_module_problems(module, domain, data)
 
@@ -193,7 +194,7 @@ def find_systemd_service_problems(
         if service in slow:
             what = f"{unit} runs, but does not answer in time"
             step = f"{OVERLOAD_ADVICE}{log}; if it hangs, {get_layout().advise_restart(service)}"
-            yield Finding("unit-slow", Severity.PROBLEM, what, step)
+            yield Finding("unit-slow", Severity.PROBLEM, what, step, subject=service)
         elif report is None:
             step = suggest_log_or_start(service)
             yield Finding("unit-unreachable", Severity.PROBLEM, f"{unit} does not answer", step, subject=service)

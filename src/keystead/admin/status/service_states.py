@@ -2,14 +2,15 @@
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from pathlib import Path
 
 import msgspec
 
+from keystead.admin.common.health import read_monitoring_address
 from keystead.admin.common.monitoring import find_monitoring_address
 from keystead.admin.status.service_checks import is_systemd_host
 from keystead.core.common_metrics import FAILED_SELF_TEST_METRIC, PROCESS_START_TIME_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.advice import get_layout
 from keystead.host.config import production
@@ -69,17 +70,26 @@ def _find_hanging_processes(address: str, reports: Mapping[str, MonitoringReport
 
 
 def _should_run(service: str, record: RunRecord | None, oldest_start: float) -> bool:
-    if is_systemd_host():
-        return (production.CONFIGURATION_DIRECTORY / f"{service}.toml").exists()
     if record is not None and record.should_run:
         return True
+    # A stopped unit has no record. ``service_checks`` and the coordinator miss all but the device services.
+    if is_systemd_host() and service.startswith(service_names.HSM_SERVICE_PREFIX):
+        return _is_monitored_unit(service)
     # Compose configures every optional service. One that has ended before all others began is of an unused profile.
     return get_layout().name is LayoutName.COMPOSE and _read_last_start_or_stop(service) > oldest_start
 
 
+def _is_monitored_unit(service: str) -> bool:
+    try:
+        address = read_monitoring_address(production.CONFIGURATION_DIRECTORY / f"{service}.toml")
+    except OperatorError:  # as for a module without an HSM
+        return False
+    return address == find_monitoring_address(service)
+
+
 def _read_last_start_or_stop(service: str) -> float:
     """Return a time in Unix seconds; 0 if the service has never started."""
-    files: list[Path] = [production.locate_start_marker(service), locate_run_record(find_monitoring_address(service))]
+    files = [production.locate_start_marker(service), locate_run_record(find_monitoring_address(service))]
     times = [0.0]
     for file in files:
         with suppress(OSError):
