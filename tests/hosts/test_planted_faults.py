@@ -38,10 +38,10 @@ def test_status_names_each_fault_with_a_step_that_works(site: Site) -> None:
     host.run("systemctl kill --signal STOP keystead-coordinator")
     follow_advice(host, "the coordinator service runs, but does not answer", "restart it: ")
 
-    host.run("chown root /var/lib/keystead/module-1")
-    wait_for_status(host, "(Permission denied): /var/lib/keystead/module-1 (module-1)")
-    wait_for_module(host)
-    host.run("chown keystead-module /var/lib/keystead/module-1")
+    host.run("chmod u-w /var/lib/keystead/authentication")
+    wait_for_status(host, "(Permission denied): /var/lib/keystead/authentication (authentication)")
+    host.run("keystead health --config /etc/keystead/authentication.toml")
+    host.run("chmod u+w /var/lib/keystead/authentication")
 
     for _ in range(3):
         host.run("systemctl restart keystead-module@1")
