@@ -5,6 +5,7 @@ A failure is only a metric. It never makes a service unready, because one that c
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -59,10 +60,12 @@ class SelfTest:
 
 def create_disk_tests(*directories: str | Path, created_on_demand: Path | None = None) -> list[SelfTest]:
     """Return a test for each directory to which a service must be able to write."""
+    # Python 3.13's default executor counts the processors, which the seccomp filter of a module forbids.
+    executor = ThreadPoolExecutor(max_workers=len(directories) + 1)
 
     async def test_directory(path: Path) -> None:
         try:
-            await asyncio.to_thread(try_writing, path)
+            await asyncio.get_running_loop().run_in_executor(executor, try_writing, path)
         except FileNotFoundError:
             if path != created_on_demand:
                 raise

@@ -1,7 +1,8 @@
 """A self-test shows in the metrics, and never in a service's readiness."""
 
 import asyncio
-from unittest.mock import AsyncMock
+import os
+from unittest.mock import AsyncMock, Mock
 
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.self_tests import SelfTest, create_disk_tests
@@ -43,3 +44,11 @@ def test_the_message_of_an_error_stays_out_of_the_metrics(tmp_path, monkeypatch)
     monkeypatch.chdir(tmp_path)
     test = SelfTest("store", AsyncMock(side_effect=ServiceError("AccessDenied", "a secret")), 60, 60)
     assert read_failures([test]) == [("store", "AccessDenied")]
+
+
+def test_a_disk_test_does_not_count_the_processors_which_a_confined_module_cannot(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("keystead.bootstrap.runtime.self_tests._DISK_WAIT_SECONDS", 60)
+    for name in ("cpu_count", "process_cpu_count"):
+        monkeypatch.setattr(os, name, Mock(side_effect=PermissionError(1, "Operation not permitted")), raising=False)
+    assert read_failures(create_disk_tests(tmp_path)) == []
