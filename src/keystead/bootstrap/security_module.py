@@ -12,7 +12,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -38,6 +38,7 @@ from keystead.host.config.module_schema import (
     ModuleConfiguration,
 )
 from keystead.host.config.toml_io import load
+from keystead.host.run_record import locate_run_record, record_crash
 from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.host.volume_monitor import VolumeMonitor
@@ -129,9 +130,8 @@ async def _serve(
     ):
         state_store = store.open_state_store(slot, disk, randomness)
         log = HostLog(trail_directory)
-        host = OperatingSystemInterfaces(
-            clock, randomness, log, _request_shutdown, partial(_is_in_emergency_mode, clock)
-        )
+        halt = partial(_halt, configuration.monitoring)
+        host = OperatingSystemInterfaces(clock, randomness, log, halt, partial(_is_in_emergency_mode, clock))
         rsa_keys = RsaKeyPool(KeyGenerationThread(), KeyGenerationThread(ON_DEMAND_THREAD_NICENESS))
         hsm_monitor = monitoring.HsmMonitor(slot, disk, clock, event_log)
         module = SecurityModule(state_store, pin, host, event_log, rsa_keys, trust_anchors)
@@ -218,8 +218,11 @@ def _is_in_emergency_mode(clock: Clock) -> bool:
     return emergency_mode.is_in_force(emergency_switch.read_expiry(builtin_database.PUBLIC_DIRECTORY), clock.now())
 
 
-def _request_shutdown() -> None:
-    """Shut down cleanly. The supervisor then restarts the module from its durable state."""
+@cache  # several requests can fail before the process ends
+def _halt(monitoring: str | None) -> None:
+    """Shut down in order, which counts as a crash. The supervisor then restarts the module from its durable state."""
+    if monitoring is not None:
+        record_crash(locate_run_record(monitoring))
     signal.raise_signal(signal.SIGTERM)
 
 

@@ -1,12 +1,15 @@
 """Root certificates for attestation documents."""
 
+import signal
 from pathlib import Path
 
 import pytest
 
+from keystead.bootstrap import security_module
 from keystead.bootstrap.security_module import load_attestation_verifier
 from keystead.core.operations.recipients import RejectAllAttestationVerifier
 from keystead.errors import OperatorError
+from keystead.host.run_record import read_run_record
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.attestation import Platform
 
@@ -38,3 +41,12 @@ def test_configuration_errors_are_reported(tmp_path: Path) -> None:
     empty.write_text("nothing")
     with pytest.raises(OperatorError, match="the roots of trust cannot be used: expected one or more certificates"):
         load_attestation_verifier([str(empty)], SystemRandomness())
+
+
+def test_a_module_that_stops_itself_after_failed_writes_has_crashed_once(tmp_path: Path, monkeypatch) -> None:
+    signals = []
+    monkeypatch.setattr(signal, "raise_signal", signals.append)
+    for _ in range(2):
+        security_module._halt(f"unix:{tmp_path}/monitoring")  # noqa: SLF001
+    assert signals == [signal.SIGTERM]
+    assert len(read_run_record(tmp_path / "monitoring.runs").crash_times_ms) == 1
