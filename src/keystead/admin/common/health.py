@@ -8,8 +8,7 @@ from pathlib import Path
 import msgspec
 
 from keystead.errors import PeerUnavailable, UsageError
-from keystead.host.config.common_schema import MonitoringSettings
-from keystead.host.config.toml_io import load
+from keystead.host.config.toml_io import read_monitoring_address
 from keystead.host.exit_status import ExitStatus
 from keystead.output.result import Result
 from keystead.transport.monitoring import read_report
@@ -81,11 +80,6 @@ def _describe_missing_response(config: Path) -> str:
     address = _require_monitoring_address(config)
     with _enter_working_directory(config, address):
         return "running, but does not answer in time" if is_listening(address) else "not running"
-
-
-def read_monitoring_address(config: Path) -> str | None:
-    """Return the monitoring address in a service's configuration, if any; raises OperatorError."""
-    return load(config, MonitoringSettings).monitoring
 
 
 def query_health(config: Path) -> HealthReport:

@@ -7,7 +7,6 @@ from typing import Final
 
 from keystead.admin.common import systemd_units
 from keystead.admin.common.finding import Finding, Severity
-from keystead.admin.common.health import read_monitoring_address
 from keystead.admin.common.monitoring import find_monitoring_address
 from keystead.admin.status import next_steps
 from keystead.errors import OperatorError
@@ -16,7 +15,7 @@ from keystead.host.advice import get_layout
 from keystead.host.config import production
 from keystead.host.config.schema import MetricsConfiguration
 from keystead.host.config.service_table import SERVICES
-from keystead.host.config.toml_io import load
+from keystead.host.config.toml_io import load, read_monitoring_address
 from keystead.host.layout import LayoutName
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, find_listening_process, is_listening

@@ -5,7 +5,6 @@ from contextlib import suppress
 
 import msgspec
 
-from keystead.admin.common.health import read_monitoring_address
 from keystead.admin.common.monitoring import find_monitoring_address
 from keystead.admin.status.service_checks import is_systemd_host
 from keystead.core.common_metrics import FAILED_SELF_TEST_METRIC, PROCESS_START_TIME_METRIC
@@ -14,6 +13,7 @@ from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.advice import get_layout
 from keystead.host.config import production
+from keystead.host.config.toml_io import read_monitoring_address
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.layout import LayoutName
 from keystead.host.run_record import RunRecord, locate_run_record, read_run_record

@@ -8,8 +8,7 @@ from pathlib import Path
 
 from keystead.errors import OperatorError
 from keystead.host import run_record
-from keystead.host.config.common_schema import MonitoringSettings
-from keystead.host.config.toml_io import load
+from keystead.host.config.toml_io import read_monitoring_address
 from keystead.transport.unix import is_listening
 
 
@@ -44,7 +43,7 @@ def track_run(config: Path) -> Iterator[None]:
 def _locate_own_record(config: Path) -> Path | None:
     """Return None if the service has no monitoring socket, or if another process is already running it."""
     with suppress(OperatorError):  # the service itself reports what is wrong with its configuration
-        monitoring = load(config, MonitoringSettings).monitoring
+        monitoring = read_monitoring_address(config)
         if monitoring is not None and not is_listening(monitoring):
             return run_record.locate_run_record(monitoring)
     return None

@@ -20,12 +20,6 @@ class BaseServiceConfiguration(msgspec.Struct, frozen=True, forbid_unknown_field
     """Address at which the service reports health and metrics, such as ``unix:run/NAME.monitoring.sock``."""
 
 
-class MonitoringSettings(msgspec.Struct, frozen=True):
-    """The one field that the configuration files of all services share."""
-
-    monitoring: str | None = None
-
-
 class CachingServiceConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Fields of every service that caches keys, policies or callers."""
 

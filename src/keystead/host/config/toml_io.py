@@ -32,6 +32,17 @@ def load(path: Path, schema_type: type[Configuration]) -> Configuration:
     return decode(content, path, schema_type)
 
 
+class _MonitoringSettings(msgspec.Struct, frozen=True):
+    """The one field that the configuration files of all services share."""
+
+    monitoring: str | None = None
+
+
+def read_monitoring_address(config: Path) -> str | None:
+    """Return the monitoring address in a service's configuration, if any; raises OperatorError."""
+    return load(config, _MonitoringSettings).monitoring
+
+
 def decode(encoded: bytes, path: Path, schema_type: type[Configuration]) -> Configuration:
     """Parse the content of a configuration file; raises OperatorError like ``load``."""
     try:

@@ -58,9 +58,9 @@ def test_up_starts_the_enabled_services_in_order(tmp_path: Path, monkeypatch: py
     places = RegionDirectory("us-east-1", Path()), RegionDirectory("eu-west-1", Path("regions/eu-west-1"))
     processes = supervised.prepare_services(plan, [supervised.RegionSpec(place, "ab" * 32, ()) for place in places])
     assert [(process.name, process.socket, process.inherited_descriptors) for process in processes] == [
-        ("audit", None, ()),
+        ("audit", Path("run/audit.monitoring.sock"), ()),
         ("events", Path("run/events.sock"), ()),
-        ("eu-west-1/audit", None, ()),
+        ("eu-west-1/audit", Path("run/audit.monitoring.sock"), ()),
         ("eu-west-1/events", Path("run/events.sock"), ()),
         ("authentication", Path("run/authentication.sock"), ()),
         ("cryptography", None, (3,)),
