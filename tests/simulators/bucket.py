@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from ssl import SSLContext
 from threading import Thread
 from urllib.parse import parse_qs, unquote, urlsplit
@@ -22,6 +23,8 @@ class Bucket(ThreadingHTTPServer):
         self.objects: dict[str, bytes] = {}
         self.is_closed = False
         """Whether it denies everything."""
+        self.denies_missing_objects = False
+        """Whether it answers 403 in place of 404, as Ceph did for a key that may list only a prefix."""
         self.conditions = "enforced"
         """If-None-Match can also be "ignored", as by Garage, or "rejected", as by Backblaze B2."""
         self.version_id = "null"
@@ -41,6 +44,8 @@ class BucketRequestHandler(BaseHTTPRequestHandler):
             self._refuse(403, "AccessDenied")
         elif not key:
             self._answer(200, self._render_listing(query).encode())
+        elif key not in self.server.objects and self.server.denies_missing_objects:
+            self._refuse(403, "AccessDenied")
         elif key not in self.server.objects:
             self._refuse(404, "NoSuchKey")
         else:
@@ -50,7 +55,8 @@ class BucketRequestHandler(BaseHTTPRequestHandler):
     def do_HEAD(self) -> None:
         """Tell whether there is an object."""
         key, _ = self._parse_target()
-        self.send_response(403 if self.server.is_closed else 200 if key in self.server.objects else 404)
+        missing = 403 if self.server.denies_missing_objects else 404
+        self.send_response(403 if self.server.is_closed else 200 if key in self.server.objects else missing)
         self.send_header("x-amz-version-id", self.server.version_id)
         self.send_header("Content-Length", "0")
         self.end_headers()
@@ -130,3 +136,10 @@ def running_bucket(tls: SSLContext | None = None) -> Iterator[Bucket]:
         finally:
             server.shutdown()
             thread.join()
+
+
+def write_settings(file: Path, server: Bucket) -> None:
+    """Write the file for ``--s3-settings``."""
+    file.touch(0o600)
+    endpoint = f"http://127.0.0.1:{server.server_port}"
+    file.write_text(f'access_key_id = "id"\nsecret_access_key = "secret"\nendpoint = "{endpoint}"\n')

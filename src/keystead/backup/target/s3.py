@@ -8,7 +8,14 @@ from typing import IO, Final
 
 from keystead.backup.state.state_files import S3Settings
 from keystead.backup.target.targets import DOWNLOAD_PIECE_BYTES
-from keystead.transport.s3 import Bucket, NoSuchObjectError, StoreError, UnsupportedRequestError, convert_errors
+from keystead.transport.s3 import (
+    AccessDeniedError,
+    Bucket,
+    NoSuchObjectError,
+    StoreError,
+    UnsupportedRequestError,
+    convert_errors,
+)
 
 _READ_TIMEOUT_SECONDS: Final = 20
 
@@ -43,7 +50,12 @@ class BucketTarget:
 
     def exists(self, name: str) -> bool:
         """Return whether an object with this name exists."""
-        return self.bucket.exists(self.prefix + name)
+        try:
+            return self.bucket.exists(self.prefix + name)
+        except AccessDeniedError:
+            if self._is_listed(name):
+                raise
+            return False
 
     def read(self, name: str, max_bytes: int) -> bytes | None:
         """Return at most the first ``max_bytes`` of an object; None if it does not exist."""
@@ -54,6 +66,17 @@ class BucketTarget:
                     return bytes(body.read() if response["ContentLength"] <= max_bytes else body.read(max_bytes))
         except NoSuchObjectError:
             return None
+        except AccessDeniedError:
+            if self._is_listed(name):
+                raise
+            return None
+
+    def _is_listed(self, name: str) -> bool:
+        """Ceph before April 2026 answers 403 for a missing object if the access key may list only a prefix."""
+        key = self.prefix + name
+        pages = self.bucket.list_pages("list_objects_v2", Prefix=key)
+        with convert_errors():
+            return any(entry["Key"] == key for page in pages for entry in page.get("Contents", ()))
 
     def create(self, name: str, content: bytes) -> None:
         """Store a new object."""

@@ -64,3 +64,20 @@ def test_the_authorities_of_the_system_apply_and_not_those_for_keystead_itself(t
             open_target(URL, settings, "", max_s3_attempts=1).exists("file")
         monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
         assert not open_target(URL, replace(settings, access_key_id="other"), "").exists("file")
+
+
+def test_a_listing_decides_whether_a_denied_object_is_missing(bucket):
+    bucket.denies_missing_objects = True
+    target = open_target(URL, bucket.settings, "stream")
+    target.create("file.new", b"another file")
+    assert (target.exists("file"), target.read("file", 10)) == (False, None)
+
+
+def test_an_object_that_is_listed_but_denied_is_not_missing(bucket, monkeypatch):
+    target = open_target(URL, bucket.settings, "stream")
+    monkeypatch.setattr(target.bucket, "list_pages", lambda *_, **__: [{"Contents": [{"Key": "backups/stream/file"}]}])
+    bucket.is_closed = True
+    with pytest.raises(PeerUnavailable, match="403"):
+        target.exists("file")
+    with pytest.raises(PeerUnavailable, match="AccessDenied"):
+        target.read("file", 10)
