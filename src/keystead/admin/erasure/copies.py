@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.status.drill_status import find_kept_backups
-from keystead.admin.backup.status.target_status import describe_other_backups
+from keystead.admin.backup.status.target_status import describe_other_backups, find_unlisted_copies
 from keystead.backup.state import continuous_files
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.core.backup.catalog import DAY_MS
@@ -83,6 +83,8 @@ def describe_backups(
     lines += [finding.format_line() for finding in find_kept_backups(drills, state, data)]
     for other in describe_other_backups(continuous_files.read_other_backups(data)):
         lines.append(f"{other}, if from before the drop, until deleted")
+    for remark in find_unlisted_copies(data):
+        lines += [remark.text, *remark.details]
     return lines
 
 

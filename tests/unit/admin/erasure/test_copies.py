@@ -10,6 +10,9 @@ from keystead.core.backup.catalog import DAY_MS
 from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
 from keystead.output.formatting import format_time
+from tests.simulators import backup_host
+
+site, host = backup_host.site, backup_host.host
 
 
 @pytest.mark.parametrize("skipped_days", [3, -365])
@@ -23,3 +26,14 @@ def test_the_date_counts_only_running_time(tmp_path, monkeypatch, skipped_days):
     RetentionClock(HostDisk(tmp_path / "coordinator"), SimpleNamespace(now=lambda: now), taken).observe()
     (backup,) = copies.read_retained_backups(tmp_path, 2, DrillFacts())
     assert backup.until == format_time(now + 7 * DAY_MS)
+
+
+@pytest.mark.slow
+def test_the_old_versions_in_a_bucket_are_among_the_copies(host, monkeypatch):
+    def describe_copies():
+        host.back_up()
+        return "\n".join(copies.describe_backups([], host.data, host.domain.state, DrillFacts()))
+
+    assert "versioning" not in describe_copies()
+    monkeypatch.setattr(host.store, "keeps_deleted_versions", lambda _: True)
+    assert "versioning" in describe_copies()

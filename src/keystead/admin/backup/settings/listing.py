@@ -7,19 +7,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.admin.backup.common.bucket_advice import describe_retention_failure
 from keystead.admin.backup.common.regions import list_regions_with_backups
 from keystead.admin.backup.settings.setup import find_regions_without_backups, require_policy
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.backup.state import continuous_files, full_files
 from keystead.core.backup.catalog import Proof
-from keystead.host.system import HostClock
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Remark, Result
 from keystead.services.security_module.backup_proof import ClosedKeys
 
-_MAX_COMPARISON_AGE_MS: Final = 2 * 3_600_000
 _UNKNOWN_KEYS_WARNING: Final = (
     "with the root secrets or recovery member of its time, each brings back every key shredded or suspended later, "
     "and earlier shredded keys that still awaited their drop"
@@ -72,14 +69,7 @@ def _find_problems(data: Path) -> Iterator[Remark]:
         if missing and "://" not in catalog.target:
             step = f"mount the target; {status} says whether the backups work"
             yield Remark("warning: these backups are listed, but may be lost", [*missing, step])
-        if catalog.retention_failure:
-            yield Remark(describe_retention_failure(catalog.retention_failure))
-    report = continuous_files.read_target_report(data)
-    is_old = report is None or abs(HostClock().now() - report.time) > _MAX_COMPARISON_AGE_MS
-    if report is None or is_old or continuous_files.read_failure_reason(data):
-        yield Remark(f"warning: the coordinator has not compared this list with the target lately; see {status}")
-    elif doubts := target_status.list_doubts(report):
-        yield Remark(f"warning: {report.target} may have further backups:", doubts)
+    yield from target_status.find_unlisted_copies(data)
     if others := target_status.describe_other_backups(continuous_files.read_other_backups(data)):
         yield Remark("these backups do not expire with this host's, and can bring back shredded keys too:", others)
 

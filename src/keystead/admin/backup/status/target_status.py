@@ -5,15 +5,19 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.backup.common.bucket_advice import describe_retention_failure
 from keystead.admin.common.finding import Finding, Severity
-from keystead.backup.state.continuous_files import read_policy, read_target_report
+from keystead.backup.state.continuous_files import read_catalog, read_failure_reason, read_policy, read_target_report
 from keystead.backup.state.full_files import TargetReport
 from keystead.core.backup.comparison import Relation, Verdict
 from keystead.core.backup.drills import Drill
 from keystead.host.advice import format_command
+from keystead.host.system import HostClock
+from keystead.output.result import Remark
 
 RIVAL_WARNING_CODES: Final = frozenset({"backup-other-history", "backup-directory-unknown"})
 _FIRST_BACKUP_TIMEOUT_MS: Final = 30 * 60_000
+_MAX_COMPARISON_AGE_MS: Final = 2 * 3_600_000
 _DIVERGENCES: Final = {
     Relation.CONTINUED_PREDECESSOR: "the host that this one replaced has gone on",
     Relation.SUCCESSOR: "a restored or copied host has taken this host's place",
@@ -85,6 +89,20 @@ def find_target_findings(data: Path) -> Iterator[Finding]:
         what = f"another history in {report.target} could go unnoticed: {doubts[0]}"
         step = "let the coordinator list and read the whole target, or rely on drills"
         yield Finding("backup-target-not-compared", Severity.NOTE, what, step, separator="; ")
+
+
+def find_unlisted_copies(data: Path) -> Iterator[Remark]:
+    """Yield why the target of automatic backups may hold keys in files that no list of them shows; raises OSError."""
+    if read_policy(data) is None:
+        return
+    catalog, report = read_catalog(data), read_target_report(data)
+    if catalog is not None and catalog.retention_failure:
+        yield Remark(describe_retention_failure(catalog.retention_failure))
+    if report is None or abs(HostClock().now() - report.time) > _MAX_COMPARISON_AGE_MS or read_failure_reason(data):
+        status = format_command("status", data=data)
+        yield Remark(f"warning: the coordinator has not compared this list with the target lately; see {status}")
+    elif doubts := list_doubts(report):
+        yield Remark(f"warning: {report.target} may have further backups:", doubts)
 
 
 def list_doubts(report: TargetReport) -> list[str]:
