@@ -1,6 +1,52 @@
-"""The names of the backups that a job writes into a directory."""
+"""Writes and parses the names of the backups that a job stores in a directory."""
 
-from typing import Final
+import re
+from contextlib import suppress
+from datetime import MAXYEAR, UTC, datetime
+from typing import Final, NamedTuple
 
-BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
-"""``strftime`` format for the start of the name of a backup that is written to a directory."""
+NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z*"
+_TIME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
+_NAME_PATTERN: Final = re.compile(r"(?P<time>keystead-\w+)\.(?:(?P<domain>[0-9a-f]+)-[0-9]+(?:-[0-9a-f]+)?\.)?.+")
+
+
+class JobFileName(NamedTuple):
+    """What the name of a job's file says."""
+
+    time: int
+    """In milliseconds since the Unix epoch, rounded down to a second."""
+    domain_prefix: str
+    """Empty in the unencrypted backups of version 0.8."""
+
+
+def format_ending(domain_prefix: str, epoch: int, place: str | None, suffix: str) -> str:
+    """Return the part of a name that says who wrote the file. The names of version 0.8 have no ``place``."""
+    writer = f"{domain_prefix}-{epoch}" if place is None else f"{domain_prefix}-{epoch}-{place}"
+    return f".{writer}{suffix}"
+
+
+def format_name(time: int, ending: str = "") -> str:
+    """Return the name of a file. Names sort by their time."""
+    return datetime.fromtimestamp(time // 1000, UTC).strftime(_TIME_FORMAT) + ending
+
+
+def parse_name(name: str) -> JobFileName | None:
+    """Return what a name says; None if no job chose it."""
+    if match := _NAME_PATTERN.fullmatch(name):
+        with suppress(ValueError):
+            moment = datetime.strptime(match["time"], _TIME_FORMAT).replace(tzinfo=UTC)
+            if moment.year < MAXYEAR:  # otherwise the next file may have no later name
+                return JobFileName(int(moment.timestamp()) * 1000, match["domain"] or "")
+    return None
+
+
+def has_ending(name: str, ending: str) -> bool:
+    """Whether a name consists of only a time and this ending."""
+    parsed = parse_name(name)
+    return parsed is not None and name == format_name(parsed.time, ending)
+
+
+def is_of_other_domain(name: str, domain: str) -> bool:
+    """Whether a name shows that the job of another installation or region wrote the file."""
+    parsed = parse_name(name)
+    return parsed is not None and not domain.startswith(parsed.domain_prefix)

@@ -135,7 +135,8 @@ def _has_root_secret_of_member(state: DomainState, backup: Backup) -> bool:
         return False
     media = {member.id for member in state.members if member.role is MemberRole.RECOVERY}
     in_files = [holder for holder in state.holders if holder.slot is RootSlotKind.FILE and holder.module not in media]
-    return any(not holder.until or backup.domain_version < holder.until for holder in in_files)
+    joined = [holder for holder in in_files if holder.since <= backup.domain_version]
+    return any(not holder.until or backup.domain_version < holder.until for holder in joined)
 
 
 def _select_modules(members: Iterable[Member], slot: RootSlotKind) -> list[Member]:

@@ -8,12 +8,12 @@ import asyncio
 import shutil
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from keystead.admin.backup.common import ways
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.status.drill_status import explain_release
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
@@ -25,7 +25,7 @@ from keystead.backup.state.continuous_files import read_journal_checkpoint
 from keystead.backup.state.copy_mark import is_known_copy
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.origin import identify_origin
-from keystead.core.backup.job_names import BACKUP_NAME_FORMAT
+from keystead.core.backup import job_names
 from keystead.core.backup.last_backups import BackupSecrets, KeptBackup, select_last_backups
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
 from keystead.errors import OperatorError, RepositoryError
@@ -41,7 +41,6 @@ from keystead.persistence.stores import drill_log
 from keystead.primitives.digest import sha256
 
 UNENCRYPTED_SUFFIX: Final = ".backup"
-_BACKUP_NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z"
 _HOST_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.AUTHENTICATION_SERVICE)}.pub"
 """Tells hosts apart that have no machine ID, as in containers."""
 _PLACE_CHARACTERS: Final = 8
@@ -65,10 +64,17 @@ class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
     has_modules: bool
     recipients: Sequence[Recipient] = ()
     """Those of the next backup."""
+    withheld: Collection[str] = ()
+    """The names of the backups that the database had forgotten. They neither count nor expire."""
+
+    @property
+    def job_id(self) -> str:
+        """The name under which the database has the records of these files."""
+        return sha256(self.own_ending.encode(), bytes(self.directory.resolve())).hex()
 
     def list_all(self) -> list[Path]:
         """Return the backups of every writer, oldest first."""
-        return _list_backups(self.directory, self.suffix)
+        return [file for file in _list_backups(self.directory, self.suffix) if file.name not in self.withheld]
 
     def is_own(self, file: Path) -> bool:
         """Whether the data directory has written a backup."""
@@ -102,7 +108,7 @@ def read_backup_files(
     domain = create.require_installation(data).domain
     # Each restore starts an epoch, so a restored copy has another, even at the same place.
     epoch = asyncio.run(_read_epoch(locate_repository(data)))
-    history = f"{domain[:DOMAIN_PREFIX_CHARACTERS]}-{epoch}"
+    prefix = domain[:DOMAIN_PREFIX_CHARACTERS]
     place = sha256(msgspec.json.encode(identify_origin(data)) + _read_host_key(data)).hex()[:_PLACE_CHARACTERS]
     # Names of Keystead 0.8 lack the place. In a copy, such files are the original's.
     adopted = []
@@ -112,12 +118,13 @@ def read_backup_files(
             adopted = [file for file in files if _is_own_unencrypted_file(file, data, domain, epoch)]
         # Joined hosts chose the same names, and only a recovery key shows which one wrote a file.
         elif not (data / service_names.HOST_LINK_SERVICE).exists():
-            adopted = [file for file in files if file.name.endswith(f".{history}{suffix}")]
+            former_ending = job_names.format_ending(prefix, epoch, None, suffix)
+            adopted = [file for file in files if file.name.endswith(former_ending)]
     return BackupFiles(
         data=data,
         directory=directory,
         suffix=suffix,
-        own_ending=f".{history}-{place}{suffix}",
+        own_ending=job_names.format_ending(prefix, epoch, place, suffix),
         adopted=frozenset(adopted),
         keep=keep,
         has_known_losses=has_known_losses,
@@ -152,12 +159,11 @@ def choose_new_file(files: BackupFiles) -> Path:
 
     After the clock was set back, ``--keep`` would otherwise delete the new backup as the oldest.
     """
-    moment = datetime.fromtimestamp(HostClock().now() / 1000, UTC)
-    for earlier in files.directory.glob(f"{_BACKUP_NAME_GLOB}.*"):
-        with suppress(ValueError, OverflowError):
-            named = datetime.strptime(earlier.name.partition(".")[0], BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
-            moment = max(moment, named + timedelta(seconds=1))
-    return files.directory / (moment.strftime(BACKUP_NAME_FORMAT) + files.own_ending)
+    time = HostClock().now()
+    for earlier in files.directory.glob(job_names.NAME_GLOB):
+        if parsed := job_names.parse_name(earlier.name):
+            time = max(time, parsed.time + 1000)
+    return files.directory / job_names.format_name(time, files.own_ending)
 
 
 def make_room(files: BackupFiles, builder: ResultBuilder) -> None:
@@ -222,16 +228,18 @@ def _find_last_backups(
             raise OperatorError(problem, "check that it is reachable, and try again") from None
     if not files.keep or files.has_known_losses or has_dependable_way(newest_ways):
         return []
+    state = read_domain(DomainDocumentLocation(data=files.data)).state
     backups = []
     for file in files.list_own():
         manifest = archive.read_manifest(file)
-        backups.append(BackupSecrets(file.name, 0, manifest is not None and manifest.has_root_secrets))
+        ways_back = [] if manifest is None else ways.find_ways_of_manifest(state, manifest)
+        backups.append(BackupSecrets(file.name, 0, has_dependable_way(ways_back)))
     return select_last_backups(backups, ())
 
 
 async def _update_records(files: BackupFiles, new: BackupSecrets | None) -> list[KeptBackup]:
     """Record what opens a new encrypted file, which its header shows only in part, and return the files that stay."""
-    job = sha256(files.own_ending.encode(), bytes(files.directory.resolve())).hex()
+    job = files.job_id
     present = {file.name for file in files.list_own()}
     # Another job may have given the name of the new file to one in another directory.
     older = present - {new.file} if new else present
@@ -261,7 +269,7 @@ def _infer_secrets(file: Path, recipients: Sequence[Recipient]) -> BackupSecrets
 
 
 def _list_backups(directory: Path, suffix: str) -> list[Path]:
-    return sorted(filter(_has_own_content, directory.glob(f"{_BACKUP_NAME_GLOB}*{suffix}")))
+    return sorted(filter(_has_own_content, directory.glob(job_names.NAME_GLOB + suffix)))
 
 
 def _has_own_content(entry: Path) -> bool:
@@ -276,7 +284,7 @@ def _has_own_content(entry: Path) -> bool:
 
 def _is_own_unencrypted_file(file: Path, data: Path, domain: str, epoch: int) -> bool:
     """Return whether a file has a name of Keystead 0.8, and its content seems to be from this data directory."""
-    if not file.match(_BACKUP_NAME_GLOB + UNENCRYPTED_SUFFIX):
+    if not job_names.has_ending(file.name, UNENCRYPTED_SUFFIX):
         return False
     staging = create.choose_staging_location(file.parent)
     with suppress(OperatorError, OSError, RepositoryError), create_temporary_directory(staging) as copy:

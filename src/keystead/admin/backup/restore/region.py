@@ -6,15 +6,15 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from keystead.admin.backup.common import stored_objects, ways
+from keystead.admin.backup.common import stored_objects, unreadable, ways
 from keystead.admin.backup.common.predecessors import record_predecessors
 from keystead.admin.backup.common.proof import ProofResult, prove_backup
 from keystead.admin.backup.common.survey import Stream, Survey, is_single_file
-from keystead.admin.backup.restore import contents, peers, replay_files, summaries, unreadable
+from keystead.admin.backup.restore import contents, peers, replay_files, summaries
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.report import RestoreReport
 from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Unpacker
-from keystead.core.backup import histories
+from keystead.core.backup import histories, job_names
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.histories import HostHistory, HostSettings
 from keystead.core.backup.inventory import Inventory, RestoredKeys
@@ -312,7 +312,8 @@ class RegionRestore:
         newer = [
             path for path in sorted(unusable) if path.rpartition("/")[0] == directory and path > result.backup.path
         ]
-        return [f"{path}: {unusable[path]}" for path in newer]
+        domain = result.summary.manifest.domain
+        return [f"{path}: {unusable[path]}" for path in newer if not job_names.is_of_other_domain(path, domain)]
 
     def _record_predecessors(self, result: Candidate, closed: Sequence[str]) -> None:
         numbers = {name: self._survey.closed[name].last_number or 0 for name in closed}

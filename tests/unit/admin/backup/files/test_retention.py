@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.common import ways, writer
 from keystead.admin.backup.files import retention
-from keystead.backup.full import recovery_keys
+from keystead.backup.full import create, recovery_keys
 from keystead.backup.state import copy_mark, origin
 from keystead.core.journal import Checkpoint
 from keystead.host import volumes
@@ -159,3 +159,16 @@ def test_a_job_names_a_target_that_is_lost_with_the_host_and_what_it_leaves_out(
     messages = run_job()
     assert "another disk" not in messages
     assert "does not contain stored objects" in messages
+
+
+def test_the_root_secrets_of_removed_modules_do_not_displace_the_last_restorable_backup(host, monkeypatch):
+    """The modules were replaced by some with root secrets in memory. A later one has a file again."""
+    (complete,) = back_up(host, "--with-root-slots")
+    state = host.domain.state
+    removed = [replace(holder, until=state.version + 1) for holder in state.holders]
+    added = replace(state.holders[0], module=bytes(16), since=state.version + 2)
+    later = replace(state, version=state.version + 1, holders=(*removed, added))
+    monkeypatch.setattr(create, "verify_domain", lambda *_: later)
+    monkeypatch.setattr(retention, "read_domain", lambda _: SimpleNamespace(state=later))
+    back_up(host, "--with-root-slots", "--keep", 1)
+    assert complete in back_up(host, "--with-root-slots", "--keep", 1)

@@ -1,16 +1,11 @@
 """Finds the files of a target that a restore could not read, and that may be newer than its result."""
 
-import re
 from collections.abc import Iterator, Mapping
-from datetime import UTC, datetime
-from typing import Final
 
 from keystead.admin.backup.common.survey import Stream, Survey
 from keystead.backup.state import full_files
 from keystead.backup.target.targets import format_segment_name
-from keystead.core.backup.job_names import BACKUP_NAME_FORMAT
-
-_JOB_FILE_PATTERN: Final = re.compile(r"keystead-\w+\.(?P<domain>[0-9a-f]+)-[0-9]+\.age")
+from keystead.core.backup import job_names
 
 
 def find_missing_end(survey: Survey, stream: Stream, uploaded: int = 0) -> Iterator[str]:
@@ -58,14 +53,25 @@ def find_closed_directories(
 def find_later_job_files(unusable: Mapping[str, str], stream: Stream, name: str) -> Iterator[str]:
     """Yield a message for each unusable backup of a job that was taken after the restored one, which has this name."""
     if stream.newest.start is not None:
-        name = datetime.fromtimestamp(stream.end_time / 1000, UTC).strftime(BACKUP_NAME_FORMAT)
+        name = job_names.format_name(stream.end_time)
     for path, reason in unusable.items():
-        match = _JOB_FILE_PATTERN.fullmatch(path)
-        is_related = stream.newest.domain.startswith(match["domain"]) if match else stream.newest.start is None
-        if "/" not in path and path > name and is_related:
+        if "/" in path or job_names.is_of_other_domain(path, stream.newest.domain):
+            continue
+        may_be_of_job = job_names.parse_name(path) is not None or stream.newest.start is None
+        if may_be_of_job and path > name:
             yield f"{path} may have later changes: {reason}"
 
 
 def merge_predecessors(streams: list[Stream]) -> dict[str, int]:
     """Return the last segment of each predecessor that one of these hosts has recorded."""
     return dict(sorted(item for stream in streams for item in stream.newest.predecessors.items()))
+
+
+def find_signs_of_replaced_key(survey: Survey, domain: str) -> Iterator[str]:
+    """Yield the signs that the recovery key opens earlier backups of a domain, but not the newest."""
+    streams = [stream for stream in survey.streams if stream.newest.domain == domain]
+    for stream in streams:
+        closed = find_closed_directories(survey, stream, {}, is_chosen=True)
+        yield from (message for name, message in closed.items() if name not in stream.newest.predecessors)
+    if last := max(streams, key=lambda stream: stream.end_time, default=None):
+        yield from find_later_job_files(survey.rejected, last, last.newest.name)
