@@ -135,7 +135,8 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
             f"free some space in {work_parent} for the backup's temporary files, or choose another file with --to",
         ) from None
     record_backup(data, manifest)
-    if record is not None:
+    # With automatic backups, this record says what the target alone restores, and only the coordinator knows that.
+    if record is not None and continuous_files.read_policy(data) is None:
         _save_last_full_backup_record(data, record)
     return manifest, state
 
@@ -164,7 +165,8 @@ def require_installation(data: Path) -> Installation:
 
 def record_backup(data: Path, manifest: Manifest, proof: Proof | None = None) -> None:
     """Record a backup in the database, with its proof if it is encrypted; raises OperatorError."""
-    content = backups.BackupContent(manifest.version, manifest.has_root_secrets, proof)
+    is_automatic = continuous_files.read_policy(data) is not None
+    content = backups.BackupContent(manifest.version, manifest.has_root_secrets, proof, is_only_for_drops=is_automatic)
     repository = locate_repository(data)
     if is_postgresql_url(repository):
         asyncio.run(_record_backup_in_postgresql(repository, manifest, content))

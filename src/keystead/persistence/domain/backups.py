@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from keystead.core.backup.catalog import BackupEntry, Proof
 from keystead.core.backup.ways_back import Backup
-from keystead.persistence.database import Database, Queries, Statement, Value
+from keystead.persistence.database import Database, Queries, Rows, Statement, Value
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 
 _FIRST_REVISION_WITH_DOMAIN_KEYS: Final = "0007"
@@ -20,6 +20,7 @@ SELECT_VERSION_DATES: Final = (
     "GROUP BY version"
 )
 """When the last module installed each version of the domain."""
+_IS_NOT_ONLY_FOR_DROPS: Final = "(proof IS NOT NULL OR permits_drop IS NULL)"
 _CORRECT_FUTURE_TIMES: Final = "UPDATE backups SET taken = ? WHERE taken > ?"
 
 
@@ -33,6 +34,8 @@ class BackupContent(NamedTuple):
     """None for an unencrypted backup, which is not tested."""
     permits_drop: bool = True
     """False for an automatic backup on the host's own disk."""
+    is_only_for_drops: bool = False
+    """True for a file beside automatic backups, which must not pass for the last of them. Its row has no proof."""
 
 
 def build_backup_statements(
@@ -44,12 +47,18 @@ def build_backup_statements(
         row["domain_keys"] = domain_keys
     if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS and content.has_root_secrets is not None:
         row["has_root_secrets"] = int(content.has_root_secrets)
+    if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS and content.is_only_for_drops:
+        return [_build_insert(row | {"permits_drop": 1})]
     if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS and content.proof is not None:
         row["proof"] = content.proof.value
         row["permits_drop"] = int(content.permits_drop)
-    insert = f"INSERT INTO backups ({', '.join(row)}) VALUES ({', '.join('?' * len(row))})"  # noqa: S608 - our names
     # A backup that was taken while the clock was ahead would otherwise go on counting as the last one.
-    return [(_CORRECT_FUTURE_TIMES, (taken - 1, taken - 1)), (insert, tuple(row.values()))]
+    return [(_CORRECT_FUTURE_TIMES, (taken - 1, taken - 1)), _build_insert(row)]
+
+
+def _build_insert(row: dict[str, Value]) -> Statement:
+    insert = f"INSERT INTO backups ({', '.join(row)}) VALUES ({', '.join('?' * len(row))})"  # noqa: S608 - our names
+    return insert, tuple(row.values())
 
 
 async def record_encrypted_backup(database: Database, entry: BackupEntry, *, permits_drop: bool) -> None:
@@ -66,12 +75,17 @@ async def has_content_columns(database: Queries) -> bool:
     return await _read_revision(database) >= _FIRST_REVISION_WITH_ROOT_SECRETS
 
 
+async def fetch_last_backup(database: Queries, columns: str, *, only_encrypted: bool = False) -> Rows:
+    """Return these columns of the backup that status and metrics describe, if any. Raises RepositoryUnavailable."""
+    condition = "proof IS NOT NULL" if only_encrypted else _IS_NOT_ONLY_FOR_DROPS
+    where = f"WHERE {condition}" if await has_content_columns(database) else ""
+    return await database.fetch(f"SELECT {columns} FROM backups {where} ORDER BY taken DESC LIMIT 1")  # noqa: S608
+
+
 async def read_last_backup_content(database: Queries, *, only_encrypted: bool = False) -> Backup | None:
     """Return what the last backup contains; None if there is no backup. Raises RepositoryUnavailable."""
     columns = "has_root_secrets, proof" if await has_content_columns(database) else "NULL, NULL"
-    condition = "WHERE proof IS NOT NULL" if only_encrypted else ""
-    query = f"SELECT version, taken, {columns} FROM backups {condition} ORDER BY taken DESC LIMIT 1"  # noqa: S608
-    rows = await database.fetch(query)
+    rows = await fetch_last_backup(database, f"version, taken, {columns}", only_encrypted=only_encrypted)
     if not rows:
         return None
     version, taken, has_root_secrets, proof = rows[0]
@@ -87,6 +101,11 @@ async def read_last_test(database: Queries) -> tuple[Proof, int] | None:
     """Return the result and time of the last backup that was proved or checked. Raises RepositoryUnavailable."""
     rows = await database.fetch(_SELECT_LAST_TEST) if await has_content_columns(database) else ()
     return (Proof(rows[0][0]), rows[0][1]) if rows else None
+
+
+async def list_times_of_encrypted_backups(database: Queries) -> list[int]:
+    """Return when each backup was taken that is or may be encrypted. Raises RepositoryUnavailable."""
+    return [taken for (taken,) in await database.fetch("SELECT taken FROM backups WHERE permits_drop IS NOT NULL")]
 
 
 async def _read_revision(database: Queries) -> str:

@@ -13,7 +13,7 @@ from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence.database import ConstraintViolation, Database, Transaction
-from keystead.persistence.domain.backups import has_content_columns
+from keystead.persistence.domain.backups import fetch_last_backup, has_content_columns
 
 _ROTATION_COLUMNS: Final = (
     "number, cause, begun, stage, paused, pace, orders, waived, retired, resealed, last_reseal, revision"
@@ -42,7 +42,6 @@ SELECT_DOMAIN_KEY_ADDED_TIME: Final = "SELECT added FROM domain_keys WHERE id = 
 SELECT_DOMAIN_KEYS_NEEDED_BY_BACKUPS: Final = (
     "SELECT domain_keys FROM backups WHERE taken > ? AND domain_keys IS NOT NULL"
 )
-_SELECT_LAST_BACKUP: Final = "SELECT taken, domain_keys FROM backups ORDER BY taken DESC LIMIT 1"
 _DOMAIN_KEY_ID_BYTES: Final = 16
 
 
@@ -101,7 +100,7 @@ class SqlRotationRepository(RotationRepository):
 
 async def read_last_backup(database: Database) -> tuple[int, frozenset[DomainKeyId] | None] | None:
     """Return the time of the last backup and, if known, the domain keys that it needs; None if there is no backup."""
-    rows = await database.fetch(_SELECT_LAST_BACKUP)
+    rows = await fetch_last_backup(database, "taken, domain_keys")
     return (
         None
         if not rows
