@@ -5,8 +5,10 @@ import json
 import os
 import shutil
 import sqlite3
+import tempfile
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -110,7 +112,8 @@ class BackupHost:
         self.policy = continuous_files.read_policy(self.data)
         self.start_coordinator()
         self.ship()
-        self.run_round()
+        if self.policy is not None:
+            self.run_round()
         return self
 
     def start_coordinator(self):
@@ -129,7 +132,7 @@ class BackupHost:
             report=lambda *_, **__: None,
         )
         files = HostFiles(self.data, self.data / "domain", self.domain.state.domain_id, self.data, HostDisk)
-        store = open_segment_store(self.settings.target, None, self.settings.stream_key)
+        store = open_segment_store(self.settings.target, self.settings.s3, self.settings.stream_key)
         self.shipper = JournalShipper(self.settings, store, files, context)
         exchange = self.data / "coordinator" / full_files.DIRECTORY
         exchange.mkdir(exist_ok=True)
@@ -141,11 +144,11 @@ class BackupHost:
         )
 
     def ship(self):
-        """Upload all changes, and return the last segment's file."""
+        """Upload all changes, and return the last segment's file if the target is a directory."""
         while not self.run(self.shipper.upload_next_segment()):
             pass
         self.run(self.shipper.check_if_full_backup_is_needed())
-        return max(self.stream.glob("*.segment"))
+        return max(self.stream.glob("*.segment"), default=None)
 
     def idle(self):
         """Write the segment of a minute without changes."""
@@ -215,6 +218,19 @@ class BackupHost:
         with closing(sqlite3.connect(self.data / "repository.sqlite")) as connection, connection:
             return connection.execute(statement, values).fetchall()
 
+    def take_snapshot(self):
+        """Return a function that reverts the database and the coordinator's files to their present state."""
+        snapshot = Path(tempfile.mkdtemp(dir=self.site.folder))
+        shutil.copytree(self.data / "coordinator", snapshot / "coordinator")
+        _copy_pages(self.data / "repository.sqlite", snapshot / "repository.sqlite")
+
+        def revert():
+            shutil.rmtree(self.data / "coordinator")
+            shutil.copytree(snapshot / "coordinator", self.data / "coordinator")
+            _copy_pages(snapshot / "repository.sqlite", self.data / "repository.sqlite")
+
+        return revert
+
     def delete_rows(self, key_id):
         for table in ("aliases", "grant_retirers", "key_tokens", "key_attachments", "keys"):
             self.execute(f"DELETE FROM {table} WHERE key_id = ?", key_id)  # noqa: S608
@@ -226,6 +242,11 @@ class BackupHost:
         shutil.copytree(self.data, data, ignore=ignored)
         copy_database(str(self.data / "repository.sqlite"), data / "repository.sqlite")
         return BackupHost(self.site, data, self.domain)
+
+
+def _copy_pages(source, destination):
+    with closing(sqlite3.connect(source)) as original, closing(sqlite3.connect(destination)) as copy:
+        original.backup(copy)
 
 
 class Site:

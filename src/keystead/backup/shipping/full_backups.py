@@ -303,8 +303,8 @@ class FullBackups:
     def _get_catalog(self, shipper: JournalShipper) -> Catalog:
         if self._catalog is None:
             stored = self._read(full_files.CATALOG_FILE, Catalog)
-            if stored is None or not stored.belongs_to(self._context.origin, shipper.settings.target):
-                stored = Catalog(self._context.origin, shipper.settings.target)
+            if stored is None or not stored.belongs_to(self._context.origin, shipper.settings.target_id):
+                stored = Catalog(self._context.origin, shipper.settings.target_id)
             self._catalog = stored
         return self._catalog
 

@@ -193,20 +193,19 @@ def read_catalog(data: Path) -> full_files.Catalog | None:
     """Return the backups that this data directory has stored in its current target; raises OSError."""
     catalog = read_state_file(data, f"{full_files.DIRECTORY}/{full_files.CATALOG_FILE}", full_files.Catalog)
     settings = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
-    if (
-        catalog is None
-        or settings is None
-        or not catalog.belongs_to(settings.origin or catalog.origin, settings.target)
-    ):
+    if catalog is None or settings is None:
         return None
-    return catalog
+    is_current = catalog.belongs_to(settings.origin or catalog.origin, settings.target_id)
+    return msgspec.structs.replace(catalog, target=settings.target) if is_current else None
 
 
 def read_target_report(data: Path) -> full_files.TargetReport | None:
     """Return the coordinator's last comparison with its current target, if there is one; raises OSError."""
     report = read_state_file(data, f"{full_files.DIRECTORY}/{full_files.TARGET_REPORT_FILE}", full_files.TargetReport)
     settings = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
-    return report if report is not None and settings is not None and report.target == settings.target else None
+    if report is None or settings is None or report.target != settings.target_id:
+        return None
+    return msgspec.structs.replace(report, target=settings.target)
 
 
 def read_other_backups(data: Path) -> dict[str, Verdict]:

@@ -55,6 +55,7 @@ class Catalog(msgspec.Struct, frozen=True):
 
     origin: Origin
     target: str
+    """``BackupSettings.target_id`` in the file. Commands get the present path or URL in its place."""
     entries: tuple[BackupEntry, ...] = ()
     failure: str = ""
     """Why the last attempt to take or read a backup failed."""
@@ -87,6 +88,7 @@ class TargetReport(msgspec.Struct, frozen=True):
     """The coordinator's last comparison of its records with the target."""
 
     target: str
+    """As in ``Catalog``."""
     stream_id: str
     time: int
     directories: dict[str, Directory]

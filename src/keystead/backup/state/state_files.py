@@ -74,11 +74,18 @@ class BackupSettings:
     """
     origin: Origin | None = None
     """The only data directory that may use these settings; None in the settings of version 0.4."""
+    target_alias: str = ""
+    """Set if another store had this path or URL before, or if this store had another one."""
+
+    @property
+    def target_id(self) -> str:
+        """The name of the target in this host's records."""
+        return self.target_alias or self.target
 
     @property
     def place(self) -> Place:
         """The host's directory in the target."""
-        return Place(self.target, derive_stream_id(self.stream_key), derive_notice_key(self.stream_key))
+        return Place(self.target_id, derive_stream_id(self.stream_key), derive_notice_key(self.stream_key))
 
     def has_target(self, name: str) -> bool:
         """Whether an operator's path or URL names this target."""

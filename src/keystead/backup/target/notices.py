@@ -25,7 +25,9 @@ def read_latest_notice(directory: BackupTarget, notice_key: bytes, after: int = 
     for name in filter(_NAME_PATTERN.fullmatch, directory.list_names(_format_name_prefix(after + 1))):
         with suppress(FormatError, SealError):
             notices.append(open_notice(notice_key, directory.read(name, MAX_NOTICE_BYTES) or b""))
-    return max(notices, key=lambda notice: notice.revision, default=None)
+    # One command writes the end of the old directory and the notice of the new one. A directory with both is the new
+    # one, which was also reached by the old name, or which got a copy of the old one's files.
+    return max(notices, key=lambda notice: (notice.revision, notice.end is None), default=None)
 
 
 def store_notice(directory: BackupTarget, notice: SealedNotice) -> None:

@@ -40,6 +40,7 @@ class Place:
     """A directory in a target to which a host writes, or once wrote."""
 
     target: str
+    """Its name in the host's records, which is usually its path or URL."""
     stream_id: str
     notice_key: bytes = field(repr=False)
 

@@ -49,7 +49,7 @@ def record_own_streams(data: Path, settings: state_files.BackupSettings) -> None
     """Record where this host's earlier streams in the target end, so that a restore notices if one goes on."""
     recorded = {*read_predecessors(data), derive_stream_id(settings.stream_key)}
     for place in read_own_notices(data).places:
-        if place.target == settings.target and place.stream_id not in recorded:
+        if place.target == settings.target_id and place.stream_id not in recorded:
             with suppress(OSError, PeerUnavailable):
                 names = open_target(settings.target, settings.s3, place.stream_id).list_names("")
                 if numbers := list(filter(None, map(parse_segment_number, names))):

@@ -10,8 +10,10 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import predecessors, writer
+from keystead.admin.backup.common.result_builder import report_remarks
 from keystead.admin.backup.pods import keys, objects
 from keystead.admin.backup.pods.assembly import Assembly, Contents
+from keystead.admin.backup.settings import target_identity
 from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.backup.full import create, parts, recovery_keys
 from keystead.backup.full.scratch import Scratch
@@ -30,7 +32,7 @@ from keystead.host.advice import format_command, select_cluster
 from keystead.host.config import pods, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
-from keystead.output.result import Dialog
+from keystead.output.result import Dialog, Remark
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork
@@ -120,9 +122,12 @@ class WriterService:
 
     def _apply_settings(self, settings: BackupSettings, secret: keys.WriterSecret) -> None:
         former = continuous_files.read_state_file(self._data, state_files.SETTINGS_FILE, BackupSettings)
-        if former is not None and dataclasses.replace(former, written=settings.written) == settings:
-            return
-        if former is None or former.target != settings.target:
+        remarks: list[Remark] = []
+        if former is not None:
+            settings, remarks = target_identity.identify_target(self._data, former, settings)
+            if dataclasses.replace(former, written=settings.written) == settings:
+                return
+        if former is None or former.target_id != settings.target_id:
             # On a new volume, the coordinator would take its old documents for a rollback.
             create.wait_for_domain_documents(self._data, create.require_installation(self._data).domain)
             predecessors.record_predecessors(self._data, secret.predecessors)
@@ -132,6 +137,7 @@ class WriterService:
                 advice = "give a test copy another backup.target, or stop the original and restore again"
                 raise OperatorError(error.problem, advice) from None
         continuous_files.write_state_file(self._data, state_files.SETTINGS_FILE, settings)
+        report_remarks(self._log, remarks)
 
     def _apply_policy(self, secret: keys.WriterSecret) -> None:
         public = secret.public_keys

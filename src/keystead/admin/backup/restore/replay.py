@@ -175,6 +175,8 @@ def describe_end(stream_key: bytes, directory: BackupTarget) -> str | None:
     text = f"the host went on with later backups in {notice.choices.target}"
     if notice.choices.recipients:
         text += f", for the recovery key {' or '.join(notice.choices.recipients)}"
+    if "://" in notice.choices.target:
+        text += " (the bucket may be on another server)"
     return text
 
 

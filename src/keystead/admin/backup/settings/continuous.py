@@ -14,7 +14,7 @@ from keystead.admin.backup.common.advice import format_backup_command
 from keystead.admin.backup.common.bucket_advice import probe_bucket
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
-from keystead.admin.backup.settings import continuous_units, notices
+from keystead.admin.backup.settings import continuous_units, notices, target_identity
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import copy_mark, state_files
@@ -35,7 +35,7 @@ from keystead.core import journal
 from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
-from keystead.host import open_directories, service_names
+from keystead.host import open_directories, service_names, volumes
 from keystead.host.arguments import parse_time
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import (
@@ -194,14 +194,17 @@ def start_shipping(
     predecessors.record_original(data)
     if is_copy:
         _remove_state_files(data, state_files.NOTICE_FILES)
-    is_new = former is None or former.target != settings.target or is_copy
+    settings = target_identity.recall_target(data, settings)
+    is_new = former is None or is_copy or not target_identity.has_same_address(former, settings)
     _prepare_target(data, settings, store, builder.dialog, is_new=is_new)
+    remarks: list[Remark] = []
+    if former is not None and not is_copy:
+        settings, remarks = target_identity.identify_target(data, former, settings)
     is_shipping = _switch_target(data, settings, former, has_units=has_units)
     choices = replace(choices, target=settings.target)
     builder.add_remarks(notices.record_choices(data, None if is_copy else former, settings, choices))
     predecessors.record_own_streams(data, settings)
-    if former is not None and former.target != settings.target:
-        builder.add_remarks([Remark(f"the previous target {former.target} gets no more backups")])
+    builder.add_remarks(remarks)
     if is_shipping and s3 is not None:
         for warning in probe_bucket(settings.target, s3, stream_id):
             builder.add_remarks([Remark(f"warning: {warning}")])
@@ -230,7 +233,7 @@ def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, d
         if is_new or read_state_file(data, state_files.PROGRESS_FILE, BackupProgress) is None:
             predecessors.require_stopped_predecessors(data, settings, dialog, asks=copy_mark.is_known_copy(data))
         if settings.s3 is None:
-            earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
+            earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target_id}
             for name in {settings.place.stream_id, *earlier}:
                 create_stream_directory(Path(settings.target), name, data / service_names.COORDINATOR_SERVICE)
         store.list_numbers(0)
@@ -319,6 +322,7 @@ def _require_installation(data: Path) -> None:
 
 
 def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
+    volumes.require_mounted(target)
     if not target.is_dir():
         raise NotFoundError(f"there is no directory {target}", "create or mount it first")
     resolved = target.resolve()

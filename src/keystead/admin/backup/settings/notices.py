@@ -5,7 +5,7 @@ See ``spec/continuous-backup.md``, section 6.
 
 import asyncio
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -128,15 +128,16 @@ def record_choices(
         own = OwnNotices(notice.revision, choices, sealed)
         # This comes first, because the coordinator would take an unknown notice in the target for a revert.
         continuous_files.write_state_file(data, state_files.OWN_NOTICES_FILE, own)
-    credentials = {used.target: used.s3 for used in in_use}
+    reachable = {used.target_id: used for used in in_use}
     warnings = []
     for sealed_notice in own.sealed:
-        target = sealed_notice.place.target
+        used = reachable.get(sealed_notice.place.target)
+        target, s3 = (sealed_notice.place.target, None) if used is None else (used.target, used.s3)
         try:
-            _publish(data, sealed_notice, credentials.get(target))
+            _publish(data, sealed_notice, target, s3)
         except (OSError, OperatorError, PeerUnavailable) as error:
             # Earlier targets are expected to disappear, and a first setup has no old settings.
-            if target in credentials and (former is not None or revision):
+            if used is not None and (former is not None or revision):
                 step = "if you revert this host to an earlier snapshot, it may use the old settings: then repeat this"
                 warnings.append(Remark(f"cannot record this change in {target}: {error}", [step]))
     return warnings
@@ -161,8 +162,13 @@ def _seal(place: Place, notice: Notice) -> SealedNotice:
     return SealedNotice(place, notice.revision, seal_notice(place.notice_key, notice, nonce))
 
 
-def _publish(data: Path, notice: SealedNotice, s3: S3Settings | None) -> None:
-    directory = open_target(notice.place.target, s3, notice.place.stream_id)
+def _publish(data: Path, notice: SealedNotice, target: str, s3: S3Settings | None) -> None:
+    directory = open_target(target, s3, notice.place.stream_id)
     _read_in_time(directory, notice.place)
-    with act_as_owner(data / COORDINATOR_SERVICE) if s3 is None else nullcontext():
+    with act_as_writer(data, s3):
         store_notice(directory, notice)
+
+
+def act_as_writer(data: Path, s3: S3Settings | None) -> AbstractContextManager[None]:
+    """Take the user who may write to the host's directory in a target."""
+    return act_as_owner(data / COORDINATOR_SERVICE) if s3 is None else nullcontext()

@@ -26,7 +26,7 @@ def check_for_revert(data: Path, target: ReplayOptions) -> Notice | None:
     """Return the notice that shows this host to be behind; raises ForbiddenError if it must be restored instead."""
     former = continuous_files.read_state_file(data, SETTINGS_FILE, BackupSettings)
     candidates = [former]
-    if former is not None and former.target != target.target:
+    if former is not None and (former.target, former.s3) != (target.target, target.s3):
         candidates.append(dataclasses.replace(former, target=target.target, s3=target.s3))
     newer = notices.find_newer_notice(data, *candidates)
     if newer is not None and newer.end is not None and continuous_files.read_foreign_origin(data) is None:
