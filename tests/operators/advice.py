@@ -151,6 +151,7 @@ class Operator:
 
     def _fill_in_placeholders(self, command: str) -> str:
         command = command.replace("--from DIRECTORY", "--from TARGET")
+        command = command.replace("--recovery-key FILE", "--recovery-key recovery.key")
         command = command.replace("TARGET", str(self.target)).replace("BACKUP", self.last_backup)
         return command.replace("recovery.key", self.recovery_key)
 

@@ -30,8 +30,10 @@ NewRecoveryKeyOption = Annotated[
     Path, typer.Option(metavar="FILE", help="The file with the recovery key, which is created if it does not exist.")
 ]
 AnotherKeyOption = Annotated[
-    bool, typer.Option("--new-recovery-key", help="Use a new recovery key, although the domain already has one.")
+    bool,
+    typer.Option("--new-recovery-key", help="Use a new or replaced recovery key, although the domain has another."),
 ]
+ReplacedKeyOption = Annotated[bool, typer.Option("--yes", help="Accept a recovery key that was replaced earlier.")]
 FromOption = Annotated[
     str | None,
     typer.Option("--from", metavar="DIRECTORY-OR-URL", help="The target with the encrypted backups, or one such file."),
@@ -275,10 +277,14 @@ def fetch(
 
 @recipient_app.command("add")
 def add_recipient(
-    *, recovery_key: NewRecoveryKeyOption, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
+    *,
+    recovery_key: NewRecoveryKeyOption,
+    yes: ReplacedKeyOption = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Encrypt new backups to another recovery key too."""
-    _change_recipients(data, recovery_key, [], as_json=as_json)
+    _change_recipients(data, recovery_key, [], is_confirmed=yes, as_json=as_json)
 
 
 @recipient_app.command("replace")
@@ -288,6 +294,7 @@ def replace_recipients(
     ] = None,
     *,
     recovery_key: NewRecoveryKeyOption,
+    yes: ReplacedKeyOption = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
@@ -295,7 +302,7 @@ def replace_recipients(
 
     A removed key still opens the earlier backups. If it was stolen, see docs/how-to/back-up-and-restore.md.
     """
-    _change_recipients(data, recovery_key, fingerprints or None, as_json=as_json)
+    _change_recipients(data, recovery_key, fingerprints or None, is_confirmed=yes, as_json=as_json)
 
 
 @recipient_app.command("remove")
@@ -312,13 +319,15 @@ def remove_recipient(
     _change_recipients(data, None, [fingerprint], as_json=as_json)
 
 
-def _change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> NoReturn:
+def _change_recipients(
+    data: Path, new_key: Path | None, removed: list[str] | None, *, is_confirmed: bool = False, as_json: bool
+) -> NoReturn:
     from keystead.admin.backup.pods import recipients
     from keystead.admin.backup.settings import setup
 
     if cluster := _get_cluster():
         _finish(recipients.change_recipients(cluster, new_key, removed, _DIALOG, as_json=as_json), as_json=as_json)
-    _finish(setup.change_recipients(data, new_key, removed, _DIALOG), as_json=as_json)
+    _finish(setup.change_recipients(data, new_key, removed, _DIALOG, is_confirmed=is_confirmed), as_json=as_json)
 
 
 @app.command("keygen")

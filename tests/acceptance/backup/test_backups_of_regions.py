@@ -67,7 +67,7 @@ def test_a_later_region_is_backed_up_and_status_says_when_that_ends(tmp_path):
         assert " failing: " in run_keystead_command(*shlex.split(advised)[1:]).stdout
 
         run(west, "backup", "continuous", "--off")
-        advised = wait_for_problem("us-west-2 has no").replace("recovery.key", str(tmp_path / "first.key"))
+        advised = wait_for_problem("us-west-2 has no").replace("FILE", str(tmp_path / "first.key"))
         assert run_keystead_command(*shlex.split(advised)[1:]).returncode == 0
         wait_until(lambda: read_status_json(data)["not_backed_up"] == ["audit trails"])
 

@@ -18,7 +18,7 @@ def test_a_key_is_found_until_its_file_is_gone(tmp_path):
 
 def test_only_a_key_of_this_host_counts_in_the_usual_place(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    record_restoring_key(tmp_path, recovery_keys.load_or_create_recovery_key(Path("own.key")))
+    record_restoring_key(tmp_path, recovery_keys.load_or_create_recovery_key(Path("own.key")), "target")
     recovery_keys.load_or_create_recovery_key(Path("recovery.key"))
     assert find_keys_on_host(tmp_path) == []
     Path("own.key").replace("recovery.key")

@@ -12,6 +12,7 @@ from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
+from keystead.backup.state.known_keys import list_known_fingerprints
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
 from keystead.core.backup.notices import Notice
 from keystead.core.backup.ways_back import Backup, WayBack, WayKind, find_ways_back, has_dependable_way, has_way
@@ -108,6 +109,9 @@ def format_setup_command(data: Path) -> str:
     if get_layout().name is LayoutName.COMPOSE:  # which has no automatic backups
         return COMPOSE_BACKUP_ADVICE
     target, key = ["TARGET"], ["--recovery-key", "recovery.key"]
+    with suppress(OSError, OperatorError):
+        if list_known_fingerprints(data):  # the file with the usual name may hold a key that was replaced
+            key = ["--recovery-key", "FILE"]
     with suppress(OSError):
         settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
         newer = read_newer_notice(data)

@@ -21,10 +21,15 @@ class ReplayOptions(NamedTuple):
     until: int | None = None
     """Milliseconds since the Unix epoch; None for all changes."""
 
+    @property
+    def absolute_target(self) -> str:
+        """The URL, or a path that works in any directory."""
+        return self.target if "://" in self.target else str(Path(self.target).resolve())
+
 
 @contextmanager
-def open_target_of_pod(target: str, s3: S3Settings | None, certificates: str | None) -> Iterator[ReplayOptions]:
-    """Yield a pod's target with a ``ca_bundle`` on this computer."""
+def open_target_of_other_host(target: str, s3: S3Settings | None, certificates: str | None) -> Iterator[ReplayOptions]:
+    """Yield the target of a pod or another host, with a ``ca_bundle`` on this computer."""
     with NamedTemporaryFile() as bundle:
         Path(bundle.name).write_text(certificates or "")
         yield ReplayOptions(target, s3 and dataclasses.replace(s3, ca_bundle=bundle.name if certificates else None))

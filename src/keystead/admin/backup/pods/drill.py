@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from keystead.admin.backup.common.proof import KeyOpener
-from keystead.admin.backup.common.replay_options import ReplayOptions, open_target_of_pod
+from keystead.admin.backup.common.replay_options import ReplayOptions, open_target_of_other_host
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.restore import drill
 from keystead.admin.backup.restore.options import RestoreOptions
@@ -62,7 +62,7 @@ def run_drill(
     known = {expected.domain: expected.knowledge}
     with (
         ResultBuilder(dialog) as builder,
-        open_target_of_pod(expected.target, expected.s3, expected.certificates) as own,
+        open_target_of_other_host(expected.target, expected.s3, expected.certificates) as own,
     ):
         options = RestoreOptions(source=source or own, recovery_key=recovery_key, backups=backups, open_keys=open_keys)
         drilled = drill.drill_target(options, identity, known, expected.domain, builder)

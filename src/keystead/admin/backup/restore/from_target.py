@@ -65,7 +65,7 @@ def restore_from_target(
         for (directory, result), tested in zip(results.items(), [report, *report.regions], strict=True):
             destination.move_scratch(result.scratch, restored / directory)
             create.record_restored_backup(restored / directory, result.summary.manifest, tested.proof)
-            record_restoring_key(restored / directory, identity)
+            record_restoring_key(restored / directory, identity, options.source.absolute_target)
         is_staged = is_staging_directory(data.absolute())
         if is_staged and "/" in report.backup:
             _record_target(restored, options)
@@ -89,7 +89,7 @@ def _suggest_next_steps(
 def _record_target(restored: Path, options: RestoreOptions) -> None:
     """Tell ``keystead init`` how to reach the target, if that is where the original stored its backups."""
     source = options.source
-    target = source.target if "://" in source.target else str(Path(source.target).resolve())
+    target = source.absolute_target
     settings = read_settings_file(restored) or InstallationSettings()
     plan = settings.backups or BackupPlan(target)
     if plan.target.rstrip("/") == target.rstrip("/"):

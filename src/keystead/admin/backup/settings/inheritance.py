@@ -12,8 +12,9 @@ from pathlib import Path
 import msgspec
 
 from keystead.admin.backup.common import predecessors
+from keystead.admin.backup.common.replay_options import open_target_of_other_host
 from keystead.admin.backup.common.result_builder import report_remarks
-from keystead.admin.backup.settings import continuous, continuous_units, notices, setup
+from keystead.admin.backup.settings import continuous, continuous_units, notices, recovery_key_guard, setup
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.recovery_keys import Recipient, WriterKeys
@@ -67,9 +68,14 @@ def enable_inherited_backups(data: Path, inherited: InheritedBackups, dialog: Di
 def enable_restored_backups(data: Path, plan: BackupPlan, identities: Sequence[age.Identity], dialog: Dialog) -> bool:
     """Like ``enable_inherited_backups``, for a restored host and the recovery keys that the operator has given it.
 
-    Raises ForbiddenError if a host of the original has written to the target since the restore.
+    Raises ForbiddenError if a host of the original has written to the target since the restore, or if one of the keys
+    was replaced.
     """
     predecessors.record_original(data)
+    override = f"run: {_format_setup_command(data, plan, '--recovery-key', 'FILE', '--new-recovery-key')}"
+    with open_target_of_other_host(plan.target, plan.s3, plan.ca_certificates) as target:
+        for identity in identities:
+            recovery_key_guard.refuse_replaced_key(data, identity, target, dialog, override=override)
     keys = reduce(recovery_keys.add_recipient, identities, WriterKeys(root_secrets=plan.root_secrets))
     return _enable_backups(data, plan, keys, predecessors.read_predecessors(data), dialog, is_restored=True)
 

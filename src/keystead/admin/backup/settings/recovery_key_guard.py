@@ -1,4 +1,4 @@
-"""Keeps a typo, or a step that is repeated on another host, from giving a domain a recovery key that nobody keeps.
+"""Keeps a typo or a repeated step from giving a domain a recovery key that nobody keeps, or one that was replaced.
 
 The database and the target are only reasons to refuse. No recipient is ever taken from them.
 """
@@ -10,9 +10,15 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.backup.common.replay_options import ReplayOptions
-from keystead.admin.backup.common.survey import survey_target
+from keystead.admin.backup.common.survey import Survey, survey_target
+from keystead.admin.backup.common.unreadable import find_signs_of_replaced_key
+from keystead.admin.backup.settings.notices import call_in_time
 from keystead.backup.full import recovery_keys
+from keystead.backup.full.create import require_installation
+from keystead.backup.state.continuous_files import read_own_notices, read_state_file
 from keystead.backup.state.known_keys import list_known_fingerprints
+from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
+from keystead.backup.target.locations import open_target
 from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, RepositoryError, UnreachableError
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, DataDirectory, locate_repository
@@ -53,20 +59,60 @@ def refuse_unrelated_key(data: Path, identity: age.Identity, target: ReplayOptio
     """Raise ForbiddenError if the first recipient of a restored or joined host opens none of the target's backups."""
     if not _has_recovery_key(data):
         return
-    try:
-        survey = survey_target(target, identity, dialog)
-    except (OSError, PeerUnavailable):  # the next step reports an unusable target
-        survey = None
-    if survey is not None and survey.streams:
+    survey = _try_to_survey(target, identity, dialog)
+    if survey.streams:
         return
     fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
-    if survey is not None and survey.rejected:
+    if survey.rejected:
         raise ForbiddenError(f"the recovery key {fingerprint} opens none of the backups in {target.target}", _NEXT_STEP)
     if fingerprint not in list_known_fingerprints(data):
         dialog.report_progress(
             f"warning: the domain has encrypted backups elsewhere, and only {fingerprint} will open those of this host",
             "check that this is the recovery key in your safe place",
         )
+
+
+def refuse_replaced_key(
+    data: Path, identity: age.Identity, target: ReplayOptions, dialog: Dialog, *, override: str
+) -> None:
+    """Raise ForbiddenError if a new recipient opens earlier backups but not the newest, unless the operator agrees.
+
+    ``override`` says how to agree without a terminal.
+    """
+    fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
+    if fingerprint in recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints:
+        return
+    domain = require_installation(data).domain
+    for source in _list_sources(data, target):
+        survey = _try_to_survey(source, identity, dialog)
+        if sign := next(find_signs_of_replaced_key(survey, domain), None):
+            what = f"the recovery key {fingerprint} opens earlier backups in {source.target}, but not the newest"
+            if dialog.confirm(f"{what}. Should whoever has that key be able to open the new backups?"):
+                return
+            current = " or ".join(sorted(list_known_fingerprints(data) - {fingerprint})) or "the newest recovery key"
+            raise ForbiddenError(
+                f"{what}, so it may have been replaced",
+                f"give --recovery-key the file of {current}. To trust this key again, {override}",
+                details=(sign,),
+            )
+
+
+def _list_sources(data: Path, target: ReplayOptions) -> list[ReplayOptions]:
+    """Return a new target, and the one that the host last used or was restored from, which has its earlier backups."""
+    choices = read_own_notices(data).choices
+    if choices is None or choices.target in {"", target.absolute_target}:
+        return [target]
+    settings = read_state_file(data, SETTINGS_FILE, BackupSettings)
+    s3 = target.s3 if settings is None else settings.s3
+    return [target, ReplayOptions(choices.target, s3 if "://" in choices.target else None)]
+
+
+def _try_to_survey(target: ReplayOptions, identity: age.Identity, dialog: Dialog) -> Survey:
+    # The next step reports an unusable target, and operators must be able to leave one that hangs.
+    with suppress(OSError, OperatorError, PeerUnavailable):
+        call_in_time(open_target(target.target, target.s3, "").list_children)
+        return survey_target(target, identity, dialog)
+    return Survey()
 
 
 def _has_recovery_key(data: Path) -> bool:

@@ -146,6 +146,8 @@ def _load_setup_key(data: Path, options: SetupOptions, target: ReplayOptions, di
         ):
             recovery_key_guard.refuse_missing_file(directory, file)
     key = _load_key(data, file, options.target)
+    if not options.is_new_key_wanted:
+        recovery_key_guard.refuse_replaced_key(data, key.identity, target, dialog, override="add --new-recovery-key")
     if _read_choices(data)[0].recipients:  # they stay, so a further key locks nobody out
         return key
     if options.is_new_key_wanted:
@@ -288,10 +290,12 @@ def _require_working_backups(data: Path) -> BackupPolicy:
     return policy
 
 
-def change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, dialog: Dialog) -> Result:
+def change_recipients(
+    data: Path, new_key: Path | None, removed: list[str] | None, dialog: Dialog, *, is_confirmed: bool = False
+) -> Result:
     """Add a recovery key, remove recipients, or both, and take a backup, in each region; raises OperatorError.
 
-    ``removed`` lists fingerprints, and is None to remove all others.
+    ``removed`` lists fingerprints, and is None to remove all others. ``is_confirmed`` accepts a key that was replaced.
     """
     _require_working_backups(data)
     further = regions.list_regions_with_backups(data)
@@ -303,7 +307,7 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
         _require_reachable_target(region)
     with ResultBuilder(dialog) as builder:
         with unfinished_change.track_change([data, *further], _list_recipient_words(new_key, removed), builder):
-            key = None if new_key is None else _load_key(data, new_key, _require_settings(data).target)
+            key = None if new_key is None else _load_new_recipient(data, new_key, dialog, is_confirmed=is_confirmed)
             chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
             is_finished = _change_regions(list(chosen), partial(_use_keys, chosen), key, builder)
         if is_finished and known.difference(*(keys.fingerprints for keys in chosen.values())):
@@ -314,6 +318,15 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
             )
             builder.add_remarks([Remark(f"{what}; next: {drill}")])
     return builder.result
+
+
+def _load_new_recipient(data: Path, file: Path, dialog: Dialog, *, is_confirmed: bool) -> _GivenKey:
+    settings = _require_settings(data)
+    key = _load_key(data, file, settings.target)
+    if not is_confirmed:
+        target = ReplayOptions(settings.target, settings.s3)
+        recovery_key_guard.refuse_replaced_key(data, key.identity, target, dialog, override="add --yes")
+    return key
 
 
 def _list_recipient_words(new_key: Path | None, removed: list[str] | None) -> list[str]:

@@ -83,7 +83,7 @@ def test_a_command_without_the_new_key_does_not_confirm_it(site, host, monkeypat
     interrupt(host, monkeypatch, setup, "order_backup", Path("new.key"), None)
     site.run_command("backup", "setup", "--to", site.target, "--data", host.data)
     assert list_problems(host)
-    print_result(setup.change_recipients(host.data, Path("recovery.key"), None, TerminalDialog()))
+    print_result(setup.change_recipients(host.data, Path("recovery.key"), None, TerminalDialog(), is_confirmed=True))
     assert not list_problems(host)
 
 

@@ -7,13 +7,23 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.backup.common import advice
 from keystead.admin.backup.settings import recovery_key_guard
+from keystead.admin.backup.settings.inheritance import enable_restored_backups
+from keystead.backup.full.recovery_keys import read_recovery_key
+from keystead.backup.state.continuous_files import read_policy
+from keystead.backup.state.known_keys import list_known_fingerprints
+from keystead.backup.state.plan import read_backup_plan
+from keystead.errors import ForbiddenError
 from keystead.host import service_names
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog
 from keystead.transport.unix import parse_socket_path
 from tests.simulators import backup_host
+from tests.unit.admin.backup import commanded_host
 
 site, host = backup_host.site, backup_host.host
+commanded = commanded_host.host
 
 
 def fail_to_set_up(host, *options, status=ExitStatus.REFUSED):
@@ -65,3 +75,54 @@ def test_keygen_beside_a_data_directory_warns(site, host):
     host.copy("keystead-data")
     site.run_command("backup", "keygen", "--recovery-key", "new.key", "--output", "keys")
     assert "already has a recovery key" in site.messages
+
+
+@pytest.fixture
+def replaced(site, commanded):
+    """A host whose ``recovery.key`` was replaced by ``new.key``."""
+    site.run_command("backup", "recipient", "replace", "--recovery-key", "new.key", "--data", commanded.data)
+    return commanded
+
+
+@pytest.mark.parametrize("target", ["target", "other-target"])
+def test_a_restored_host_refuses_a_replaced_key_and_names_the_current_one(site, replaced, target):
+    site.restore("--data", "restored", recovery_key="new.key")
+    Path(target).mkdir(exist_ok=True)
+    setup = ("backup", "setup", "--to", target, "--recovery-key", "recovery.key", "--data", "restored")
+    site.run_command(*setup, status=ExitStatus.REFUSED)
+    (current,) = list_known_fingerprints(replaced.data)
+    assert f"the file of {current}" in site.messages
+    assert "--recovery-key FILE" in advice.format_setup_command(Path("restored"))
+
+
+def test_a_restored_production_host_refuses_a_replaced_key(site, replaced):
+    site.restore("--data", "restored", recovery_key="new.key")
+    plan, data = read_backup_plan(replaced.data), Path("restored")
+    with pytest.raises(ForbiddenError, match="but not the newest"):
+        enable_restored_backups(data, plan, [read_recovery_key(Path("recovery.key"))], TerminalDialog())
+    assert read_policy(data) is None
+
+
+@pytest.mark.parametrize(
+    ("command", "override"),
+    [("setup --to target", "--new-recovery-key"), ("recipient add", "--yes"), ("recipient replace", "--yes")],
+)
+def test_a_replaced_key_returns_only_on_request(site, replaced, command, override):
+    words = ("backup", *command.split(), "--recovery-key", "recovery.key", "--data", replaced.data)
+    site.run_command(*words, status=ExitStatus.REFUSED)
+    assert f"add {override}" in site.messages
+    site.restore(status=ExitStatus.REFUSED)
+    site.run_command(*words, override)
+    assert site.restore()["gaps"] == []
+
+
+def test_a_replaced_key_returns_if_the_operator_agrees(site, replaced, monkeypatch):
+    monkeypatch.setattr(TerminalDialog, "confirm", lambda *_: True)
+    site.run_command("backup", "recipient", "add", "--recovery-key", "recovery.key", "--data", replaced.data)
+
+
+def test_a_key_that_a_job_has_replaced_is_refused(site):
+    host = site.create_host()
+    host.run_job()
+    host.run_job(recovery_key="new.key")
+    assert "but not the newest" in fail_to_set_up(host, "--recovery-key", "recovery.key")
