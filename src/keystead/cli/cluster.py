@@ -18,7 +18,7 @@ DIRECT_COMMANDS: Final = (
 _AUDIT_COMMANDS: Final = ("audit", "usage")
 LOCAL_COMMANDS: Final = (
     *("domain request", "domain show", "domain history", "operator show", "operator gather", "rotation"),
-    *("recovery make", "recovery offer", "recovery attest", "shred verify", *_AUDIT_COMMANDS),
+    *("operator sign", "recovery make", "recovery offer", "recovery attest", "shred verify", *_AUDIT_COMMANDS),
 )
 """These sign or verify, so they run on the operator's computer, with a mirror as their data directory."""
 POD_COMMANDS: Final = {

@@ -5,7 +5,15 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption
+from keystead.cli.options import (
+    DataOption,
+    DomainDirectoryOption,
+    DomainIdOption,
+    JsonOption,
+    NewDataOption,
+    is_data_option_typed,
+    resolve_data_directory,
+)
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 RequestFileArgument = Annotated[Path, typer.Argument(help="A request file from keystead domain request.")]
@@ -33,7 +41,8 @@ def show(
 
 
 @app.command()
-def sign(
+def sign(  # noqa: PLR0913, options of a command
+    invocation: typer.Context,
     request: RequestFileArgument,
     *,
     key: Annotated[Path | None, typer.Option(help="OpenSSH private key file.")] = None,
@@ -44,12 +53,26 @@ def sign(
     output: Annotated[
         Path | None, typer.Option("--output", "-o", help="File for the signature. Default: REQUEST.sig.")
     ] = None,
+    data: NewDataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Sign a request. Equivalent to ssh-keygen -Y sign -n keystead.change-request.v1."""
-    from keystead.admin.domain.operators import sign_request
+    """Show what a request changes, and sign it as ssh-keygen -Y sign -n keystead.change-request.v1 does.
 
-    raise typer.Exit(sign_request(request, key, agent, output, as_json=as_json))
+    Showing it needs the domain's documents. If you name them, a request that does not fit them is not signed.
+    Otherwise it is signed with a warning.
+    """
+    from keystead.admin.domain.documents import DomainDocumentLocation
+    from keystead.admin.domain.operators import Review, SigningKey, sign_request
+
+    def locate_documents() -> DomainDocumentLocation:
+        directory = data if domain_directory else resolve_data_directory(invocation, data)
+        return DomainDocumentLocation(data=directory, directory=domain_directory, domain=domain)
+
+    is_named = is_data_option_typed(invocation) or domain_directory is not None or domain is not None
+    review = Review(locate_documents, is_required=is_named)
+    raise typer.Exit(sign_request(request, SigningKey(key, agent), output, review, as_json=as_json))
 
 
 @app.command("gather")

@@ -19,7 +19,7 @@ READ_ONLY_COMMANDS: Final = (
     *("access list", "access who", "audit show", "audit verify", "backup list", "domain history", "domain show"),
     *("domain status", "host fingerprints", "kmip list-clients", "operator gather", "operator show", "policy explain"),
     *("principal check", "principal issuer list", "principal list", "principal show", "repository losses"),
-    *("rotation status", "shred verify", "status", "upgrade status", "usage"),
+    *("operator sign", "rotation status", "shred verify", "status", "upgrade status", "usage"),
 )
 """Every other command counts as a change."""
 

@@ -23,7 +23,7 @@ SHARING_WITHOUT_SSH: Final = "without SSH, see docs/how-to/join-hosts.md#share-t
 # Which options a command takes, by its first words. A test compares these lists with the parser.
 _COMMANDS_WITHOUT_INSTALLATION: Final = (
     *("access import", "backup keygen", "backup verify", "client-model", "health", "help", "host emergency"),
-    *("host grow", "identify", "join", "kmip add-to-kubernetes", "login", "operator keygen", "operator sign"),
+    *("host grow", "identify", "join", "kmip add-to-kubernetes", "login", "operator keygen"),
     *("host add", "host remove"),
     *("objects check-store", "objects decrypt", "objects rewrap", "serve", "upgrade host", "version"),
 )
@@ -41,7 +41,7 @@ _HOST_COMMANDS: Final = ("host", "init")
 COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "objects repair", "principal", "signer", "up")
 _COMMANDS_THAT_READ_DOCUMENTS: Final = (
     *("audit verify", "domain history", "domain request", "domain show", "operator gather", "operator show"),
-    *("recovery attest", "recovery make", "recovery offer", "shred verify"),
+    *("operator sign", "recovery attest", "recovery make", "recovery offer", "shred verify"),
 )
 _COMMAND_WITH_LEADING_OPTIONS: Final = ("domain", "request")
 """This command takes its options before its subcommand."""
@@ -105,6 +105,11 @@ def is_cluster_selected() -> bool:
     return bool(_CLUSTER_OPTIONS.get())
 
 
+def get_cluster_options() -> tuple[str, ...]:
+    """Return ``--namespace`` and ``--context`` with their values; nothing unless a cluster is selected."""
+    return _CLUSTER_OPTIONS.get()
+
+
 def get_layout() -> Layout:
     """Return the layout of the selected installation."""
     if cluster := _CLUSTER_OPTIONS.get():
@@ -154,7 +159,8 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
     if words[:index] != _COMMAND_WITH_LEADING_OPTIONS:
         index = len(words)
     arguments = (*words[:index], *options, *words[index:])
-    if is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS, "init", "up")):
+    is_outside_container = is_among(command, ("operator sign",)) and not is_cluster_selected()  # it needs a private key
+    if is_outside_container or is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS, "init", "up")):
         return format_remote_command(*arguments)
     return f"{get_layout().format_program(words)} {shlex.join(map(str, arguments))}"
 

@@ -58,7 +58,7 @@ def remove_access_of_others() -> None:
 
 def test_every_default_is_checked_except_by_commands_with_their_own_check() -> None:
     unchecked = {path for path, option in OPTIONS_WITH_DEFAULT.items() if option.callback is None}
-    assert unchecked == {("backup",), ("restore",), ("shred", "verify")}
+    assert unchecked == {("backup",), ("operator", "sign"), ("restore",), ("shred", "verify")}
 
 
 @pytest.mark.parametrize(

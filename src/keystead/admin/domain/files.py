@@ -20,6 +20,7 @@ from keystead.core.key_text import normalize_key
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError
 from keystead.host import safe_paths
+from keystead.host.advice import format_command
 from keystead.host.small_files import read_small_file
 from keystead.primitives.openssh import armor, dearmor, read_signer_public_key
 
@@ -86,7 +87,7 @@ def _read_signature(path: Path) -> OperatorSignature:
     except FormatError as error:
         raise ForbiddenError(
             f"{path} is not a signature of a change request: {error}",
-            f"sign with keystead operator sign, or ssh-keygen -Y sign -n {SSHSIG_NAMESPACE}",
+            f"sign with {format_command('operator', 'sign')}, or ssh-keygen -Y sign -n {SSHSIG_NAMESPACE}",
         ) from None
 
 

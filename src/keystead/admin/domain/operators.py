@@ -1,6 +1,9 @@
 """``keystead operator``: shows and signs domain change requests, and combines their signatures."""
 
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -11,7 +14,7 @@ from keystead.core.domain.backup_secrets import collect_recovery_member_ids
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, RecoverDomain
 from keystead.core.domain.fingerprints import compute_document_fingerprint, list_fingerprints_to_compare
 from keystead.core.domain.state import DomainState, MemberRole
-from keystead.errors import UsageError
+from keystead.errors import OperatorError, UsageError
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.formatting import format_command
 from keystead.primitives.openssh import OperatorKey, read_signer_public_key
@@ -29,6 +32,22 @@ class QuorumReport(msgspec.Struct, frozen=True):
     """Path of the approved request; None until there is a quorum."""
 
 
+class SigningKey(NamedTuple):
+    """The options that name an operator's key, of which exactly one must be given."""
+
+    file: Path | None
+    in_agent: Path | None
+
+
+class Review(NamedTuple):
+    """The documents against which a request is checked before it is signed."""
+
+    locate_documents: Callable[[], DomainDocumentLocation]
+    """Raises OperatorError if the default directory cannot be trusted."""
+    is_required: bool
+    """Whether the user has named them. Without them, operators can still sign on an offline computer."""
+
+
 def show_request(source: DomainDocumentLocation, request: Path, *, as_json: bool) -> int:
     """Print what a request changes."""
     domain = read_domain(source)
@@ -41,30 +60,51 @@ def show_request(source: DomainDocumentLocation, request: Path, *, as_json: bool
     return ExitStatus.DONE
 
 
-def sign_request(request: Path, key: Path | None, agent_key: Path | None, output: Path | None, *, as_json: bool) -> int:
-    """Sign a request with a key file or a key in ssh-agent."""
+def sign_request(request: Path, key: SigningKey, output: Path | None, review: Review, *, as_json: bool) -> int:
+    """Show what a request changes, and sign those same bytes with a key file or a key in ssh-agent."""
     encoded, decoded = files.read_request(request)
-    print_message(f"signing the request {compute_document_fingerprint(encoded)}")
-    # In a bounded history, the signature also vouches for the state that the request names (L42).
-    review_command = format_command("operator", "show", request)
-    print_message(f"pass the signature on only if you have checked this request against the domain: {review_command}")
-    for comparison in list_fingerprints_to_compare(decoded.change):
-        print_message(requests.format_fingerprint_instruction(comparison))
-    if key is not None and agent_key is None:
-        signature = signing.sign_with_key_file(key, encoded)
-    elif agent_key is not None and key is None:
-        signature = signing.sign_with_agent(agent_key, encoded)
+    if key.file is not None and key.in_agent is None:
+        sign = partial(signing.sign_with_key_file, key.file)
+    elif key.in_agent is not None and key.file is None:
+        sign = partial(signing.sign_with_agent, key.in_agent)
     else:
         raise UsageError("signing needs exactly one key", "pass either --key or --agent")
+    changes = _review_request(decoded, review)
+    if changes is not None and not as_json:
+        requests.print_request(changes)
+    else:
+        summary = () if changes is None else (changes.what, *changes.warnings)
+        print_message(f"signing the request {compute_document_fingerprint(encoded)}", *summary)
+        for comparison in list_fingerprints_to_compare(decoded.change):
+            print_message(requests.format_fingerprint_instruction(comparison))
+    signature = sign(encoded)
     target = output or files.append_suffix(request, files.SIGNATURE_SUFFIX)
     files.write_signature(target, signature)
     if as_json:
-        print_json({"signature": str(target), "signer": read_signer_public_key(SSHSIG_NAMESPACE, signature).to_line()})
+        signer = read_signer_public_key(SSHSIG_NAMESPACE, signature).to_line()
+        print_json({"signature": str(target), "signer": signer, "changes": changes})
     # A recovery has no module that could install the request. Only gather can tell whether one is going on.
     may_recover = isinstance(decoded.change, RecoverDomain | change_request.ReplaceDomainAttributes)
     words = ("operator", "gather") if may_recover else ("domain", "install")
     print_message(f"signed: {target}; next, with the signatures of a quorum: {format_command(*words, request, target)}")
     return ExitStatus.DONE
+
+
+def _review_request(request: change_request.ChangeRequest, review: Review) -> requests.DomainChangeRequestReport | None:
+    """Return what a request changes; None, after a warning, if the documents to verify that are not at hand."""
+    try:
+        domain = read_domain(review.locate_documents())
+        return requests.build_request_report(domain.state, request, requests.preview_request(domain, request))
+    except (OperatorError, OSError) as error:
+        if review.is_required:
+            raise
+        reason = error.problem if isinstance(error, OperatorError) else error
+    # In a bounded history, the signature also confirms the state that the request names (L42).
+    print_message(
+        f"warning: cannot show what this request changes: {reason}",
+        "before you pass the signature on, repeat this with --data, --namespace, or --domain-directory and --domain",
+    )
+    return None
 
 
 def gather_signatures(

@@ -21,7 +21,7 @@ from keystead.errors import (
     UsageError,
 )
 from keystead.host import endpoint
-from keystead.host.advice import get_layout
+from keystead.host.advice import format_command, get_layout
 from keystead.host.layout import LayoutName
 from keystead.host.pem_files import HAS_MEMORY_FILES, open_memory_file
 from keystead.host.service_names import COORDINATOR_SERVICE, FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
@@ -85,7 +85,7 @@ def _parse_key(path: Path, content: bytes) -> OperatorKey:
     except FormatError as error:
         raise ForbiddenError(
             f"{path}: {error}",
-            "use a key file without a passphrase, or sign the request file with keystead operator sign",
+            f"use a key file without a passphrase, or sign the request file with {format_command('operator', 'sign')}",
         ) from None
 
 

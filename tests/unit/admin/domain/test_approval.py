@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
-from keystead.admin.domain.operators import sign_request
 from keystead.admin.provision.admission.commands import check_applicants
 from keystead.admin.provision.admission.host_keys import HostKeys
 from keystead.admin.provision.admission.remote_host import RemoteHost
 from keystead.admin.provision.admission.ssh import Ssh
+from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import AddOperator
 from keystead.core.domain.fingerprints import FingerprintCheck
 from keystead.core.domain.quorum import QuorumRules
@@ -71,7 +71,7 @@ def sign_apart(documents: DomainDirectory, change: AddOperator) -> Approval:
     """Return ada's options once ben has signed the request that her first attempt wrote."""
     with pytest.raises(SignaturesMissingError) as missing:
         Approval(keys=(Path("ada"),)).approve(documents, change)
-    sign_request(missing.value.request, Path("ben"), None, Path("ben.sig"), as_json=False)
+    assert run_cli(["operator", "sign", str(missing.value.request), "--key", "ben", "--output", "ben.sig"]) == 0
     return Approval(keys=(Path("ada"),), signatures=(Path("ben.sig"),))
 
 

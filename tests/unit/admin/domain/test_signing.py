@@ -144,7 +144,7 @@ def test_programs_can_track_a_request_through_json_output(
     assert (written["request"], written["changes"]["kind"]) == ("one.request", "add-domain-key")
     signed = answered("operator", "sign", "one.request", "--key", keys / "ada", "-o", "a.sig")
     key = (keys / "ada.pub").read_text().split()[1]
-    assert signed == {"signature": "a.sig", "signer": f"ssh-ed25519 {key}"}
+    assert signed == {"signature": "a.sig", "signer": f"ssh-ed25519 {key}", "changes": None}
     waiting = answered("operator", "gather", "one.request", "a.sig", *copied_domain_options)
     assert (waiting["quorum"], waiting["signed_by"], waiting["approved"]) == (False, ["ada"], None)
     assert not (tmp_path / "one.request.approved").exists()
@@ -208,6 +208,39 @@ def test_a_request_is_shown_only_against_the_state_that_it_changes(
     request_file.write_bytes(CODEC.encode(msgspec.structs.replace(asked, **{field: b"x" * 32})))
     assert run_keystead("operator", "show", request_file, *copied_domain_options) == ExitStatus.REFUSED
     assert told in capsys.readouterr().err
+
+
+def test_signing_shows_what_show_does(request_file, keys, copied_domain_options, capsys):
+    sign = ("operator", "sign", request_file, "--key", keys / "ada", *copied_domain_options)
+    capsys.readouterr()
+    assert run_keystead("operator", "show", request_file, *copied_domain_options) == 0
+    shown = capsys.readouterr().out
+    assert run_keystead(*sign) == 0
+    printed = capsys.readouterr()
+    assert printed.out == shown
+    assert "cannot show" not in printed.err
+    assert run_keystead(*sign, "--json", "-o", "second.sig") == 0
+    assert json.loads(capsys.readouterr().out)["changes"]["kind"] == "add-domain-key"
+
+
+@pytest.mark.parametrize("has_strangers_directory", [False, True])
+def test_signing_without_documents_says_that_it_shows_nothing(request_file, keys, capsys, has_strangers_directory):
+    if has_strangers_directory:
+        Path("keystead-data/domain").mkdir(parents=True)
+    capsys.readouterr()
+    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada") == 0
+    printed = capsys.readouterr()
+    assert "cannot show what this request changes" in printed.err
+    assert ("someone else's" in printed.err) == has_strangers_directory
+    assert not printed.out
+
+
+def test_a_request_that_does_not_fit_the_named_documents_is_not_signed(request_file, keys, copied_domain_options):
+    _, asked = files.read_request(request_file)
+    request_file.write_bytes(CODEC.encode(msgspec.structs.replace(asked, predecessor=b"x" * 32)))
+    status = run_keystead("operator", "sign", request_file, "--key", keys / "ada", *copied_domain_options)
+    assert status == ExitStatus.REFUSED
+    assert not request_file.with_name("one.request.sig").exists()
 
 
 def test_immediate_installation_needs_the_keys_of_a_whole_quorum(
