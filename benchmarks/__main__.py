@@ -32,6 +32,7 @@ BENCHMARK_NAMES: Final = (
     "roles",
     "iam",
     "scale",
+    "accounts",
     "console",
     "kmip",
     "growth",
@@ -58,7 +59,7 @@ def main() -> None:
         "--keys",
         type=int,
         default=100_000,
-        help="keys for memory, rotation, database, scale, console, kmip, jobs, tenants, production "
+        help="keys for memory, rotation, database, scale, accounts, console, kmip, jobs, tenants, production "
         "and workloads (default: 100000)",
     )
     parser.add_argument("--against", metavar="COMMIT", help="what release compares with (default: the last release)")

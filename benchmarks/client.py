@@ -11,10 +11,15 @@ CONNECTION_COUNT = 32
 
 
 def send_requests(
-    port: int, requests: Sequence[bytes], *, tls: bool = False, decode: Callable[[bytes], Any] = msgspec.json.decode
+    port: int,
+    requests: Sequence[bytes],
+    *,
+    tls: bool = False,
+    decode: Callable[[bytes], Any] = msgspec.json.decode,
+    connections: int = CONNECTION_COUNT,
 ) -> list[Any]:
     """Return the decoded response to each request, in order; raises RuntimeError for an error response."""
-    bodies = asyncio.run(_send_all(port, requests, make_unverified_tls_context() if tls else None))
+    bodies = asyncio.run(_send_all(port, requests, make_unverified_tls_context() if tls else None, connections))
     return [decode(body) for body in bodies]
 
 
@@ -23,7 +28,7 @@ def make_unverified_tls_context() -> ssl.SSLContext:
     return ssl._create_unverified_context()  # noqa: S323, SLF001
 
 
-async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | None) -> list[Any]:
+async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | None, connections: int) -> list[Any]:
     collected: list[Any] = [None] * len(requests)
     waiting = iter(enumerate(requests))
 
@@ -39,7 +44,7 @@ async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | 
         await writer.wait_closed()
 
     async with asyncio.TaskGroup() as tasks:
-        for _ in range(CONNECTION_COUNT):
+        for _ in range(connections):
             tasks.create_task(connection())
     return collected
 

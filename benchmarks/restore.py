@@ -1,7 +1,5 @@
 """A restore and a drill after 14 days of the reference load. This needs about 4 GB of disk space."""
 
-import subprocess
-import sys
 import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -9,6 +7,7 @@ from typing import Final
 
 from benchmarks.aging import KEYS_USED_PER_HOUR, add_days
 from benchmarks.client import send_requests
+from benchmarks.commands import measure_cost
 from benchmarks.distant_bucket import serve_as_bucket
 from benchmarks.report import Figure, Options
 from benchmarks.service import make_root_signer
@@ -19,13 +18,6 @@ from tests.acceptance.moving_clock import use_moving_clock
 from tests.acceptance.service import running_keystead
 
 _SEGMENT_INTERVAL_OF_0_6_MS: Final = 5000
-# A process inherits the peak memory of the one that forks it, so a small one starts the command.
-_MEASURING_SCRIPT: Final = """
-import resource, subprocess, sys
-subprocess.run([sys.executable, "-m", "keystead", *sys.argv[1:]], stdout=sys.stderr, check=True)
-usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-print(usage.ru_maxrss / 1024, usage.ru_utime + usage.ru_stime)
-"""
 
 
 def measure(options: Options) -> list[Figure]:
@@ -67,13 +59,9 @@ def create_aged_installation(folder: Path, keys: int, segment_interval_ms: int) 
 def measure_command(name: str, folder: Path, time_goal: str, *words: str) -> list[Figure]:
     """Run a command that reads the target through a bucket; raises RuntimeError if it fails."""
     with serve_as_bucket(folder / "target") as source:
-        command = [sys.executable, "-c", _MEASURING_SCRIPT, *words, *source, "--recovery-key", "recovery.key"]
         began = time.perf_counter()
-        result = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+        memory_mib, processor_seconds = measure_cost(folder, *words, *source, "--recovery-key", "recovery.key")
         seconds = time.perf_counter() - began
-    if result.returncode:
-        raise RuntimeError(f"the {name} failed: {result.stderr[-2000:]}")
-    memory_mib, processor_seconds = map(float, result.stdout.split())
     return [
         Figure(name=f"{name}: peak memory", value=memory_mib, unit="MiB", goal="under 256 MiB"),
         Figure(name=f"{name}: processor time", value=processor_seconds, unit="s"),

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import idle, production, stages
+from benchmarks import accounts, idle, production, stages
 from benchmarks.report import Options
 
 
@@ -15,6 +15,13 @@ def test_stages_measures_each_process() -> None:
     figures = stages.measure(Options(seconds=10 / stages.ROUNDS_PER_SECOND, rounds=1, keys=0))
     assert {figure.name.partition(", ")[2] for figure in figures} == {"authentication", "module", "front end"}
     assert all(figure.value > 0 for figure in figures)
+
+
+@pytest.mark.slow
+def test_accounts_measures_each_command() -> None:
+    """With 200 keys, which say nothing about growth."""
+    figures = accounts.measure(Options(seconds=0, rounds=1, keys=200))
+    assert {"access who: CPU time", "drill: peak memory"} <= {figure.name for figure in figures}
 
 
 def test_every_benchmark_and_tool_imports_names_that_exist():

@@ -1,6 +1,7 @@
 """``keystead key list``: the inventory of an account's keys, as a table, CSV or JSON."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Any, Final, Literal
 
 import msgspec
@@ -16,6 +17,7 @@ from keystead.host.clock import HostClock
 from keystead.host.terminal import print_csv, print_json, print_message
 from keystead.output import formatting, printing
 from keystead.output.coverage import Coverage, Unread
+from keystead.output.progress import show_progress_on_terminal
 
 _ROLLED_BACK_STATE: Final = "RolledBack"
 _SEARCH_PAGE_SIZE: Final = 100
@@ -48,6 +50,33 @@ class KeyFilter(msgspec.Struct, frozen=True):
     overdue_days: int | None
 
 
+class _Inventory:
+    """Keys in the order of their names. They are kept encoded, which takes a third of the memory."""
+
+    def __init__(self, keys: Iterable[ListedKey], *, by_last_use: bool) -> None:
+        self._entries = [msgspec.msgpack.encode(msgspec.structs.astuple(key)) for key in keys]
+
+        def rank(entry: bytes) -> tuple[str, bool, list[str] | None]:
+            key = _decode_key(entry)
+            return key.last_used if by_last_use else "", not key.names, key.names
+
+        self._entries.sort(key=rank)
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __iter__(self) -> Iterator[ListedKey]:
+        return map(_decode_key, self._entries)
+
+    def keep(self, is_wanted: Callable[[ListedKey], bool | None]) -> None:
+        """Remove the other keys."""
+        self._entries = [entry for entry in self._entries if is_wanted(_decode_key(entry))]
+
+
+def _decode_key(entry: bytes) -> ListedKey:
+    return ListedKey(*msgspec.msgpack.decode(entry))
+
+
 def list_keys(
     options: ConnectionOptions,
     wanted: KeyFilter,
@@ -59,19 +88,17 @@ def list_keys(
     now = HostClock().now()
     found = _search_keys(options, wanted.words, with_rotation=output != "table" or wanted.overdue_days is not None)
     if wanted.unused_days is not None:
-        found = [key for key in found if is_unused(key, now - wanted.unused_days * DAY_MS)]
-    keys = sorted((_build_listed_key(key, now) for key in found), key=lambda key: (not key.names, key.names))
-    if wanted.unused_days is not None:
-        keys.sort(key=lambda key: key.last_used)
+        unused_since = now - wanted.unused_days * DAY_MS
+        found = (key for key in found if is_unused(key, unused_since))
+    keys = _Inventory((_build_listed_key(key, now) for key in found), by_last_use=wanted.unused_days is not None)
     unjudged = []
-    if wanted.overdue_days is not None:
-        verdicts = [(key, is_overdue(key, wanted.overdue_days, now)) for key in keys]
-        keys = [key for key, verdict in verdicts if verdict]
-        unjudged = [_describe_unjudged_key(key) for key, verdict in verdicts if verdict is None]
+    if (days := wanted.overdue_days) is not None:
+        unjudged = [_describe_unjudged_key(key) for key in keys if is_overdue(key, days, now) is None]
+        keys.keep(lambda key: is_overdue(key, days, now))
     if output == "json":
-        print_json(keys)
+        print_json(list(keys))
     elif output == "csv":
-        rows = [ListedKey.__struct_fields__, *map(_list_cells, keys)]
+        rows = chain([ListedKey.__struct_fields__], map(_list_cells, keys))
         print_csv(map(formatting.format_csv_line, rows), with_byte_order_mark=with_byte_order_mark)
     elif keys:
         _print_table(keys, wanted)
@@ -102,10 +129,10 @@ def is_overdue(key: ListedKey, days: int, now: int) -> bool | None:
     return None if key.last_rotation is None or key.next_rotation is None else False
 
 
-def _search_keys(options: ConnectionOptions, words: Sequence[str], *, with_rotation: bool) -> list[dict[str, Any]]:
+def _search_keys(options: ConnectionOptions, words: Sequence[str], *, with_rotation: bool) -> Iterator[dict[str, Any]]:
     text = " ".join(word.removeprefix(ALIAS_PREFIX) for word in words)
     with connect(options) as client:
-        return client.list_all(
+        found = client.iter_all(
             "Keystead.SearchKeys",
             "Keys",
             Text=text or None,
@@ -113,6 +140,7 @@ def _search_keys(options: ConnectionOptions, words: Sequence[str], *, with_rotat
             IncludeRotation=with_rotation,
             Limit=_SEARCH_PAGE_SIZE,
         )
+        yield from show_progress_on_terminal(found, "found {} keys so far".format)
 
 
 def _build_listed_key(found: Mapping[str, Any], now: int) -> ListedKey:
@@ -159,7 +187,7 @@ def _list_cells(key: ListedKey) -> list[str | int]:
     return [_UNKNOWN_CELL if cell is None else cell for cell in cells.values()]
 
 
-def _print_table(keys: Sequence[ListedKey], wanted: KeyFilter) -> None:
+def _print_table(keys: _Inventory, wanted: KeyFilter) -> None:
     dates = {"last_used": "not recorded"} if wanted.unused_days is not None else {"created": ""}
     if wanted.overdue_days is not None:
         dates |= {"last_rotation": "never", "next_rotation": "off"}
@@ -176,7 +204,7 @@ def _format_day(date: str | None) -> str:
     return _UNKNOWN_CELL if date is None else date.partition("T")[0]
 
 
-def _explain_list(keys: Sequence[ListedKey], wanted: KeyFilter, *, is_table: bool) -> None:
+def _explain_list(keys: _Inventory, wanted: KeyFilter, *, is_table: bool) -> None:
     if wanted.overdue_days is not None:
         print_message(f"overdue keys found: {len(keys)}")
     elif is_table and not keys and wanted.unused_days is None:

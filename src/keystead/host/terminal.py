@@ -107,6 +107,11 @@ def is_output_a_terminal() -> bool:
     return sys.stdout.isatty()
 
 
+def do_messages_reach_terminal(*, is_in_pod: bool) -> bool:
+    """Return whether a user sees messages. In a pod, only standard input knows of the operator's terminal."""
+    return sys.stderr.isatty() or (is_in_pod and sys.stdin.isatty())
+
+
 def is_interactive() -> bool:
     """Return whether a user is at a terminal, and no program captures the output."""
     return sys.stdin.isatty() and sys.stdout.isatty() and sys.stderr.isatty()

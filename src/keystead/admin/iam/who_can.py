@@ -12,11 +12,12 @@ from keystead.client.key_labels import describe_needed_labels
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.access.lockout import Labels, find_needed_labels
-from keystead.core.access.permissions import PrincipalAccess, list_key_access
+from keystead.core.access.permissions import KeyAccessFinder, PrincipalAccess
 from keystead.core.access.roles import RoleChains
 from keystead.host.advice import format_command
 from keystead.host.system import HostClock
 from keystead.output.coverage import Coverage, Unread
+from keystead.output.progress import show_progress_on_terminal
 from keystead.output.result import Remark, Result
 
 
@@ -40,18 +41,22 @@ def find_key_access(name: str, options: LookupOptions) -> Result:
     lookup = open_lookup(options, stored.identities, name)
     prefix = lookup.build_prefix_arn(name)
     key = fetch_key_facts(lookup, name) if prefix is None else build_facts_of_prefix(prefix)
-    directory = CallerDirectory(stored, HostClock().now())
-    chains = RoleChains(directory)
-    found = [
-        replace(access, assumed_by=chains.list_assumers(access.role)) if access.role else access
-        for access in list_key_access(key, directory)
-    ]
+    found = _list_principals(key, CallerDirectory(stored, HostClock().now()))
     coverage = build_coverage(key, "name one key for a complete answer" if prefix else "")
     related = _list_related_keys(key)
     report = KeyAccessReport(prefix or key.arn, found, key.unread, related, find_needed_labels(key), coverage)
     has_administrator = key.policy and any("kms:PutKeyPolicy" in access.delegates_with for access in found)
     way_to_key = find_way_to_key(options.data, stored, key.arn) if key.metadata and not has_administrator else []
     return _build_result(name, key, report, way_to_key)
+
+
+def _list_principals(key: KeyFacts, directory: CallerDirectory) -> list[PrincipalAccess]:
+    finder, chains = KeyAccessFinder(key, directory), RoleChains(directory)
+    total = len(finder.identities)
+    identities = show_progress_on_terminal(finder.identities, lambda done: f"evaluated {done} of {total} principals")
+    found = finder.list_access(identities)
+    entries = show_progress_on_terminal(found, lambda done: f"found who can act as {done} of {len(found)} principals")
+    return [replace(entry, assumed_by=chains.list_assumers(entry.role)) if entry.role else entry for entry in entries]
 
 
 def _build_result(name: str, key: KeyFacts, report: KeyAccessReport, way_to_key: list[str]) -> Result:

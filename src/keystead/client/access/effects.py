@@ -12,7 +12,7 @@ from keystead.client.access.key_lookup import LookupOpener
 from keystead.client.access.principal_names import join_actions
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
-from keystead.core.access.permissions import Permission, PrincipalAccess, judge_actions, list_key_access
+from keystead.core.access.permissions import KeyAccessFinder, Permission, PrincipalAccess, judge_actions
 from keystead.core.access.roles import RoleChains
 from keystead.core.identities.access_jobs import ACTIONS_BY_JOB, ALL_KEYS, CREATE_JOB, Access, Scope, is_prefix
 from keystead.core.identities.principals import Identity
@@ -85,7 +85,9 @@ def fetch_keys(open_lookup: LookupOpener, resources: Iterable[str], account: str
 def find_remaining_access(identity: Identity, around: Surroundings) -> RemainingAccess:
     """Return what all policies, grants and roles allow a principal on some keys."""
     roles = RoleChains(around.directory).list_roles(identity.arn)
-    found = {arn: list_key_access(key, around.directory, {identity.arn, *roles}) for arn, key in around.keys.items()}
+    arns = {identity.arn, *roles}
+    reachable = [entry for entry in around.directory.list_identities(()) if entry.arn in arns]
+    found = {arn: KeyAccessFinder(key, around.directory).list_access(reachable) for arn, key in around.keys.items()}
     return RemainingAccess({arn: access for arn, access in found.items() if access}, roles, around.list_unknown())
 
 

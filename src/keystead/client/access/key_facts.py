@@ -1,6 +1,6 @@
 """Reads a key's policy, grants, tags and aliases through the front end, and notes what could not be read."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -11,11 +11,13 @@ from keystead.client.access.key_lookup import KeyLookup
 from keystead.client.key_names import expand_key_name
 from keystead.client.kms_client import KmsClient
 from keystead.core.access.keys import KeyFacts
+from keystead.core.operations.paging import encode_marker
 from keystead.core.policy.document import parse_policy
 from keystead.core.policy.grants import ContextConstraint, Grant
 from keystead.core.policy.principals import parse_grant_principal
+from keystead.core.protocols.aws_json.extension import SEARCH_KEYS_OPERATION
 from keystead.core.protocols.aws_json.shapes import KeyMetadata
-from keystead.identifiers import parse_arn
+from keystead.identifiers import is_key_id, parse_arn
 
 T = TypeVar("T")
 
@@ -86,10 +88,30 @@ def _search(lookup: KeyLookup, key: str) -> dict[str, Any] | None:
     arn = parse_arn(key)
     name = expand_key_name(key) if arn is None else arn.resource.removeprefix("key/")
     with suppress(errors.ServiceError, errors.NotFoundError):
-        for found in lookup.search_client.list_all("Keystead.SearchKeys", "Keys", Text=name):
+        for found in _list_candidates(lookup.search_client, name):
             if name in (found["KeyMetadata"]["KeyId"], *found["Aliases"]):
                 return {"KmipClient": "", **found}
     return None
+
+
+def _list_candidates(client: KmsClient, name: str) -> Iterator[dict[str, Any]]:
+    """Yield results of SearchKeys, among which is the key with this ID or alias."""
+    if is_key_id(name):
+        # A search for text reads every key of the account. Results are in the order of their IDs, so start at this one.
+        marker = encode_marker(SEARCH_KEYS_OPERATION, _compute_previous_key_id(name))
+        with suppress(errors.ServiceError):  # for example, the record after it is damaged
+            yield from client.request("Keystead.SearchKeys", Marker=marker, Limit=1)["Keys"]
+    yield from client.iter_all("Keystead.SearchKeys", "Keys", Text=name)
+
+
+def _compute_previous_key_id(key_id: str) -> str:
+    """Return the ID of the same form that is lower by one; for the lowest, an empty string."""
+    start = key_id.rstrip("0-")
+    if start in {"", "mrk"}:
+        return ""
+    lowered_digit = int(start[-1], 16) - 1
+    zeros = key_id.removeprefix(start)
+    return f"{start[:-1]}{lowered_digit:x}{zeros.replace('0', 'f')}"
 
 
 def fetch_key_parts(client: KmsClient, found: dict[str, Any], *, reads_grants: bool = True) -> KeyFacts:

@@ -4,10 +4,10 @@ The database is not asked, because only a security module can vouch for the key 
 """
 
 import re
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from contextlib import suppress
 from functools import cache, cached_property
-from itertools import filterfalse
+from itertools import filterfalse, islice
 from typing import Any, Final, TypeAlias
 
 from keystead import errors
@@ -16,8 +16,13 @@ from keystead.client.kms_client import KmsClient
 from keystead.core.identities.access_jobs import is_prefix
 from keystead.host.advice import format_command
 from keystead.identifiers import is_key_id, parse_arn
+from keystead.output.progress import show_progress_on_terminal
 
 _PREFIX_PATTERN: Final = re.compile(r"arn:aws:kms:[a-z0-9-]+:[0-9]{12}:alias/(?!aws/)[A-Za-z0-9/_-]{1,250}\*")
+_ALIASES_PER_PAGE: Final = 100
+_ALIASES_PER_COST_OF_REQUEST: Final = 10
+"""Listing this many aliases of an account costs about as much as asking for those of one key."""
+_MIN_KEYS_FOR_ACCOUNT_LIST: Final = _ALIASES_PER_PAGE // _ALIASES_PER_COST_OF_REQUEST
 
 
 class KeyLookup:
@@ -92,15 +97,36 @@ LookupOpener: TypeAlias = Callable[[str, str], KeyLookup]
 
 
 def fetch_key_names(open_lookup: LookupOpener, keys: Iterable[str]) -> dict[str, str]:
-    """Return one name for each key ARN in the accounts and regions of these keys, if the service can tell."""
+    """Return one name for each of these key ARNs, if the service can tell."""
+    by_place: dict[tuple[str, str], set[str]] = {}
+    for key in filterfalse(is_prefix, keys):
+        if arn := parse_arn(key):
+            by_place.setdefault((arn.account, arn.region), set()).add(key)
     names = {}
-    for region, account in {(key.region, key.account) for key in map(parse_arn, filterfalse(is_prefix, keys)) if key}:
+    for (account, region), wanted in by_place.items():
         with suppress(errors.OperatorError, errors.ServiceError):
             lookup = open_lookup(account, region)
-            for alias in lookup.client.list_all("ListAliases", "Aliases"):
-                if arn := lookup.build_arn(alias.get("TargetKeyId", "")):
-                    names[arn] = alias["AliasName"].removeprefix(ALIAS_PREFIX)
+            aliases = _list_aliases(lookup.client, wanted)
+            for alias in show_progress_on_terminal(aliases, "read {} names of keys".format):
+                if (key_arn := lookup.build_arn(alias.get("TargetKeyId", ""))) in wanted:
+                    names[key_arn] = alias["AliasName"].removeprefix(ALIAS_PREFIX)
     return names
+
+
+def _list_aliases(client: KmsClient, keys: Collection[str]) -> Iterator[dict[str, Any]]:
+    """Yield at least the aliases of these keys, those of each key in ascending order."""
+    # The account's whole list is cheaper than a request for each key only if it is short in comparison.
+    if len(keys) >= _MIN_KEYS_FOR_ACCOUNT_LIST:
+        aliases = client.iter_all("ListAliases", "Aliases", Limit=_ALIASES_PER_PAGE)
+        yield from islice(aliases, len(keys) * _ALIASES_PER_COST_OF_REQUEST)
+        if next(aliases, None) is None:
+            return
+    for key in sorted(keys):
+        try:
+            yield from client.list_all("ListAliases", "Aliases", KeyId=key)
+        except errors.ServiceError as error:
+            if error.code not in {"NotFoundException", "KMSInvalidStateException"}:  # others affect every key
+                raise
 
 
 def fetch_alias_arns(open_lookup: LookupOpener, keys: Iterable[str], named: Container[str]) -> dict[str, list[str]]:

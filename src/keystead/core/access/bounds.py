@@ -5,22 +5,29 @@ case, each open condition holds in Allow statements and fails in Deny statements
 """
 
 import json
+import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.access.callers import NamedPolicy
+from keystead.core.access.callers import Caller, NamedPolicy
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, CompiledStatement, compile_policy, covers_action
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.decision import Allow, PolicyDecision
-from keystead.core.policy.document import Effect, PolicyElementValues, Statement, parse_policy
+from keystead.core.policy.document import Effect, PolicyElementValues, PolicyKind, Statement, parse_policy
 from keystead.core.policy.evaluation import evaluate
 from keystead.core.policy.grants import Grant
 from keystead.core.policy.request import EvaluationRequest
 from keystead.core.policy.variables import find_variables
+
+MAX_CACHED_POLICIES: Final = 256
+"""Enough for the policies that many principals share. The others are used for one principal, and never again."""
+_WILDCARD_PATTERN: Final = re.compile(r"[*?]")
 
 
 class RelaxedStatement(msgspec.Struct, frozen=True):
@@ -97,6 +104,27 @@ def describe_open_tests(request: EvaluationRequest, policies: Sequence[BoundedPo
         for entry in policy.find_matches(request):
             if entry.open_tests:
                 yield f"{entry.label} {'allows' if entry.is_allow else 'denies'} if {' and '.join(entry.open_tests)}"
+
+
+def list_resource_prefixes(caller: Caller, actions: tuple[str, ...]) -> tuple[str, ...]:
+    """Return beginnings of ARNs. On no other resource do the caller's identity policies allow one of these actions."""
+    texts = [policy.text for policy in caller.policies if policy.kind is PolicyKind.IDENTITY]
+    return tuple({prefix for text in texts for prefix in _list_prefixes_of_policy(text, actions)})
+
+
+@lru_cache(MAX_CACHED_POLICIES)
+def _list_prefixes_of_policy(text: str, actions: tuple[str, ...]) -> list[str]:
+    prefixes, budget = [], PolicyEvaluationBudget(sys.maxsize)
+    for statement in parse_policy(text, PolicyKind.IDENTITY).statements:
+        resources = statement.resources
+        if statement.effect is not Effect.ALLOW or resources is None:
+            continue
+        if any(covers_action(statement, action, budget) for action in actions):
+            # In the best case, an element with an unknown variable covers every resource.
+            if resources.negated or any("${" in pattern for pattern in resources.texts):
+                return [""]
+            prefixes += [_WILDCARD_PATTERN.split(pattern)[0] for pattern in resources.texts]
+    return prefixes
 
 
 def strip_name(condition_key: str) -> str:

@@ -1,28 +1,37 @@
 """Lists who can do what with a key. The list may include a conditional caller in vain, but leaves none out."""
 
 import json
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from functools import cache
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.access.bounds import BoundedPolicy, decide, describe_open_tests, is_allowed, strip_name
+from keystead.core.access.bounds import (
+    MAX_CACHED_POLICIES,
+    BoundedPolicy,
+    decide,
+    describe_open_tests,
+    is_allowed,
+    list_resource_prefixes,
+    strip_name,
+)
 from keystead.core.access.callers import Caller, CallerDirectory, NamedPolicy
 from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
 from keystead.core.identities.principals import Identity
 from keystead.core.policy.compiled import CompiledPolicy
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.decision import Allow, ImplicitDeny
-from keystead.core.policy.document import PolicyKind
+from keystead.core.policy.document import Effect, PolicyKind
 from keystead.core.policy.equivalents import get_aws_equivalent
-from keystead.core.policy.grants import Grant, NewGrant, match_grantee
+from keystead.core.policy.grants import Grant, NewGrant
 from keystead.core.policy.named_principals import find_policy_principals
-from keystead.core.policy.principals import parse_grant_principal
+from keystead.core.policy.principals import Principal, PrincipalMatch, parse_grant_principal
 from keystead.core.policy.request import EvaluationRequest, get_principal_conditions
+from keystead.identifiers import MULTI_REGION_PREFIX, is_key_id
 
-DELEGATING_ACTIONS: Final[tuple[str, ...]] = ("kms:PutKeyPolicy", "kms:CreateGrant")
+_ACTIONS: Final = tuple(OPERATIONS_BY_ACTION)
 SMALLEST_GRANT: Final = NewGrant(frozenset())
 KNOWN_OF_ROLES: Final = frozenset(
     {
@@ -57,27 +66,43 @@ class PrincipalAccess(msgspec.Struct, frozen=True):
     """For a role, the principals and identity providers that may assume it, also through other roles."""
 
 
-def list_key_access(
-    key: KeyFacts, directory: CallerDirectory, only: Collection[str] | None = None
-) -> list[PrincipalAccess]:
-    """Return everyone who may do anything with a key, or ``only`` the identities with these ARNs and their sessions."""
-    named = find_policy_principals(key.assumed_policy)
-    named = named.union(*(parse_grant_principal(grant.grantee).identities for grant in key.grants or ()))
-    for_roles, for_users = _Analyzer(key, KNOWN_OF_ROLES, {}), _Analyzer(key, KNOWN_OF_USERS, {})
-    found = []
-    for identity in directory.list_identities(named):
-        if only is not None and identity.arn not in only:
-            continue
-        analyzer = for_roles if identity.kind == "role" else for_users
-        by_arn = {arn: analyzer.list_permissions(caller) for arn, caller in directory.list_callers(identity, named)}
+class KeyAccessFinder:
+    """Finds out what the identities of a directory may do with one key."""
+
+    def __init__(self, key: KeyFacts, directory: CallerDirectory) -> None:
+        self._key = key
+        self._directory = directory
+        grantees = (parse_grant_principal(grant.grantee).identities for grant in key.grants or ())
+        named = find_policy_principals(key.assumed_policy).union(*grantees)
+        self._named_sessions = [name for name in named if ":assumed-role/" in name or name.count(":") == 1]
+        self._for_roles, self._for_users = _Analyzer(key, KNOWN_OF_ROLES, {}), _Analyzer(key, KNOWN_OF_USERS, {})
+        self.identities = directory.list_identities(named)
+        """Everyone who may have access."""
+
+    def list_access(self, identities: Iterable[Identity]) -> list[PrincipalAccess]:
+        """Return those of these identities and of their sessions that may do anything with the key."""
+        return [access for identity in identities for access in self._find_access(identity)]
+
+    def _find_access(self, identity: Identity) -> Iterator[PrincipalAccess]:
+        role = identity.arn if identity.kind == "role" else ""
+        analyzer = self._for_roles if role else self._for_users
+        callers = self._directory.list_callers(identity, self._named_sessions)
+        by_arn = {arn: analyzer.list_permissions(caller) for arn, caller in callers}
         for arn, permissions in by_arn.items():
             # A session without permissions is listed if it is an exception to what its role may do.
             if permissions or by_arn[identity.arn]:
                 actions = {action for permission in permissions for action in permission.actions}
-                delegating = [action for action in DELEGATING_ACTIONS if action in actions]
-                role = identity.arn if identity.kind == "role" else ""
-                found.append(PrincipalAccess(arn, identity.account != key.account, delegating, permissions, role))
-    return found
+                delegating = [action for action in _list_delegating_actions(self._key) if action in actions]
+                yield PrincipalAccess(arn, identity.account != self._key.account, delegating, permissions, role)
+
+
+def _list_delegating_actions(key: KeyFacts) -> list[str]:
+    """Return the actions with which a principal can give others access to a key's material."""
+    actions = ["kms:PutKeyPolicy", "kms:CreateGrant"]
+    key_id = key.arn.rpartition("/")[2]
+    # The caller writes the replica's policy, and the replica decrypts the same ciphertexts.
+    may_be_multi_region = key_id.startswith(MULTI_REGION_PREFIX) or not is_key_id(key_id)
+    return [*actions, "kms:ReplicateKey"] if may_be_multi_region else actions
 
 
 def judge_actions(
@@ -97,8 +122,12 @@ class _Analyzer:
         self._key_conditions = {**key.build_conditions(), **given}
         self._has_signers = bool(key.list_signers())
         self._known = known_of_callers | self._key_conditions.keys()
-        self._bound = cache(self._bound_policy)
+        self._bound = lru_cache(MAX_CACHED_POLICIES)(self._bound_policy)
         self._key_policy = key.named_policy
+        self._grants_by_grantee: dict[str, dict[int, Grant]] = {}
+        for position, grant in enumerate(key.grants or ()):
+            for name in parse_grant_principal(grant.grantee).identities:
+                self._grants_by_grantee.setdefault(name, {})[position] = grant
 
     def _bound_policy(self, policy: NamedPolicy, *known_of_action: str) -> BoundedPolicy:
         known = self._known.union(known_of_action)
@@ -106,16 +135,39 @@ class _Analyzer:
 
     def list_permissions(self, caller: Caller) -> list[Permission]:
         """Return the caller's actions, grouped by their reasons."""
+        if not self._has_any_allow(caller):
+            return []
         groups: dict[tuple[tuple[str, ...], tuple[str, ...]], list[str]] = {}
         for action, verdict in self.judge_actions(caller):
             if isinstance(verdict, Permission):
                 groups.setdefault((verdict.allowed_by, verdict.depends_on), []).append(action)
         return [Permission(actions, *reasons) for reasons, actions in groups.items()]
 
+    def _has_any_allow(self, caller: Caller) -> bool:
+        """Return False if nothing connects the caller with the key, which spares evaluating each action."""
+        principal = caller.principal
+        is_root = not principal.direct
+        if is_root or self._find_grants(principal):
+            return True
+        for statement in self._bound(self._key_policy).best.statements:
+            if (
+                statement.source.effect is Effect.ALLOW
+                and statement.match_principal(principal) > PrincipalMatch.ACCOUNT
+            ):
+                return True
+        return self._key.arn.startswith(list_resource_prefixes(caller, _ACTIONS))
+
+    def _find_grants(self, principal: Principal) -> list[Grant]:
+        """Return the grants whose grantee matches a caller, in the key's order."""
+        found: dict[int, Grant] = {}
+        for name in (principal.account, *principal.direct, *principal.general):
+            found |= self._grants_by_grantee.get(name, {})
+        return [found[position] for position in sorted(found)]
+
     def judge_actions(self, caller: Caller) -> Iterator[tuple[str, Permission | str]]:
         """Yield each action that the key supports, with the caller's permission or the reason for its denial."""
         key, principal = self._key, caller.principal
-        grants = [grant for grant in key.grants or () if match_grantee(grant, principal)]
+        grants = self._find_grants(principal)
         shared_context = {**caller.context, **self._key_conditions, **get_principal_conditions(principal)}
         unconstrained = [replace(grant, constraint=None) for grant in grants]
         for action in OPERATIONS_BY_ACTION:

@@ -6,7 +6,7 @@ import pytest
 
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
-from keystead.core.access.permissions import list_key_access
+from keystead.core.access.permissions import KeyAccessFinder
 from keystead.core.identities.principals import Identity, put_identity
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
@@ -27,8 +27,8 @@ def who_can(tmp_path):
 
     def who_can(*changes, tags=None):
         policy = json.dumps({"Statement": [ALLOW_ROLE | change for change in changes]})
-        found = list_key_access(KeyFacts(arn=KEY, policy=policy, tags=tags), CallerDirectory(store.current, 0))
-        return {access.principal: access.permissions for access in found}
+        finder = KeyAccessFinder(KeyFacts(arn=KEY, policy=policy, tags=tags), CallerDirectory(store.current, 0))
+        return {access.principal: access.permissions for access in finder.list_access(finder.identities)}
 
     return who_can
 
