@@ -8,6 +8,7 @@ import typer
 
 from keystead.cli.options import DataOption, JsonOption, RegionOption, is_data_option_typed
 from keystead.errors import UsageError
+from keystead.host.advice import is_cluster_selected
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
@@ -83,7 +84,15 @@ def _open_store(
     from keystead.admin.iam.host_lookup import LookupOptions
     from keystead.admin.iam.host_store import HostStore
 
-    return HostStore(LookupOptions(data=data, region=connection.region, ca_bundle=ca_bundle))
+    store = HostStore(LookupOptions(data=data, region=connection.region, ca_bundle=ca_bundle))
+    if not _is_installation_typed(invocation):
+        store.warn_of_other_installation("add --iam")
+    return store
+
+
+def _is_installation_typed(invocation: typer.Context) -> bool:
+    """Return whether the command line names the installation. A variable such as KEYSTEAD_DATA is easily forgotten."""
+    return is_data_option_typed(invocation) or is_cluster_selected()
 
 
 @app.command()
@@ -123,6 +132,7 @@ def grant(  # noqa: PLR0913, options of a command
     """Let a user or role use keys. Creates it if needed, and writes its AWS profile.
 
     Warns if other policies keep the jobs from working. For a prefix, view and admin, it assumes the default key policy.
+    With --iam, it cannot see permissions boundaries and service control policies.
     Access to a prefix follows the name: it begins when a key gets such a name, and ends when the key loses it.
 
     Needs the host, --namespace or --iam.
@@ -206,6 +216,7 @@ def revoke(  # noqa: PLR0913, options of a command
 
 @app.command()
 def who(
+    invocation: typer.Context,
     key: Annotated[str, typer.Argument(help="Name, ID or ARN of the key, or a prefix such as 'tenant/*'.")],
     *,
     read_as: ReadAsOption = None,
@@ -219,9 +230,12 @@ def who(
     It also says who can assume each listed role, but not who can give themselves access through IAM or on the host.
     """
     from keystead.admin.iam.host_lookup import LookupOptions
+    from keystead.admin.iam.host_store import HostStore
     from keystead.admin.iam.who_can import find_key_access
 
     options = LookupOptions(data=data, region=region, ca_bundle=ca_bundle, read_as=read_as)
+    if not _is_installation_typed(invocation):
+        HostStore(options).warn_of_other_installation("run this on its host")
     raise typer.Exit(print_result(find_key_access(key, options), as_json=as_json))
 
 

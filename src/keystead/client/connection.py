@@ -127,10 +127,10 @@ def read_profile(name: str | None) -> "AwsProfile":
     from keystead.client.profile import AwsProfile  # noqa: PLC0415 - see above
 
     profile = AwsProfile(name)
-    if profile.is_overridden:
+    if profile.overriding_variables:
         print_message(
             "warning: the access key in AWS_ACCESS_KEY_ID is used, and not that of the profile in AWS_PROFILE",
-            "to use the profile, run: unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN",
+            f"to use the profile, run: unset {' '.join(profile.overriding_variables)}",
         )
     return profile
 

@@ -3,18 +3,18 @@
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, Final
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlencode
 from xml.etree.ElementTree import Element
 
 from keystead import errors
 from keystead.client.kms_client import KmsClient
 from keystead.client.login.http_requests import HttpResponse, send_form_request
+from keystead.client.profile import is_same_address
 from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.core.protocols.aws_query import decoding
 from keystead.host.advice import format_command
 
 _API_VERSION: Final = decoding.API_VERSIONS[decoding.IAM_SERVICE_NAME]
-_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
 class IamClient(KmsClient):
@@ -44,7 +44,7 @@ def verify_identity_endpoint(url: str | None, front_end: str, ca_bundle: str) ->
     """Return the URL for IAM requests; raises OperatorError unless it is that of an identity service."""
     advice = "set AWS_ENDPOINT_URL_IAM to the identity service's URL; see docs/how-to/identity-service.md"
     # Stops a front end (T3) from getting a signed request, which it could forward to read a new access key (L6).
-    if url is None or _parse_address(url) == _parse_address(front_end):
+    if url is None or is_same_address(url, front_end):
         receiver = "AWS" if url is None else f"the front end at {url}"
         raise errors.ForbiddenError(f"IAM requests would go to {receiver}, so none was sent", advice)
     # A front end under another name answers InvalidAction. This request is unsigned, and so of no use to it.
@@ -61,11 +61,6 @@ def _require_available(url: str, response: HttpResponse) -> None:
         raise errors.UnreachableError(
             f"{url} responded with HTTP status {response.status}", f"run {format_command('status')} on the host"
         )
-
-
-def _parse_address(url: str) -> tuple[str | None, int | None]:
-    parts = urlsplit(url)
-    return parts.hostname, parts.port or _DEFAULT_PORTS.get(parts.scheme)
 
 
 def _parse_response(response: HttpResponse) -> dict[str, Any]:

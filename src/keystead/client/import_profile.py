@@ -56,8 +56,7 @@ def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) 
         result = f"warning: the profile {profile.name} is imported, but does not work in this shell: {problem}"
     print_message(
         result,
-        f"add --profile {profile.name} to commands, or set AWS_PROFILE={profile.name}",
-        f"delete {file}, because it contains your secret access key",
+        f"use it with --profile {profile.name} or AWS_PROFILE={profile.name}, and delete the secret file {file}",
     )
     warn_of_overrides(profile)
     warn_of_installed_access_key(profile)

@@ -41,6 +41,12 @@ CREDENTIAL_SETTINGS: Final = frozenset(
     }
 )
 """The environment variables and profile settings that configure credentials."""
+_INSTALLATION_VARIABLE_PREFIXES: Final = (
+    *("AWS_CA_BUNDLE", "AWS_DEFAULT_REGION", "AWS_ENDPOINT_URL", "AWS_REGION", "AWS_SIGV4A_SIGNING_REGION_SET"),
+)
+"""With these, ``keystead env`` points clients at an installation."""
+LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _NUMERIC_SETTINGS: Final = ("max_attempts", "metadata_service_timeout", "metadata_service_num_attempts")
 _TEXT_SETTINGS: Final = CREDENTIAL_SETTINGS | {"ca_bundle", "region", "services"}
 _NESTED_SETTINGS: Final = ("kms", "s3", "sts")
@@ -88,13 +94,23 @@ class AwsProfile:
         settings = CREDENTIAL_SETTINGS & {*os.environ, *session.get_scoped_config()}
         self.unusable_credential_setting = min(settings, default=None) if self.credentials is None else None
         """A setting which shows that the user meant to configure credentials, such as a variable that is empty."""
-        own_access_key = session.get_scoped_config().get("aws_access_key_id")
-        is_from_shell = self.credentials is not None and self.credentials.method == "env"
-        self.is_overridden: bool = (
-            self.is_named and is_from_shell and own_access_key not in {None, os.environ.get("AWS_ACCESS_KEY_ID")}
-        )
-        """Whether ``AWS_PROFILE`` names a profile with an access key, but another one in the environment wins."""
+        self.overriding_variables = self._list_overriding_variables()
+        """If the shell's access key wins over the credentials of ``AWS_PROFILE``: what to unset to use the profile."""
         self.ca_bundle: str | None = session.get_config_variable("ca_bundle")
+
+    def _list_overriding_variables(self) -> list[str]:
+        settings = self._session.get_scoped_config()
+        is_from_shell = self.credentials is not None and self.credentials.method == "env"
+        has_same_access_key = settings.get("aws_access_key_id") == os.environ.get("AWS_ACCESS_KEY_ID")
+        # A role's profile has no access key, but also gives credentials.
+        has_credentials = not CREDENTIAL_SETTINGS.isdisjoint(settings)
+        if not (self.is_named and is_from_shell and has_credentials) or has_same_access_key:
+            return []
+        variables = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]
+        own_endpoint = _read_own_endpoint(self._session)
+        if own_endpoint and not is_same_address(own_endpoint, self.endpoint or ""):
+            variables += sorted(name for name in os.environ if name.startswith(_INSTALLATION_VARIABLE_PREFIXES))
+        return variables
 
     def choose_signature_version(self) -> str:
         """Return the signature version that an AWS KMS client would use; raises NotFoundError."""
@@ -163,6 +179,38 @@ class AwsProfile:
                 "to assume a role in Keystead, set AWS_ENDPOINT_URL_STS; see docs/how-to/assume-a-role.md",
             )
         require_secure_url(request.url)
+
+
+def list_configured_endpoints() -> list[str]:
+    """Return the endpoints outside AWS that the shell and its profile name, without fetching credentials."""
+    session = Session()
+    from_shell = os.environ.get("AWS_ENDPOINT_URL_KMS") or os.environ.get("AWS_ENDPOINT_URL") or ""
+    # The shell rightly overrides the default profile, which the user has not chosen.
+    from_profile = _read_own_endpoint(session) if session.profile or not from_shell else ""
+    urls = [url for url in (from_profile, from_shell) if url and is_valid_url(url)]
+    return [url for url in urls if not _AWS_HOST_PATTERN.search(urlsplit(url).hostname or "")]
+
+
+def _read_own_endpoint(session: Session) -> str:
+    """Return the URL for KMS in the profile itself, whatever the environment says; empty if there is none."""
+    try:
+        settings = session.get_scoped_config()
+        services = session.full_config.get("services", {}).get(settings.get("services"), {})
+        url = str(services.get("kms", {}).get("endpoint_url") or settings.get("endpoint_url") or "")
+    except (exceptions.BotoCoreError, OSError, ValueError, AttributeError, TypeError):
+        return ""
+    return url if is_valid_url(url) else ""
+
+
+def is_same_address(first: str, second: str) -> bool:
+    """Return whether two valid URLs have the same host and port. All names of this computer count as one."""
+
+    def parse(url: str) -> tuple[str | None, int | None]:
+        parts = urlsplit(url)
+        host = "localhost" if parts.hostname in LOOPBACK_HOSTS else parts.hostname
+        return host, parts.port or _DEFAULT_PORTS.get(parts.scheme)
+
+    return parse(first) == parse(second)
 
 
 def _find_malformed(settings: Mapping[str, Any]) -> Iterator[str]:

@@ -230,7 +230,7 @@ def test_revoke_says_what_remains(run, kms, key: str, user: str) -> None:
     assert "root (can give access to others: PutKeyPolicy, CreateGrant)" in everyone
     assert f"allowed by grant {grant}\n    allowed by policy keystead-access-" in everyone
     remaining = run(f"access revoke {user} --key {arn}").partition("these jobs remain")[2]
-    assert f"encrypt, decrypt: {key} (arn:" in remaining
+    assert f"encrypt, decrypt on {key} (arn:" in remaining
     assert f"still has access to other-{key}" in remaining
     assert grant in remaining
 
@@ -301,7 +301,7 @@ def test_the_printed_line_leaves_a_root_shell_with_only_the_granted_job(host, ru
         f"[{user}]\naws_access_key_id = {root['AWS_ACCESS_KEY_ID']}\n"
         f"aws_secret_access_key = {root['AWS_SECRET_ACCESS_KEY']}\n"
     )
-    (line,) = re.findall("for an application: (.*)", run(f"access grant {user} --key {key} --job encrypt"))
+    (line,) = re.findall("for an application.*?: (.*)", run(f"access grant {user} --key {key} --job encrypt"))
     for name, value in root.items():
         monkeypatch.setenv(name, value)
     after = subprocess.run(["/bin/sh", "-c", f"{line}; env -0"], capture_output=True, text=True, check=True).stdout
@@ -333,7 +333,7 @@ def test_a_new_profile_has_the_region_of_the_users_keys(run, tmp_path: Path) -> 
     used, _ = json.loads(run(f"principal show web --json {data}"))["access_key_usage"]
     assert "may still be in use" in run(f"principal revoke {used['id']} {data}")
     assert "could not check" in run(f"access issue web {data}")
-    assert "remaining access was not fully checked" in run(f"access revoke web {data}")
+    assert "could not read the key" in run(f"access revoke web {data}")
 
 
 def test_access_to_a_prefix_follows_the_name_until_it_is_revoked(run, key: str, user: str) -> None:
@@ -503,7 +503,7 @@ def test_a_removal_succeeds_although_its_search_reaches_a_limit(run, key, user, 
 
 @pytest.mark.parametrize("wildcard", ["", "*"])
 def test_the_job_reencrypt_is_granted_only_by_name(run, key: str, user: str, wildcard: str) -> None:
-    assert " encrypt, decrypt: " in run(f"access grant default-{user} --key {key}{wildcard}")
+    assert " encrypt, decrypt on " in run(f"access grant default-{user} --key {key}{wildcard}")
     assert "can reveal data" in run(f"access grant {user} --key {key}{wildcard} --job reencrypt")
     run(f"access import {user}.profile")
     alias = f"alias/{key}"

@@ -2,7 +2,9 @@
 
 import json
 import os
+import re
 import shlex
+import sys
 import uuid
 from pathlib import Path
 
@@ -16,6 +18,7 @@ from keystead.client.kms_client import KmsClient, build_credentials
 from keystead.errors import UnreachableError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus
+from keystead.output import progress
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import running_keystead
 from tests.certificates import create_localhost_certificate
@@ -120,12 +123,52 @@ def test_a_profile_works_and_the_trail_names_the_administrator(run, name, become
     assert "PutUserPolicy" in run(f"audit show --principal {administrator}")
     assert "already exists" in run(f"access issue {name} --iam -o {name}.profile", ExitStatus.REFUSED)
     printed = run(f"access revoke {name} --iam")
-    assert "service control policy" in printed
+    assert "whether every host has the change" in printed
     run(printed.partition("to end them, run on the host: keystead ")[2].splitlines()[0])
     run(f"access grant {name} --key {name} --iam")  # replaces the revoked profile
     advice = run(f"access grant {name} --key {name} --iam").partition("run: keystead ")[2].splitlines()[0]
     assert "--iam" in advice
     run(advice)
+
+
+def test_giving_and_ending_access_takes_few_lines_and_names_the_installation(run, name, become):
+    become()
+    url, lines = os.environ["AWS_ENDPOINT_URL_IAM"], 0
+    for command in ("grant {0} --key {0}", "issue {0}", "retire {0} --yes", "revoke {0}"):
+        printed = run(f"access {command.format(name)} --iam")
+        assert f" at {url}" in printed
+        lines += len(printed.splitlines())
+    assert lines <= 11
+
+
+def test_a_key_is_read_without_reading_the_other_keys(run, name, kms, monkeypatch):
+    run(f"key create later-{name}")
+    key = run(f"access grant role/{name} --key {name} --json")["granted"].popitem()[0]
+    request, results = KmsClient.request, []
+
+    def record(client, operation, **members):
+        response = request(client, operation, **members)
+        assert operation != "ListAliases" or members["KeyId"] == key
+        if operation == "Keystead.SearchKeys":
+            assert "Text" not in members
+            results.extend(found["KeyMetadata"]["Arn"] for found in response["Keys"])
+        return response
+
+    monkeypatch.setattr(KmsClient, "request", record)
+    assert run(f"access list {name} --json")[0]["name"] == name
+    assert f"{name} ({key})" in run(f"access revoke {name} --key {name}")
+    assert results == [key]
+
+
+@pytest.mark.parametrize("command", ["key list", "access list --iam", "access who {}"])
+def test_long_commands_show_progress_only_on_a_terminal(run, name, monkeypatch, command):
+    run(f"access grant role/{name} --key {name}")
+    wait_until(lambda: name in run("access list --iam"))
+    monkeypatch.setattr(progress, "PROGRESS_INTERVAL_SECONDS", 0)
+    pattern = re.compile("keystead: (found|read|evaluated) 1 ")
+    assert not pattern.search(run(command.format(name)))
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert pattern.search(run(command.format(name)))
 
 
 def test_neither_way_falls_back_to_the_other(run, name, host, kms, monkeypatch):
@@ -214,10 +257,10 @@ def test_a_revocation_names_a_role_that_keeps_the_access_or_says_that_it_cannot_
     iam.request("CreateRole", RoleName=name, AssumeRolePolicyDocument=trust)
     run(f"access grant role/{name} --key {name}")
     remotely = run(f"access revoke user/{name} --key {name} --iam")
-    assert "other access may remain" in remotely.splitlines()[0]
-    assert "could not read the roles that it can assume" in remotely
-    assert f"through role/{name}" in run(f"access revoke user/{name} --key {name}").splitlines()[0]
-    assert f"can be assumed by user/{name}" in run(remotely.partition("on the host, see keystead ")[2].splitlines()[0])
+    assert "other access may remain" in remotely.splitlines()[1]
+    assert "Not checked: the roles that it can assume" in remotely
+    assert f"through role/{name}" in run(f"access revoke user/{name} --key {name}").partition("warning: ")[2]
+    assert f"can be assumed by user/{name}" in run(remotely.partition("On the host, see keystead ")[2].splitlines()[0])
 
 
 def test_lists_are_read_to_their_last_page(iam, name):

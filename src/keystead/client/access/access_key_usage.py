@@ -46,16 +46,24 @@ class AccessKeyUsage(msgspec.Struct, frozen=True):
         created = format_iso_time(key.created) if key.created else ""
         return AccessKeyReport(key.id, created, format_iso_time(use.time) if use else "")
 
+    def describe_recent_use(self, key: LongTermKey) -> str:
+        """Say when an active access key was used, if a client may still use it; otherwise return an empty string."""
+        use = self.uses.get(key.id)
+        if not key.active or use is None or self.now - use.time >= _IN_USE_MS:
+            return ""
+        return f"a use was recorded {format_elapsed(use.time, self.now)} ago"
+
     def list_warnings(self, deleted: Iterable[LongTermKey]) -> list[str]:
         """Return a warning for each of these access keys that a client may still use."""
+        # Not "now fail": another host may lack the change.
         return [
-            f"warning: {key.id} may still be in use: a use was recorded {format_elapsed(use.time, self.now)} ago"
+            f"warning: {key.id} may still be in use: {recent_use}; clients that still have it will fail"
             for key in deleted
-            if key.active and (use := self.uses.get(key.id)) and self.now - use.time < _IN_USE_MS
+            if (recent_use := self.describe_recent_use(key))
         ]
 
 
 def warn_of_keys_in_use(usage: AccessKeyUsage, deleted: Iterable[LongTermKey]) -> None:
     """Warn of deleted access keys that clients have used recently."""
     for warning in usage.list_warnings(deleted):
-        print_message(warning, "clients that still have it now fail")
+        print_message(warning)

@@ -13,7 +13,7 @@ from keystead import errors
 from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.key_lookup import KeyLookup
 from keystead.client.access.profiles import read_certificates
-from keystead.client.access.store import Change, Outcome, Part
+from keystead.client.access.store import UNREAD_LIMITS, UNREAD_ROLES, Change, Outcome, Part
 from keystead.client.connection import read_profile, require_configured_endpoint
 from keystead.client.iam_client import IamClient, verify_identity_endpoint
 from keystead.client.kms_client import KmsClient, build_credentials
@@ -31,6 +31,7 @@ from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.identifiers import root_arn
 from keystead.output.coverage import Unread
+from keystead.output.progress import show_progress_on_terminal
 
 _KINDS: Final = ("user", "role")
 _CREATE_ACCESS_KEY: Final = IamStep("CreateAccessKey")
@@ -65,8 +66,9 @@ class IamStore:
         """Return the root user without its parts, and the users and roles with this name, or all."""
         self._needed = needed
         try:
-            entries = self._list_entries() if name is None else self._find_entries(name)
-            return (self._root, *map(self._read_identity, entries))
+            entries = list(self._list_entries() if name is None else self._find_entries(name))
+            counted = show_progress_on_terminal(entries, lambda done: f"read {done} of {len(entries)} users and roles")
+            return (self._root, *map(self._read_identity, counted))
         except errors.ServiceError as error:
             raise _convert_error(error) from None
 
@@ -78,14 +80,13 @@ class IamStore:
         """Return only the inline policies. They are not read again, because another host may lag by a second."""
         stored = IdentityStore((self._root, replace(identity, managed=())))
         unlisted = ["managed policies"] if self.list_unread("managed policies") else []
-        left_out = [*identity.managed, *unlisted, "the roles that it can assume"]
-        left_out.append("any permissions boundary or service control policy")
+        left_out = [*identity.managed, *unlisted, UNREAD_ROLES, UNREAD_LIMITS]
         return CallerDirectory(stored, HostClock().now()), left_out
 
     def read_usage(self, keys: Iterable[LongTermKey]) -> AccessKeyUsage:
         """Return the last uses of these access keys."""
         uses, unread = {}, set()
-        for key in keys:
+        for key in show_progress_on_terminal(keys, "read the last use of {} access keys".format):
             try:
                 use = self._iam.request("GetAccessKeyLastUsed", AccessKeyId=key.id)["AccessKeyLastUsed"]
             except errors.ServiceError:  # must not prevent a revocation
@@ -134,7 +135,8 @@ class IamStore:
                 time.sleep(1)
             steps.append(_CREATE_ACCESS_KEY)  # last, so that no later failure loses its secret
         created = self._send_steps(before, steps).get("AccessKey", {})
-        return Outcome(before, AccessKey(created.get("AccessKeyId", ""), created.get("SecretAccessKey", "").encode()))
+        key = AccessKey(created.get("AccessKeyId", ""), created.get("SecretAccessKey", "").encode())
+        return Outcome(before, key, self._iam.endpoint, has_asked_other_hosts=False)
 
     def _send_steps(self, identity: Identity, steps: Sequence[IamStep]) -> dict[str, Any]:
         """Return the last response."""

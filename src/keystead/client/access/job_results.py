@@ -3,7 +3,6 @@
 import json
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -16,7 +15,7 @@ from keystead.client.access.effects import (
     is_single_key,
 )
 from keystead.client.access.principal_names import format_permissions, format_principal
-from keystead.client.access.store import Outcome
+from keystead.client.access.store import UNREAD_LIMITS, UNREAD_ROLES, Outcome
 from keystead.core.access.keys import KeyFacts
 from keystead.core.identities import access_jobs
 from keystead.core.identities.access_jobs import ALL_KEYS, CREATE_JOB, Access, ContextPairs, Scope, is_prefix
@@ -32,6 +31,18 @@ _SESSIONS_BY_KIND: Final = {
     "role": "the role's sessions, which lose only these jobs, and those of the roles that they assumed",
 }
 """The sessions that do not end with a principal's access keys."""
+_MAX_ITEMS_IN_VERDICT: Final = 2
+"""More jobs and access keys get a line each."""
+
+
+class StoredGrant(msgspec.Struct, frozen=True):
+    """The outcome of ``keystead access grant``."""
+
+    identity: Identity
+    granted: Access
+    installation: str
+    files: Mapping[str, object]
+    """The members of the report that name the new profile."""
 
 
 class Revocation(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,27 +63,34 @@ class Revocation(msgspec.Struct, frozen=True, kw_only=True):
         return not (self.keys or self.jobs or self.context)
 
 
-def describe_grant(
-    identity: Identity, granted: Access, around: Surroundings, profile: Path | None, notes: Iterable[Remark]
-) -> Result:
+def describe_grant(grant: StoredGrant, around: Surroundings, notes: Iterable[Remark]) -> Result:
     """Say what was granted, and whether it works."""
+    identity, granted = grant.identity, grant.granted
     obstacles, unknown = list(find_obstacles(identity, granted, around)), around.list_unknown()
     remarks = []
     if obstacles:
         outlook = "will not" if any(obstacle.is_certain for obstacle in obstacles) else "may not"
         problems = [f"{obstacle.problem} ({format_resource(obstacle.key, {})})" for obstacle in obstacles]
         remarks.append(Remark(f"warning: the jobs are stored, but {outlook} work as granted:", problems))
-    remarks.append(Remark(f"granted to {identity.arn}:", format_access(granted, {})))
-    if unknown:
-        remarks.append(Remark("whether the jobs work was not fully checked:", unknown))
+    remarks.append(_build_verdict(f"granted to {identity.arn} at {grant.installation}", format_access(granted, {})))
+    # What --iam can never read is in the help, and the verdict does not say that the jobs work.
+    policies = [part for part in around.left_out if part not in {UNREAD_ROLES, UNREAD_LIMITS}]
+    if unchecked := msgspec.structs.replace(around, left_out=policies).list_unknown():
+        remarks.append(Remark("whether the jobs work was not fully checked:", unchecked))
     if any(CREATE_JOB in jobs for jobs in granted.values()):
         advice = "to name a new key, the principal must allow itself kms:CreateAlias in that key's policy"
         remarks.append(Remark(advice, ["see docs/how-to/give-access.md#a-key-per-tenant"]))
-    report = {"principal": identity.arn, **_build_json("granted", granted), "profile": profile and str(profile)}
+    report = {"principal": identity.arn, "installation": grant.installation, **_build_json("granted", granted)}
     return Result(
-        report={**report, "obstacles": obstacles, "unknown": unknown},
+        report={**report, **grant.files, "obstacles": obstacles, "unknown": unknown},
         remarks=[*remarks, *_explain_reencrypt_job(granted), *notes],
     )
+
+
+def _build_verdict(text: str, items: Sequence[str]) -> Remark:
+    if len(items) > _MAX_ITEMS_IN_VERDICT:
+        return Remark(f"{text}:", items)
+    return Remark(f"{text}: {'; '.join(items)}")
 
 
 def explain_credentials(identity: Identity, name: str) -> Iterator[Remark]:
@@ -94,12 +112,15 @@ def describe_revocation(
     deleted = [key.id for key in identity.keys] if revocation.is_total else []
     remaining = find_remaining_access(identity, around)
     warnings = list(_warn_of_other_access(revocation, remaining.roles, around))
-    caveat = _summarize_remaining(revocation.outcome, remaining, has_warnings=bool(warnings))
-    remarks = list(_describe_revoked(revocation, deleted, names, caveat))
+    gaps = list(_list_gaps(revocation, around))
+    caveat = _summarize_remaining(revocation.outcome, remaining, is_uncertain=bool(warnings or gaps))
+    remarks = list(_describe_revoked(revocation, deleted, names))
     if revocation.kept:
         remarks.append(Remark("these jobs remain:", format_access(revocation.kept, names)))
     elif not (coverage.unread or caveat):
         remarks.append(Remark("no jobs remain"))
+    if caveat:
+        remarks.append(_add_gaps(caveat, gaps, around))
     remarks += _describe_remaining(identity, remaining, around.keys, names)
     open_sessions = ""
     if revocation.outcome.has_ended_sessions:
@@ -107,8 +128,9 @@ def describe_revocation(
     elif revocation.is_total:
         open_sessions = _SESSIONS_BY_KIND[identity.kind]
         command = format_command("principal", "end-sessions", identity.arn)
-        remarks.append(Remark(f"not ended: {open_sessions}", [f"to end them, run on the host: {command}"]))
-    report = {"principal": identity.arn, **_build_json("revoked", revocation.revoked), "deleted_access_keys": deleted}
+        remarks.append(Remark(f"not ended: {open_sessions}; to end them, run on the host: {command}"))
+    report: dict[str, object] = {"principal": identity.arn, "installation": revocation.outcome.installation}
+    report |= {**_build_json("revoked", revocation.revoked), "deleted_access_keys": deleted}
     return Result(
         report={**report, "sessions_not_ended": open_sessions, "coverage": coverage, "remaining_access": remaining},
         remarks=[*remarks, *warnings, *_explain_reencrypt_job(revocation.kept), *notes],
@@ -116,17 +138,38 @@ def describe_revocation(
     )
 
 
-def _summarize_remaining(outcome: Outcome, remaining: RemainingAccess, *, has_warnings: bool) -> str:
-    """Return the end of the verdict; empty if no access remains."""
+def _summarize_remaining(outcome: Outcome, remaining: RemainingAccess, *, is_uncertain: bool) -> str:
+    """Say whether access remains; empty if none does."""
     identity = outcome.before
-    if not (remaining.by_key or remaining.unknown or has_warnings):
+    if not (remaining.by_key or remaining.unknown or is_uncertain):
         return ""
     if outcome.has_ended_sessions and not identity.certificates:
-        return ", but new credentials could bring some access back"
+        return "new credentials could bring some access back"
     roles = {access.role for found in remaining.by_key.values() for access in found} - {"", identity.arn}
     if roles:
-        return f", but it still has access through {_join_principals(roles, identity)}"
-    return ", but some access remains" if remaining.by_key else ", but other access may remain"
+        return f"warning: it still has access through {_join_principals(roles, identity)}"
+    return "warning: some access remains" if remaining.by_key else "other access may remain"
+
+
+def _list_gaps(revocation: Revocation, around: Surroundings) -> Iterator[str]:
+    """Yield what was not checked, apart from the parts of single keys."""
+    outcome = revocation.outcome
+    yield from (part for part in around.left_out if part != UNREAD_LIMITS)
+    may_have_credentials = outcome.before.certificates or not outcome.has_ended_sessions
+    concerns_all_keys = revocation.is_total or any(scope.resource == ALL_KEYS for scope in revocation.revoked)
+    if may_have_credentials and concerns_all_keys:
+        yield "the policies and grants of other keys"
+    if not outcome.has_asked_other_hosts:
+        yield "whether every host has the change"
+
+
+def _add_gaps(caveat: str, gaps: Sequence[str], around: Surroundings) -> Remark:
+    unread_parts = msgspec.structs.replace(around, left_out=[]).list_unknown()
+    if gaps:
+        caveat += f". Not checked: {'; '.join(gaps)}"
+    if gaps or unread_parts:
+        caveat += f". On the host, see {format_who_command(list(around.keys))}"
+    return Remark(caveat, unread_parts)
 
 
 def _describe_remaining(
@@ -140,27 +183,23 @@ def _describe_remaining(
             yield Remark(
                 f"{who} still has access to {format_resource(arn, names)}:", format_permissions(access, keys[arn])
             )
-    if remaining.unknown:
-        advice = f"on the host, see {format_who_command(list(keys))}"
-        yield Remark("the remaining access was not fully checked:", [*remaining.unknown, advice])
 
 
-def _describe_revoked(
-    revocation: Revocation, deleted: Sequence[str], names: Mapping[str, str], caveat: str
-) -> Iterator[Remark]:
+def _describe_revoked(revocation: Revocation, deleted: Sequence[str], names: Mapping[str, str]) -> Iterator[Remark]:
+    installation = revocation.outcome.installation
     arn, revoked, unread = revocation.outcome.before.arn, revocation.revoked, revocation.coverage.unread
     if unread:
         reasons = [f"{place.what}; {place.next_step}" for place in unread]
-        yield Remark(f"the revocation is not complete, so {arn} may keep its access", reasons)
+        yield Remark(f"the revocation at {installation} is not complete, so {arn} may keep its access", reasons)
     if revoked or deleted:
         lines = [*format_access(revoked, names), *(f"access key {key}" for key in deleted)]
-        yield Remark(f"revoked from {arn}{caveat}:", lines)
+        yield _build_verdict(f"revoked from {arn} at {installation}", lines)
     matched = {name for scope, jobs in revoked.items() for name in (scope.resource, *jobs)}
     unmatched = [option for option in (*revocation.keys, *revocation.jobs) if option not in matched]
     if not unread and (unmatched or not (revoked or deleted)):
         selection = format_jobs(unmatched or ["any key"], revocation.context)
         yield Remark(
-            f"keystead access had granted {arn} nothing for {selection}{'' if revoked or deleted else caveat}",
+            f"keystead access had granted {arn} nothing for {selection} at {installation}",
             [f"see {format_command('access', 'list', arn)}"],
         )
 
@@ -188,11 +227,6 @@ def _warn_of_other_access(revocation: Revocation, roles: Sequence[str], around: 
     if (identity.certificates or may_have_certificates) and not revocation.kept:
         command = format_command("kmip", "revoke", identity.arn, "--all")
         yield Remark(f"warning: its KMIP certificates stay valid; to revoke them, run on the host: {command}")
-    may_have_credentials = identity.certificates or not revocation.outcome.has_ended_sessions
-    if may_have_credentials and (revocation.is_total or ALL_KEYS in resources):
-        yield Remark(
-            f"the policies and grants of other keys were not checked; on the host, see {format_who_command([])}"
-        )
 
 
 def _explain_reencrypt_job(access: Access) -> Iterator[Remark]:
@@ -225,7 +259,7 @@ def format_who_command(keys: Sequence[str]) -> str:
 
 def format_access(access: Access, names: Mapping[str, str]) -> list[str]:
     """Return a line for each scope."""
-    return [f"{format_jobs(jobs, pairs)}: {format_resource(key, names)}" for (key, pairs), jobs in access.items()]
+    return [f"{format_jobs(jobs, pairs)} on {format_resource(key, names)}" for (key, pairs), jobs in access.items()]
 
 
 def format_jobs(jobs: Iterable[str], context: Iterable[tuple[str, str]]) -> str:

@@ -1,9 +1,10 @@
 """``keystead access grant``, ``list`` and ``revoke``: who may do which job with which key."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import filterfalse, permutations, product
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -13,7 +14,7 @@ from keystead.client.access.effects import Surroundings, fetch_keys, is_single_k
 from keystead.client.access.job_results import format_access, format_jobs, format_resource
 from keystead.client.access.key_lookup import KeyLookup, fetch_alias_arns, fetch_key_names
 from keystead.client.access.principal_names import find_principal, format_principal, warn_of_similar_names
-from keystead.client.access.profiles import explain_profile, issue_profile, write_profile
+from keystead.client.access.profiles import build_json_of_files, explain_profile, issue_profile, write_profile
 from keystead.client.access.store import AccessStore, Change
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, CREATE_JOB, ContextPairs, Scope, is_prefix
@@ -21,6 +22,8 @@ from keystead.core.identities.principals import Identities, Identity
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.formatting import format_command
 from keystead.output.result import Remark, Result, Table
+
+_MAX_NAMED_PRINCIPALS: Final = 10
 
 
 class AccessOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,14 +67,20 @@ def grant_access(
     _refuse_pointless_limits(arn, held, granted, store)
     change = Change(arn=arn, event="grant-access", decide=partial(_add_jobs, granted), may_create=True)
     notes = list(warn_of_similar_names(identities, existing))
+    files: dict[str, object]
     if output is None:
-        store.apply(change)
+        outcome = store.apply(change)
+        files = {"profile": None, "files": []}
         notes += job_results.explain_credentials(existing, name)
     else:
-        notes += explain_profile(output, write_profile(store, output, lookup.region, change))
+        profile, outcome = write_profile(store, output, lookup.region, change)
+        files = build_json_of_files(output, profile)
+        notes += explain_profile(output, profile)
     around = _read_surroundings(store, change.decide(existing), [scope.resource for scope in granted], lookup.region)
     identity = principals.find_identity(tuple(around.directory.list_identities(())), arn)
-    return job_results.describe_grant(identity, granted, around, output, notes)
+    return job_results.describe_grant(
+        job_results.StoredGrant(identity, granted, outcome.installation, files), around, notes
+    )
 
 
 def _read_surroundings(store: AccessStore, changed: Identity, resources: Iterable[str], region: str) -> Surroundings:
@@ -134,15 +143,23 @@ def list_access(store: AccessStore, name: str | None, options: AccessOptions) ->
     remarks = coverage.list_remarks()
     if not reports and not coverage.unread:
         remarks.append(Remark("keystead access has granted nothing that matches"))
-    for identity in chosen:
-        if identity.kind != "root" and access_jobs.list_other_policies(identity):
-            show = format_command("principal", "show", identity.arn)
-            remarks.append(Remark(f"{identity.arn} has other policies; on the host, see {show}"))
-    if wanted:
-        who = job_results.format_who_command(wanted)
-        remarks.append(Remark(f"these are only jobs; for everyone who can use a key, on the host run: {who}"))
+    remarks += _explain_other_access(chosen, wanted)
     lines = [_build_table(reports, identities, store, lookup.region)] if reports else []
     return Result(report=reports, lines=lines, remarks=remarks, status=coverage.status)
+
+
+def _explain_other_access(listed: Identities, keys: list[str]) -> Iterator[Remark]:
+    """Say in one line where to find the access that a list of jobs omits."""
+    others = [entry.arn for entry in listed if entry.kind != "root" and access_jobs.list_other_policies(entry)]
+    if keys:  # that command also evaluates the other policies
+        who = job_results.format_who_command(keys)
+        yield Remark(f"these are only jobs; for everyone who can use a key, on the host run: {who}")
+    elif others:
+        names = ", ".join(format_principal(arn, listed[0].account) for arn in others[:_MAX_NAMED_PRINCIPALS])
+        if omitted := len(others[_MAX_NAMED_PRINCIPALS:]):
+            names += f" and {omitted} more"
+        show = format_command("principal", "show", others[0])
+        yield Remark(f"{names} {'has' if len(others) == 1 else 'have'} other policies; on the host, see {show}")
 
 
 def _match_resources(granted: set[str], wanted: list[str], store: AccessStore) -> tuple[set[str], Coverage]:
@@ -200,7 +217,7 @@ def revoke_access(store: AccessStore, name: str, options: AccessOptions, context
     notes = list(warn_of_similar_names(identities, identity))
     if revokes_all:
         unread += store.list_unread("access keys")
-        notes += [Remark(text, ["clients that still have it now fail"]) for text in usage.list_warnings(identity.keys)]
+        notes += map(Remark, usage.list_warnings(identity.keys))
     revocation = job_results.Revocation(
         keys=wanted,
         jobs=options.jobs,

@@ -11,10 +11,12 @@ from warnings import catch_warnings
 from msgspec.structs import replace
 
 from keystead import errors
+from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.key_lookup import KeyLookup
 from keystead.client.access.principal_names import find_principal
-from keystead.client.access.store import AccessStore, Change
+from keystead.client.access.store import AccessStore, Change, Outcome
 from keystead.client.output_file import create_output_file
+from keystead.client.profile import LOOPBACK_HOSTS
 from keystead.client.profile_file import Profile, format_profile_file, parse_profile_file
 from keystead.client.profile_overrides import format_switch_command, warn_of_installed_access_key
 from keystead.client.streams import read_file
@@ -42,14 +44,14 @@ def issue_profile(store: AccessStore, name: str, output: Path | None) -> Result:
     now = HostClock().now()
     output = output or Path(f"{user.name[2]}-{datetime.fromtimestamp(now // 1000, UTC).date()}.profile")
     lookup = store.open_lookup(user.account, store.region or _find_region(user))
-    profile = write_profile(store, output, lookup.region, Change(arn=user.arn, event="key"))
-    remarks = [Remark(f"{name} has the new access key {profile.access_key_id}; its permissions are unchanged")]
-    remarks += _warn_if_unreachable(lookup)
-    remarks += explain_profile(output, profile, replaces=bool(user.keys))
+    profile, outcome = write_profile(store, output, lookup.region, Change(arn=user.arn, event="key"))
+    verdict = f"{name} has the new access key {profile.access_key_id} at {outcome.installation}"
     if user.keys:
-        remarks.append(Remark(f"once all clients use the new profile, run: {retire}"))
-    report = {"principal": user.arn, "access_key": profile.access_key_id, "profile": str(output)}
-    return Result(report=report, remarks=remarks)
+        verdict += f"; once all clients use it, run: {retire}"
+    remarks = [Remark(verdict), *_warn_if_unreachable(lookup)]
+    remarks += explain_profile(output, profile, replaces=bool(user.keys))
+    report = {"principal": user.arn, "installation": outcome.installation, "access_key": profile.access_key_id}
+    return Result(report=report | build_json_of_files(output, profile), remarks=remarks)
 
 
 def _find_region(user: Identity) -> str | None:
@@ -74,16 +76,10 @@ def retire_access_key(store: AccessStore, name: str, dialog: Dialog, *, confirme
     user = _find_user(store.read_identities(name, "access keys"), name)
     old, new = _order_access_keys(user, name)
     usage = store.read_usage(user.keys)
-    warnings = usage.list_warnings([old])
-    if old.active and usage.unread:
-        warnings.append(f"warning: the last uses could not be read, so clients may still use {old.id}")
-    elif old.active and new.id not in usage.uses:
-        warnings.append(
-            f"warning: no use of the new access key {new.id} is recorded, so clients may still use {old.id}"
-        )
-    for warning in warnings:
-        dialog.report_progress(warning)
-    if warnings and not confirmed and dialog.confirm(f"Delete {old.id}?") is False:
+    signs = _list_signs_of_use(old, new, usage)
+    if signs:
+        dialog.report_progress(f"warning: {old.id} may still be in use: {', and '.join(signs)}")
+    if signs and not confirmed and dialog.confirm(f"Delete {old.id}?") is False:
         raise errors.ForbiddenError(f"{old.id} was not deleted", "repeat this once all clients use the new profile")
 
     def keep_new_key(current: Identity) -> Identity:
@@ -91,11 +87,23 @@ def retire_access_key(store: AccessStore, name: str, dialog: Dialog, *, confirme
             raise errors.OperatorError(f"the access keys of {name} have changed meanwhile", "check them, and try again")
         return _remove_access_key(old.id, current)
 
-    store.apply(Change(arn=user.arn, event="revoke", decide=keep_new_key))
+    installation = store.apply(Change(arn=user.arn, event="revoke", decide=keep_new_key)).installation
     return Result(
-        report={"principal": user.arn, "retired": old.id, "kept": new.id},
-        remarks=[Remark(f"deleted {usage.describe(old)}", [f"kept {usage.describe(new)}"])],
+        report={"principal": user.arn, "installation": installation, "retired": old.id, "kept": new.id},
+        remarks=[Remark(f"deleted the access key {old.id} of {name} at {installation}, and kept {new.id}")],
     )
+
+
+def _list_signs_of_use(old: LongTermKey, new: LongTermKey, usage: AccessKeyUsage) -> list[str]:
+    """Return the reasons to think that clients still use the old access key."""
+    if not old.active:
+        return []
+    signs = [recent_use] if (recent_use := usage.describe_recent_use(old)) else []
+    if usage.unread:
+        signs.append("the last uses could not be read")
+    elif new.id not in usage.uses:
+        signs.append(f"no use of the new access key {new.id} is recorded")
+    return signs
 
 
 def _order_access_keys(user: Identity, name: str) -> tuple[LongTermKey, LongTermKey]:
@@ -126,7 +134,7 @@ def _remove_access_key(key_id: str, user: Identity) -> Identity:
     return replace(user, keys=tuple(key for key in user.keys if key.id != key_id))
 
 
-def write_profile(store: AccessStore, path: Path, region: str, change: Change) -> Profile:
+def write_profile(store: AccessStore, path: Path, region: str, change: Change) -> tuple[Profile, Outcome]:
     """Make a change together with a new access key, and write its profile; raises OperatorError."""
     profile = store.prepare_profile(change.arn.rpartition("/")[2], region)
     overwrite = _is_revoked_profile(store, path, profile)
@@ -138,7 +146,8 @@ def write_profile(store: AccessStore, path: Path, region: str, change: Change) -
             if profile.certificates:
                 ca_file = create_output_file(_locate_ca_bundle(path), overwrite=True, advice=advice)
                 files.enter_context(ca_file).write(profile.certificates)
-            key = store.apply(replace(change, adds_access_key=True)).access_key
+            outcome = store.apply(replace(change, adds_access_key=True))
+            key = outcome.access_key
             profile = replace(profile, access_key_id=key.id, secret_access_key=key.secret.decode())
             file.write(format_profile_file(profile, _locate_ca_bundle(path)).encode())
     except errors.OperatorError as error:
@@ -147,7 +156,7 @@ def write_profile(store: AccessStore, path: Path, region: str, change: Change) -
         store.apply(Change(arn=change.arn, event="revoke", decide=partial(_remove_access_key, profile.access_key_id)))
         problem = f"{error.problem}, so the new access key was deleted again; any new jobs remain"
         raise errors.OperatorError(problem, f"{error.next_step}, and repeat the command") from None
-    return profile
+    return profile, outcome
 
 
 def read_certificates(ca_bundle: str) -> bytes:
@@ -165,16 +174,16 @@ def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> 
     """Say how to use a new profile. ``replaces`` means that clients have an older one with the same name."""
     options = ("--force",) if replaces else ()
     is_in_container = get_layout().name is LayoutName.COMPOSE
-    place = "on another computer"
-    if urlsplit(profile.endpoint).hostname in {"localhost", "127.0.0.1", "::1"}:
+    place = ""
+    if urlsplit(profile.endpoint).hostname in LOOPBACK_HOSTS:
         page = "containers.md#serve-other-computers" if is_in_container else "tls.md"
-        place = f"for a person, only on this host (for other computers, see docs/how-to/{page})"
+        place = f", only on this host (for other computers, see docs/how-to/{page})"
+    importing = format_command("access", "import", path.name, *options)
+    # The profile names its certificate file by an absolute path.
+    needs = f", which also needs {_locate_ca_bundle(path)} at that path" if profile.certificates else ""
     yield Remark(
-        f"wrote {path}, which contains a secret access key: pass it on privately",
-        [
-            f"for an application: {format_switch_command(profile, path)}",
-            f"{place}: {format_command('access', 'import', path.name, *options)}",
-        ],
+        f"wrote the secret file {path}; pass it on privately. For a person{place}: {importing}",
+        [f"for an application{needs}: {format_switch_command(profile, path)}"],
     )
     yield from warn_of_installed_access_key(profile)
     if is_in_container and profile.certificates and not is_mounted_under_own_name(path):
@@ -182,6 +191,12 @@ def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> 
             f"warning: {path.absolute()} is a path in this container, so on the host you must import the profile",
             [f"for profiles that applications read directly, begin with: {get_layout().format_program(['access'])}"],
         )
+
+
+def build_json_of_files(path: Path, profile: Profile) -> dict[str, object]:
+    """Return the members of a report that name a new profile, and all files that an application needs."""
+    files = [path.absolute(), _locate_ca_bundle(path)] if profile.certificates else [path.absolute()]
+    return {"profile": str(path), "files": list(map(str, files))}
 
 
 def _is_revoked_profile(store: AccessStore, path: Path, new: Profile) -> bool:

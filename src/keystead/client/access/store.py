@@ -1,7 +1,7 @@
 """What the access commands need from the place where principals are stored."""
 
 from collections.abc import Callable, Iterable
-from typing import Literal, Protocol, TypeAlias
+from typing import Final, Literal, Protocol, TypeAlias
 
 import msgspec
 
@@ -14,6 +14,9 @@ from keystead.output.coverage import Unread
 
 Part: TypeAlias = Literal["inline policies", "managed policies", "access keys"]
 """The parts of a principal that IAM lets a caller read separately."""
+UNREAD_ROLES: Final = "the roles that it can assume"
+UNREAD_LIMITS: Final = "any permissions boundary or service control policy"
+"""IAM shows a caller neither of these two in full. The second can only take access away."""
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,7 +38,11 @@ class Outcome(msgspec.Struct, frozen=True):
     before: Identity
     access_key: AccessKey
     """Empty unless the change adds one."""
+    installation: str
+    """Where the change was made: a URL, a data directory or a namespace."""
     has_ended_sessions: bool = False
+    has_asked_other_hosts: bool = True
+    """Whether the command has named any host that lacks the change."""
 
 
 class AccessStore(Protocol):

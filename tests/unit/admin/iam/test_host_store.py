@@ -1,6 +1,7 @@
 """``keystead access`` ends a leaver's credentials, and names what its answers do not cover."""
 
 import json
+import os
 import shlex
 from pathlib import Path
 
@@ -8,9 +9,14 @@ import msgspec
 import pytest
 
 from keystead.admin.iam import who_can
+from keystead.admin.iam.host_lookup import LookupOptions
+from keystead.admin.iam.host_store import HostStore
 from keystead.cli.app import run_cli
+from keystead.client.access.store import Change
+from keystead.client.connection import read_profile
 from keystead.core.access.keys import KeyFacts
 from keystead.core.protocols.aws_json.shapes import KeyMetadata
+from keystead.host.advice import select_cluster
 from keystead.host.endpoint import Endpoint, write_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
@@ -88,3 +94,77 @@ def test_a_profile_is_replaced_only_once_it_is_revoked(access, data, tmp_path):
     assert run_cli(["access", *grant, "--data", str(data)]) == ExitStatus.REFUSED
     access("revoke", "dana")
     access(*grant)
+
+
+@pytest.fixture
+def aws_profile(data, tmp_path, monkeypatch):
+    """Return a function that writes the AWS configuration of a shell whose ``KEYSTEAD_DATA`` names the host."""
+    write_endpoint_file(data, Endpoint("http://127.0.0.1:1", "us-east-1"))
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
+    monkeypatch.setenv("KEYSTEAD_DATA", str(data))
+
+    def configure(text: str, **variables: str) -> None:
+        (tmp_path / "config").write_text(text)
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+
+    return configure
+
+
+ELSEWHERE = "endpoint_url = https://keys.invalid\n"
+OWN_URL = {"AWS_ENDPOINT_URL_KMS": "http://127.0.0.1:1"}
+
+
+@pytest.mark.parametrize(
+    ("configuration", "variables", "warns"),
+    [
+        (f"[profile sam]\n{ELSEWHERE}", {"AWS_PROFILE": "sam"}, True),
+        (f"[profile sam]\n{ELSEWHERE}", {"AWS_PROFILE": "sam", **OWN_URL}, True),
+        (f"[profile sam]\nservices = own\n[services own]\nkms =\n  {ELSEWHERE}", {"AWS_PROFILE": "sam"}, True),
+        (f"[default]\n{ELSEWHERE}", {}, True),
+        ("", {"AWS_ENDPOINT_URL": "https://keys.invalid"}, True),
+        (f"[default]\n{ELSEWHERE}", OWN_URL, False),
+        ("[default]\nendpoint_url = http://localhost:1/\n", {}, False),
+        ("[default]\nregion = eu-west-1\n", {}, False),
+        ("[default]\nendpoint_url = https://kms.eu-west-1.amazonaws.com\n", {}, False),
+        ("not a configuration", {}, False),
+        ("", {"AWS_PROFILE": "missing"}, False),
+    ],
+)
+def test_a_profile_of_another_installation_gets_a_warning_first(
+    aws_profile, data, capsys, configuration, variables, warns
+):
+    aws_profile(configuration, **variables)
+    grant = ["access", "grant", "role/app", "--job", "view"]
+    capsys.readouterr()
+    assert run_cli(grant) == ExitStatus.DONE
+    printed = capsys.readouterr().err
+    assert ("names https://keys.invalid" in printed.splitlines()[0]) == warns
+    assert ("warning" in printed) == warns
+    assert f"role/app at {data} (http://127.0.0.1:1)" in printed
+    assert run_cli([*grant, "--data", str(data)]) == ExitStatus.DONE
+    assert "warning" not in capsys.readouterr().err
+
+
+def test_comparing_the_profile_starts_no_sign_in(aws_profile, tmp_path):
+    aws_profile(f"[default]\n{ELSEWHERE}credential_process = touch {tmp_path / 'started'}\n")
+    assert run_cli(["access", "list"]) == ExitStatus.DONE
+    assert not (tmp_path / "started").exists()
+
+
+@pytest.mark.parametrize("credentials", ["role_arn = arn:aws:iam::111122223333:role/app", "credential_process = true"])
+def test_unsetting_what_overrides_the_profile_of_a_role_leads_to_its_installation(aws_profile, capsys, credentials):
+    leftovers = {"AWS_ACCESS_KEY_ID": "root", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_REGION": "us-east-1", **OWN_URL}
+    aws_profile(f"[profile app]\n{ELSEWHERE}{credentials}\n", AWS_PROFILE="app", **leftovers)
+    read_profile(None)
+    assert set(capsys.readouterr().err.partition("run: unset ")[2].split()) >= leftovers.keys()
+
+
+def test_a_change_in_a_cluster_names_its_namespace(access, data):
+    with select_cluster(("--namespace", "keys", "--context", "staging")):
+        store = HostStore(LookupOptions(data=data, region=None, ca_bundle=None))
+        outcome = store.apply(Change(arn=f"arn:aws:iam::{ACCOUNT}:role/app", event="grant-access", may_create=True))
+    assert outcome.installation == "the namespace keys of the context staging"

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from keystead.client.access.effects import Surroundings, fetch_keys
-from keystead.client.access.job_results import Revocation, describe_grant, describe_revocation
-from keystead.client.access.store import Outcome
+from keystead.client.access.job_results import Revocation, StoredGrant, describe_grant, describe_revocation
+from keystead.client.access.store import UNREAD_LIMITS, UNREAD_ROLES, Outcome
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.access.roles import RoleChains
@@ -24,6 +24,7 @@ KEY = f"arn:aws:kms:us-east-1:{ACCOUNT}:key/1234abcd-12ab-34cd-56ef-1234567890ab
 ROOT = Identity(f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT)
 USER = Identity(f"arn:aws:iam::{ACCOUNT}:user/ada", "AIDA0123456789ABCDEFG")
 DECRYPT = {Scope(KEY): ["decrypt"]}
+PLACE = "https://keys.example"
 replace = msgspec.structs.replace
 
 
@@ -47,36 +48,48 @@ def build_key(*statements, state="Enabled", grants=()):
     return KeyFacts(arn=KEY, metadata=msgspec.convert(described, KeyMetadata), policy=text, grants=grants, tags={})
 
 
-def surround(key, *identities, root=ROOT):
-    return Surroundings(CallerDirectory(IdentityStore((root, *identities)), 0), [], {KEY: key})
+def surround(key, *identities, root=ROOT, left_out=()):
+    return Surroundings(CallerDirectory(IdentityStore((root, *identities)), 0), list(left_out), {KEY: key})
 
 
 def list_lines(result):
     return [line for remark in result.remarks for line in (remark.text, *remark.details)]
 
 
-def grant(key, user=USER, jobs=DECRYPT, root=ROOT):
+def grant(key, user=USER, jobs=DECRYPT, **others):
     user = replace_access(user, jobs)
-    return list_lines(describe_grant(user, jobs, surround(key, user, root=root), None, ()))
+    return list_lines(describe_grant(StoredGrant(user, jobs, PLACE, {}), surround(key, user, **others), ()))
 
 
-def revoke(key, *roles, user=USER, keys=(KEY,), revoked=DECRYPT):
+def revoke(key, *roles, user=USER, keys=(KEY,), revoked=DECRYPT, is_remote=False):
     revocation = Revocation(
         keys=keys,
         jobs=() if keys else ("decrypt",),
         context=frozenset(),
-        outcome=Outcome(user, AccessKey("", b"")),
+        outcome=Outcome(user, AccessKey("", b""), PLACE, has_asked_other_hosts=not is_remote),
         revoked=revoked,
         kept={},
         coverage=Coverage(""),
     )
-    return list_lines(describe_revocation(revocation, surround(key, user, *roles), {}, ()))
+    around = surround(key, user, *roles, left_out=(UNREAD_ROLES, UNREAD_LIMITS) if is_remote else ())
+    return list_lines(describe_revocation(revocation, around, {}, ()))
 
 
 @pytest.mark.parametrize("context", [frozenset(), frozenset({("Tenant", "acme")})])
 def test_a_grant_that_works_has_no_remark(context):
-    verdict, _ = grant(build_key(), jobs={Scope(KEY, context): ["decrypt"]})
-    assert verdict == f"granted to {USER.arn}:"
+    (verdict,) = grant(build_key(), jobs={Scope(KEY, context): ["decrypt"]})
+    assert verdict.startswith(f"granted to {USER.arn} at {PLACE}: decrypt ")
+
+
+def test_a_remote_grant_names_only_the_unread_policies_that_it_knows_of():
+    assert len(grant(build_key(), left_out=(UNREAD_ROLES, UNREAD_LIMITS))) == 1
+    assert grant(build_key(), left_out=("shared", UNREAD_ROLES, UNREAD_LIMITS))[-1] == "could not read shared"
+
+
+def test_a_remote_revocation_says_apart_what_was_removed_and_what_was_not_checked():
+    removed, limits = revoke(build_key(), is_remote=True)
+    assert removed == f"revoked from {USER.arn} at {PLACE}: decrypt on {KEY}"
+    assert limits.startswith(f"other access may remain. Not checked: {UNREAD_ROLES}; whether every host has the change")
 
 
 ONLY_SIGNING = policy(statement("Allow", "kms:Sign"))
@@ -115,14 +128,14 @@ def test_a_key_that_cannot_be_read_is_unknown():
         raise NotFoundError("no such account", "")
 
     key = fetch_keys(refuse, [KEY], ACCOUNT, "us-east-1")[KEY]
-    assert "not fully checked" in grant(key)[2]
-    assert "other access may remain" in revoke(key)[0]
+    assert "not fully checked" in grant(key)[1]
+    assert "other access may remain" in revoke(key)[1]
 
 
 def test_no_jobs_remain_if_no_role_that_it_can_assume_has_access():
     harmless = build_role("harmless", USER.unique_id)
     needs_permission = build_role("closed", ACCOUNT, statement("Allow", "kms:*"))
-    assert revoke(build_key(), harmless, needs_permission)[2:] == ["no jobs remain"]
+    assert revoke(build_key(), harmless, needs_permission)[1:] == ["no jobs remain"]
 
 
 def test_a_chain_of_roles_into_another_account_is_followed():
@@ -130,7 +143,7 @@ def test_a_chain_of_roles_into_another_account_is_followed():
     last = build_role("last", ACCOUNT, statement("Allow", "kms:Decrypt"), account="444455556666")
     key = build_key(statement("Allow", "kms:Decrypt", Principal={"AWS": "444455556666"}))
     lines = revoke(key, first, last)
-    assert lines[0].endswith("but it still has access through role/last of account 444455556666:")
+    assert lines[1] == "warning: it still has access through role/last of account 444455556666"
     assert "no jobs remain" not in lines
     assert RoleChains(surround(key, USER, first, last).directory).list_assumers(last.arn) == [first.arn, USER.arn]
 
@@ -138,12 +151,12 @@ def test_a_chain_of_roles_into_another_account_is_followed():
 def test_a_role_that_the_user_is_denied_is_no_way_to_the_key():
     user = replace(USER, policies=(policy(statement("Deny", "sts:*")),))
     role = build_role("app", USER.unique_id, statement("Allow", "kms:*"))
-    assert revoke(build_key(), role, user=user)[2:] == ["no jobs remain"]
+    assert revoke(build_key(), role, user=user)[1:] == ["no jobs remain"]
 
 
 def test_a_key_policy_that_names_the_user_is_in_the_verdict():
     lines = revoke(build_key(statement("Allow", "kms:Decrypt", Principal={"AWS": USER.arn})))
-    assert lines[0].endswith("but some access remains:")
+    assert lines[1] == "warning: some access remains"
 
 
 def test_roles_are_named_if_the_revocation_is_about_all_keys():
@@ -152,8 +165,7 @@ def test_roles_are_named_if_the_revocation_is_about_all_keys():
 
 def test_a_former_admin_may_keep_access_through_keys_that_were_not_read():
     lines = revoke(build_key(), keys=(), revoked={Scope(ALL_KEYS): ["admin"]})
-    assert lines[0].endswith("but other access may remain:")
-    assert "grants of other keys were not checked" in lines[-1]
+    assert lines[-1].startswith("other access may remain. Not checked: the policies and grants of other keys")
 
 
 def test_an_identity_provider_is_among_those_who_can_assume_a_role():
