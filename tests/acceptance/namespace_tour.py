@@ -78,6 +78,7 @@ DOMAIN = (
     Step("domain status"),
     Step(f"{_UNSIGNED} add-domain-key"),
     Step("operator show tour.request"),
+    Step("operator sign tour.request --key operator_key", "changes version"),
     Step("operator gather tour.request tour.request.sig"),
     Step("domain install tour.request.approved", "installed"),
     Step("domain history"),
@@ -143,8 +144,6 @@ def run_steps(steps: Iterable[Step], run: Callable[[str], CompletedProcess[str]]
     """Run the steps in the operator's shell, and report all that fail. ``shredded`` is the ID of a shredded key."""
     failures = []
     for step in steps:
-        if step.line.startswith("operator gather"):
-            run("keystead operator sign tour.request --key operator_key").check_returncode()
         result = run(f"keystead --namespace kms {step.line.format(shredded=shredded)}")
         output = result.stdout + result.stderr
         has_false_advice = any(text in output for text in ("compromised", "Traceback", "/tmp/keystead-"))  # noqa: S108
