@@ -13,6 +13,7 @@ CLIENTS := .venv-clients
 PROGRAMS := $(CLIENTS)/programs
 FALLBACK_PROGRAMS := .venv-programs
 KUBERNETES := .venv-kubernetes
+CUSTODIAN := .venv-custodian
 SITE_GENERATOR := .venv-docs
 SOAK_PROGRAMS := .venv-soak
 JOB_PROGRAMS := .venv-jobs
@@ -52,7 +53,7 @@ test: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters, the quick unit te
 	$(PYTEST) -n 3 --target=check --target=test --real-processes
 
 # The host runs alone, so that other tests cannot make it time out. The other hosts belong to the soak.
-test-all: test development $(CLIENTS)/.installed ## run all tests except those of make soak, and with root one real host
+test-all: test development $(CLIENTS)/.installed $(CUSTODIAN)/.installed ## run all tests except those of make soak, and with root one real host
 	$(PYTEST) -n 3 --target=test-all
 	$(BIN)/python -m pytest -q tests/hosts/test_everyday_jobs.py
 
@@ -76,7 +77,7 @@ soak-options: system-packages development
 soak-packages:
 	@PYTHON="$(PYTHON)" .ci/system-packages soak
 
-soak-setup: soak-packages kubernetes $(addprefix $(VENV)/.installed-,fuzzing bench containers) $(CLIENTS)/.installed $(SOAK_PROGRAMS)/.installed $(JOB_PROGRAMS)/.installed
+soak-setup: soak-packages kubernetes $(addprefix $(VENV)/.installed-,fuzzing bench containers) $(CLIENTS)/.installed $(CUSTODIAN)/.installed $(SOAK_PROGRAMS)/.installed $(JOB_PROGRAMS)/.installed
 
 bench-packages:
 	@PYTHON="$(PYTHON)" .ci/system-packages bench
@@ -122,6 +123,7 @@ lock: $(PROGRAMS)/.installed ## resolve the newest allowed dependencies and writ
 	$(LOCK) --upgrade --group containers -c requirements/dev.lock -o requirements/containers.lock
 	$(LOCK) --upgrade --group patroni -c requirements/dev.lock -o requirements/patroni.lock
 	$(LOCK) --upgrade --group clients -o requirements/clients.lock
+	printf "c7n\nrpds-py<2026.10\n" | $(LOCK) --upgrade - -o requirements/custodian.lock
 	$(LOCK) --upgrade --group docs -o requirements/docs.lock
 	cd tests/clients && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved
 	cd tools/biome && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved
@@ -169,7 +171,7 @@ $(CLIENTS)/.installed: $(PROGRAMS)/.installed requirements/clients.lock tests/cl
 	cd tests/clients && $(NPM) ci
 	@touch $@
 
-$(SITE_GENERATOR)/.installed: requirements/docs.lock
+$(CUSTODIAN)/.installed $(SITE_GENERATOR)/.installed: .venv-%/.installed: requirements/%.lock
 	@.ci/python-check "$(PYTHON)"
 	"$(PYTHON)" -m venv --clear $(@D)
 	$(@D)/bin/python -m pip --disable-pip-version-check --quiet install --require-hashes -r $<

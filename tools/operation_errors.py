@@ -1,6 +1,7 @@
 """The errors that each operation of the KMS protocol declares, for reference pages and descriptions of interfaces."""
 
 from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS
+from keystead.core.protocols.aws_json.model import GET_RESOURCES_OPERATION
 from tools.generate_shapes import load_kms_model
 
 
@@ -10,4 +11,5 @@ def load_errors_by_operation() -> dict[str, frozenset[str]]:
         name: frozenset(error["shape"] for error in operation["errors"])
         for name, operation in load_kms_model()["operations"].items()
     }
+    of_aws[GET_RESOURCES_OPERATION] = frozenset({"InvalidParameterException", "KMSInternalException"})
     return of_aws | {name: operation.errors for name, operation in KEYSTEAD_OPERATIONS.items()}

@@ -112,8 +112,8 @@ OPERATIONS_INTRODUCTION: Final = """# Operations
 Generated from the table in `keystead.core.operations.table` by `tools/render_operations.py`.
 
 Keystead supports every AWS KMS operation. It lacks only the algorithms that the cryptography library does not support:
-the key specs SM2 and ML_KEM_512, and Ed25519 with a prehash. AWS's Resource Groups Tagging API, which tools such as
-Cloud Custodian use, is not supported: read tags with ListResourceTags or SearchKeys.
+the key specs SM2 and ML_KEM_512, and Ed25519 with a prehash. Of AWS's Resource Groups Tagging API, it serves only
+[GetResources](../../spec/key-search.md#4-getresources), which is listed here as Tagging.GetResources.
 
 Permissions on a key can be granted by the key policy and by identity policies. Only identity policies can grant
 permissions on an alias, or permissions that have no resource. CreateKey needs `kms:TagResource` only if the request has

@@ -177,5 +177,5 @@ def test_boto3_describes_a_key_created_with_curl(kms: Any, post: Callable[..., H
 
 
 def test_an_unknown_operation_is_named(post: Callable[..., HttpResponse]) -> None:
-    target = "ResourceGroupsTaggingAPI_20170126.GetResources"
+    target = "Kinesis_20131202.ListStreams"
     assert target in post(target, "{}").body

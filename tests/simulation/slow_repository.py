@@ -1,7 +1,7 @@
 """A key repository with delays, so that its callers can die before, during and after each operation."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from keystead.core.keys.record import KeyChange, KeyOwner, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import KeyReader, KeyWriter
@@ -66,6 +66,18 @@ class SlowRepository(KeyReader, KeyWriter):
         return await self._repository.list_keys_with_aliases_and_tags(
             account, region, after, limit, with_policies=with_policies
         )
+
+    async def find_keys_with_tags(
+        self, account: AccountId, region: Region, key_ids: Collection[KeyId]
+    ) -> list[KeyRecord]:
+        """Return the keys."""
+        await asyncio.sleep(self._latency())
+        return await self._repository.find_keys_with_tags(account, region, key_ids)
+
+    async def has_lost_changes(self, account: AccountId, region: Region) -> bool:
+        """Return the repository's answer."""
+        await asyncio.sleep(self._latency())
+        return await self._repository.has_lost_changes(account, region)
 
     async def list_keys_with_retirable_grants(
         self, region: Region, principal: str, start: KeyId, limit: int

@@ -1,6 +1,6 @@
 """An in-memory key repository for tests, with the same guarantees as the database except durability."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final
@@ -104,6 +104,17 @@ class MemoryKeyRepository(
         ids = (listed_id for listed_id in sorted(keys) if keys[listed_id][0] == (account, region) and listed_id > after)
         kinds = [ALIASES_ATTACHMENT, TAGS_ATTACHMENT, *(["policy"] if with_policies else [])]
         return [(listed_id, _trim_for_listing(keys[listed_id][1], *kinds)) for listed_id in islice(ids, limit)]
+
+    async def find_keys_with_tags(
+        self, account: AccountId, region: Region, key_ids: Collection[KeyId]
+    ) -> list[KeyRecord]:
+        """Return the keys ordered by id."""
+        found = [self._state.keys[key_id] for key_id in sorted(key_ids) if key_id in self._state.keys]
+        return [_trim_for_listing(entry[1], TAGS_ATTACHMENT) for entry in found if entry[0] == (account, region)]
+
+    async def has_lost_changes(self, account: AccountId, region: Region) -> bool:
+        """Return False: there is no journal."""
+        return False
 
     async def list_sealed_metadata(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Return a page ordered by id."""

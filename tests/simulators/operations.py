@@ -381,7 +381,7 @@ class SimulatedService:
         ids = [
             key_id
             for key_id in sorted(self.records)
-            if key_id > page.after and page.may_contain_search_words(key_id, self.records[key_id])
+            if key_id > page.after and page.may_match(key_id, self.records[key_id])
         ]
         own = [key_id for key_id in ids if self.read_key_metadata(key_id).account == page.account]
         shown = own[: page.limit + 1]

@@ -48,8 +48,8 @@ def list_repository_files(scratch: Path) -> list[Path]:
 
 def test_lock_files_carry_no_address() -> None:
     """A lock file has versions and hashes; where packages come from is the installer's affair."""
-    stems = ["bench", "build", "client", "clients", "console", "containers", "dev", "docs", "fuzzing", "hsm"]
-    stems += ["patroni", "run", "s3", "storage", "test", "traces"]
+    stems = ["bench", "build", "client", "clients", "console", "containers", "custodian", "dev", "docs", "fuzzing"]
+    stems += ["hsm", "patroni", "run", "s3", "storage", "test", "traces"]
     assert [path.stem for path in LOCKS] == stems
     locks = [*LOCKS, ROOT / "tests" / "clients" / "package-lock.json"]
     assert not [path.name for path in locks if "://" in path.read_text() or "index-url" in path.read_text()]
@@ -76,9 +76,10 @@ def test_every_locked_package_is_pinned_and_hashed(path: Path) -> None:
 def test_lock_files_agree() -> None:
     """No two lock files pin different versions of a package, so that they can share an environment.
 
-    The other clients have one of their own: aiobotocore wants a botocore of its own. So does Sphinx, for its docutils.
+    The other clients have one of their own: aiobotocore wants a botocore of its own. So does Sphinx, for its docutils,
+    and Cloud Custodian, which pins its dependencies.
     """
-    shared = [path for path in LOCKS if path.stem not in {"clients", "docs"}]
+    shared = [path for path in LOCKS if path.stem not in {"clients", "custodian", "docs"}]
     pattern = r"^([a-z0-9._-]+)\S*?==(\S+)( ; python_full_version >= \S+)?"  # a newer Python may need another one
     pins = [re.findall(pattern, path.read_text(), re.MULTILINE) for path in shared]
     versions: dict[str, set[str]] = {}

@@ -295,6 +295,7 @@ def build_client_environment(data: Path) -> dict[str, str]:
     environment = {
         "AWS_ENDPOINT_URL_KMS": endpoint.url,
         "AWS_ENDPOINT_URL_KEYSTEAD": endpoint.url,
+        "AWS_ENDPOINT_URL_RESOURCE_GROUPS_TAGGING_API": endpoint.url,
         # Without an identity service, these point to the front end, whose error explains how to enable one. If they
         # were unset, clients would call AWS.
         "AWS_ENDPOINT_URL_STS": endpoint.identity or endpoint.url,

@@ -14,12 +14,14 @@ from keystead.core.operations.lookup import (
     LookupOfOptionalKeys,
     LookupOfRequiredKeys,
     SearchPage,
+    TaggedKeysPage,
 )
 from keystead.core.operations.paging import MIN_FORMAT_LEVEL_FOR_SHORT_PAGES, count_records_that_fit
 from keystead.core.operations.references import AliasReference, KeyIdReference, KeyReference
 from keystead.core.operations.slow_requests import is_slow_request
 from keystead.core.protocols.module_session.work import WorkItem
 from keystead.core.protocols.proof import read_unverified_claims
+from keystead.errors import ServiceError
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.transport.replies import PendingReply, ensure_task
@@ -149,7 +151,9 @@ class KeyRecordLoader:
                 found = await reader.list_keys_with_retirable_grants(page.region, name, page.start, page.limit + 1)
                 return await self._shorten_page(found), ()
             case SearchPage():
-                return await search_keys(reader, page)
+                return await (
+                    find_tagged_keys(reader, page) if isinstance(page, TaggedKeysPage) else search_keys(reader, page)
+                )
             case lookups.AliasesPage():
                 named = await reader.list_aliases(page.account, page.region, page.after, page.limit + 1)
                 records = await self._shorten_page([record for _, record in named])
@@ -170,14 +174,14 @@ async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRec
     """
     found: list[KeyRecord] = []
     size, last_key_id = 0, page.after
-    page_size = _KEY_SEARCH_PAGE_SIZE if page.words else min(page.limit + 1, _KEY_SEARCH_PAGE_SIZE)
+    page_size = _KEY_SEARCH_PAGE_SIZE if page.is_selective else min(page.limit + 1, _KEY_SEARCH_PAGE_SIZE)
     for _ in range(_MAX_PAGES_PER_KEY_SEARCH):
         candidates = await reader.list_keys_with_aliases_and_tags(
             page.account, page.region, last_key_id, page_size, with_policies=page.with_policies
         )
         for key_id, record in candidates:
             last_key_id = key_id
-            if page.may_contain_search_words(key_id, record):
+            if page.may_match(key_id, record):
                 found.append(record)
                 size += len(record.head) + sum(map(len, record.attachments.values()))
             if len(found) > page.limit or size > _MAX_KEY_SEARCH_RESULT_BYTES:
@@ -185,6 +189,22 @@ async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRec
         if len(candidates) < page_size:
             return tuple(found), ()
     return tuple(found), (last_key_id,)
+
+
+async def find_tagged_keys(reader: KeyReader, page: TaggedKeysPage) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
+    """Return the same as ``search_keys``; raises ServiceError if the result is known to be incomplete."""
+    if page.key_ids is None:
+        records, positions = await search_keys(reader, page)
+    else:
+        records, positions = tuple(await reader.find_keys_with_tags(page.account, page.region, page.key_ids)), ()
+    # Last, so that a loss that is noticed during the scan counts too.
+    if await reader.has_lost_changes(page.account, page.region):
+        raise ServiceError(
+            "KMSInternalException",
+            "The list of keys may be incomplete, because the database has lost changes. "
+            "Contact the operator of this service.",
+        )
+    return records, positions
 
 
 def _build_query(reference: KeyReference) -> RecordQuery:

@@ -109,6 +109,8 @@ class CaseWithSecret(Case):
             members["DestinationKeyId"] = self._installation.run("CreateKey")["KeyMetadata"]["Arn"]
         elif operation == "Keystead.SearchKeys":
             members["Text"] = self.key
+        elif operation == "Tagging.GetResources":
+            members["ResourceARNList"] = [self.key]
         return members
 
 

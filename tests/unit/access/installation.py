@@ -120,15 +120,16 @@ class Installation(Regions):
         """Pass on a module's verdict on an operation that other services would execute."""
         return replace(executed, outcome=replace(executed.outcome, body=b"{}"))
 
-    def send_with_access_key(self, operation, members, access_key):
+    def send_with_access_key(self, operation, members, access_key, service=None):
         """Return the response to a KMS request, which is unsigned without an access key."""
         headers = {"X-Amz-Target": OPERATIONS[operation].target, "Content-Type": "application/x-amz-json-1.1"}
         request = AWSRequest("POST", "http://keystead.example/", headers, msgspec.json.encode(members))
         if access_key is not None:
+            service = service or ("tagging" if operation == "Tagging.GetResources" else "kms")
             now = datetime.fromtimestamp(self.clock.now() / 1000, UTC)
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(botocore.auth, "get_current_datetime", lambda: now)
-                botocore.auth.SigV4Auth(access_key, "kms", NEAR).add_auth(request)
+                botocore.auth.SigV4Auth(access_key, service, NEAR).add_auth(request)
         response = asyncio.run(call_application(self.application, convert_request(request)))
         return json.loads(response.body or b"{}")
 

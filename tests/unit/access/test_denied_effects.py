@@ -88,6 +88,7 @@ ROUTES = {
     ("kms", "Keystead.SearchKeys"): {Effect.KEY_METADATA},
     ("kms", "Keystead.ShredKey"): {Effect.KEY_END},
     ("kms", "Keystead.SuspendKey"): {Effect.KEY_END},
+    ("kms", "Tagging.GetResources"): {Effect.KEY_METADATA},
     ("s3", "CopyObject"): {Effect.CONTENT, Effect.OBJECT_METADATA, Effect.TAGS_AND_LOCKS},
     ("s3", "DeleteBucketPolicy"): {Effect.BUCKET_POLICY},
     ("s3", "DeleteObject"): {Effect.OBJECT_END},
@@ -110,6 +111,7 @@ OPEN_ROUTES = {
     ("kms", "Keystead.GetKmipObject", Effect.KEY_METADATA): "the KMIP service does not pass the attributes on",
     ("kms", "Keystead.ListKmipObjects", Effect.KEY_METADATA): "it needs only kms:ListKeys (spec/kmip-objects.md)",
     ("kms", "Keystead.SearchKeys", Effect.KEY_METADATA): "only a Deny of kms:ListKeys stops it (spec/key-search.md)",
+    ("kms", "Tagging.GetResources", Effect.KEY_METADATA): "key policies hide nothing from it, as with SearchKeys",
     ("s3", "PutObject", Effect.OBJECT_END): "as in Amazon S3, a write replaces an unversioned object",
 }
 """The routes that a Deny of the effect's actions leaves open, each with the reason."""

@@ -3,7 +3,7 @@
 Every method may raise RepositoryUnavailable. Data from a reader is untrusted until a module has verified it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Protocol, TypeAlias
 
@@ -104,6 +104,14 @@ class KeyReader(Protocol):
         self, account: AccountId, region: Region, after: KeyId, limit: int, *, with_policies: bool = False
     ) -> list[tuple[KeyId, KeyRecord]]:
         """Return up to ``limit`` sorted key ids above ``after``, each with its key's metadata, aliases and tags."""
+
+    async def find_keys_with_tags(
+        self, account: AccountId, region: Region, key_ids: Collection[KeyId]
+    ) -> list[KeyRecord]:
+        """Return the metadata and tags of those of these keys that the account has in the region, sorted by ID."""
+
+    async def has_lost_changes(self, account: AccountId, region: Region) -> bool:
+        """Whether the database is known to lack changes that may concern this account's keys in the region."""
 
     async def list_keys_with_retirable_grants(
         self, region: Region, principal: str, start: KeyId, limit: int

@@ -8,6 +8,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
+from keystead.core.keys.attachments import KeyTag, decode_tags
 from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER, KeyMetadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, TAGS_ATTACHMENT, KeyRecord, VerifiedKeyRecord
 from keystead.core.operations.references import (
@@ -132,7 +133,12 @@ class SearchPage(msgspec.Struct, frozen=True, gc=False):
     limit: int
     with_policies: bool = False
 
-    def may_contain_search_words(self, key_id: KeyId, record: KeyRecord) -> bool:
+    @property
+    def is_selective(self) -> bool:
+        """Whether a scan may have to pass over many keys to fill the page."""
+        return bool(self.words)
+
+    def may_match(self, key_id: KeyId, record: KeyRecord) -> bool:
         """Whether all search words occur in the key's ID, aliases or tags.
 
         The aliases and tags are searched without decoding them, so false positives are possible.
@@ -144,6 +150,31 @@ class SearchPage(msgspec.Struct, frozen=True, gc=False):
         )
         text = key_id + encoded.decode("utf-8", "ignore").casefold()
         return all(part in text for word in self.words for part in word.split("="))
+
+
+class TaggedKeysPage(SearchPage, frozen=True, gc=False):
+    """A page of the keys that have tags and pass all ``filters``. It must lack no key, unlike other pages."""
+
+    filters: tuple[tuple[str, frozenset[str]], ...] = ()
+    """Each has the key of a tag, and the accepted values. An empty set accepts every value."""
+    key_ids: frozenset[KeyId] | None = None
+    """If set, the page has only these keys, and no scan is needed."""
+
+    @property
+    def is_selective(self) -> bool:
+        """True, because keys without tags never match."""
+        return True
+
+    def may_match(self, key_id: KeyId, record: KeyRecord) -> bool:
+        """Whether the page selects the key, by its unverified tags; raises RecordError if they are damaged."""
+        return self.selects(key_id, decode_tags(record.attachments.get(TAGS_ATTACHMENT, b"")))
+
+    def selects(self, key_id: KeyId, tags: tuple[KeyTag, ...]) -> bool:
+        """Whether a key with these tags belongs on the page. Tags are compared exactly, with case."""
+        if not tags or (self.key_ids is not None and key_id not in self.key_ids):
+            return False
+        values = {tag.key: tag.value for tag in tags}
+        return all(key in values and (not accepted or values[key] in accepted) for key, accepted in self.filters)
 
 
 class RetirableGrantsPage(msgspec.Struct, frozen=True, gc=False):

@@ -56,6 +56,8 @@ from keystead.core.policy.named_principals import PrincipalRenamer
 from keystead.core.policy.request import RequestContext
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.model import (
+    GET_RESOURCES_OPERATION,
+    GET_RESOURCES_TARGET,
     KEYSTEAD_TARGET_PREFIX,
     KMS_TARGET_PREFIX,
     OPERATIONS_WITH_DEFAULT_KEY,
@@ -149,6 +151,8 @@ class Operation:
     @property
     def target(self) -> str:
         """The ``X-Amz-Target`` header value for this operation."""
+        if self.name == GET_RESOURCES_OPERATION:
+            return GET_RESOURCES_TARGET
         return self.name if self.name.startswith(KEYSTEAD_TARGET_PREFIX) else f"{KMS_TARGET_PREFIX}{self.name}"
 
     @property

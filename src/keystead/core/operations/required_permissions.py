@@ -59,6 +59,7 @@ get_describe_domain_permissions: Final = _always_require_permissions(RequiredPer
 get_lookup_events_permissions: Final = _always_require_permissions(RequiredPermission("keystead:LookupEvents"))
 get_search_keys_permissions: Final = _always_require_permissions(RequiredPermission("keystead:SearchKeys"))
 """SearchKeys has its own permission, because it returns details that individual key policies could deny."""
+get_tagged_keys_permissions: Final = _always_require_permissions(RequiredPermission("tag:GetResources"))
 get_composite_permissions: Final = _always_require_permissions()
 """No permissions: each step of a composite operation needs its own, or the operation only evaluates policies."""
 get_retire_grant_permissions: Final = _always_require_permissions()

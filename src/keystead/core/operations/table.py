@@ -7,7 +7,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from keystead.core.keys import states
-from keystead.core.operations import conditions, key_stores, kmip, listing, placement, quotas, searching
+from keystead.core.operations import conditions, key_stores, kmip, listing, placement, quotas, searching, tagged_keys
 from keystead.core.operations import required_permissions as authorization
 from keystead.core.operations.access import aliases, domain, events, grants, permissions, policies, tags
 from keystead.core.operations.conditions import ConditionBuilder
@@ -38,6 +38,7 @@ from keystead.core.operations.required_permissions import require_permission_on_
 from keystead.core.operations.use import agreement, batches, data_keys, encryption, rekeying, signing
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json import kmip as kmip_shapes
+from keystead.core.protocols.aws_json.model import GET_RESOURCES_OPERATION
 from keystead.errors import ServiceError
 
 
@@ -837,6 +838,15 @@ _OPERATION_DEFINITIONS: Final = (
         states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=10.0,
         conditions=conditions.get_conditions_for_tag_resource,
+    ),
+    Operation(
+        name=GET_RESOURCES_OPERATION,
+        lookup=tagged_keys.select_page_of_tagged_keys,
+        permissions=authorization.get_tagged_keys_permissions,
+        handler=tagged_keys.get_resources,
+        effect="reading",
+        states=None,
+        quota=quotas.select_fixed_quota(extension.SEARCH_KEYS_OPERATION),
     ),
     _define_management_operation(
         "UntagResource",

@@ -27,11 +27,12 @@ _EQUIVALENT_BY_ACTION: Final = {
     "keystead:ShredKey": AwsEquivalent(("kms:ScheduleKeyDeletion",), _WITHOUT_WAITING_PERIOD),
     # Whoever suspends a key can destroy it at once, by discarding the private key.
     "keystead:SuspendKey": AwsEquivalent(("kms:DisableKey", "kms:ScheduleKeyDeletion"), _WITHOUT_WAITING_PERIOD),
+    "tag:GetResources": AwsEquivalent(("kms:ListKeys",)),
 }
 _BY_LOWER_CASE_ACTION: Final = {action.lower(): entry for action, entry in _EQUIVALENT_BY_ACTION.items()}
 _NO_EQUIVALENT: Final = AwsEquivalent()
 
 
 def get_aws_equivalent(action: str) -> AwsEquivalent:
-    """Return the equivalent of an action, ignoring case. It is empty for AWS's own actions."""
+    """Return the equivalent of an action, ignoring case. It is empty for the actions of AWS KMS."""
     return _BY_LOWER_CASE_ACTION.get(action.lower(), _NO_EQUIVALENT)

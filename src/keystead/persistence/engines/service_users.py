@@ -21,6 +21,7 @@ _KEY_WRITER_PRIVILEGES: Final = {
 PRIVILEGES_BY_SERVICE: Final[Mapping[str, Mapping[str, str]]] = {
     "cryptography": {
         **_KEY_WRITER_PRIVILEGES,
+        "rolled_back_keys": _READ_PRIVILEGES,  # for GetResources
         # For DescribeDomain.
         **dict.fromkeys(("domain_tokens", "domain_promises", "domain_installations"), _READ_PRIVILEGES),
         **dict.fromkeys(("rotations", "rotation_keys", "keys_left_behind", "backups"), _READ_PRIVILEGES),

@@ -1,7 +1,7 @@
 """Reads the key repository. Each result comes from one statement, so it is one snapshot."""
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import cache
 from typing import Any, Final
 
@@ -77,6 +77,13 @@ NULL FROM keys WHERE account = ? AND region = ? AND key_id > ? ORDER BY key_id L
 SELECT_ALIASES_TAGS_AND_POLICIES_PAGE: Final = SELECT_ALIASES_AND_TAGS_PAGE.replace(
     "NULL", "(SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = 'policy')"
 )
+_SELECT_ANY_LOST_CHANGE: Final = """
+SELECT 1 FROM lost_changes WHERE recovered = 0
+UNION ALL SELECT 1 FROM rolled_back_keys WHERE NOT EXISTS (
+SELECT 1 FROM keys WHERE keys.key_id = rolled_back_keys.key_id AND (account <> ? OR region <> ?)
+) LIMIT 1
+"""
+"""A rolled-back key counts unless it is known to have another owner. One whose row is missing could be anybody's."""
 SELECT_ACCESS_RULES_PAGE: Final = f"""
 SELECT region, account, key_id,
 (SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{POLICY_ATTACHMENT}'),
@@ -120,6 +127,17 @@ SELECT key_id, name, account, region FROM (VALUES {build_placeholders(aliases, "
 CROSS JOIN aliases ON account = column1 AND region = column2 AND name = column3
 ), wanted (id) AS (SELECT key_id FROM named {f"UNION ALL {key_ids}" if keys else ""})
 {_SELECT_WANTED_RECORDS} UNION ALL SELECT key_id, name, '', NULL, NULL, account, region FROM named
+"""  # noqa: S608 - question marks
+
+
+@cache
+def _build_tags_query(keys: int) -> str:
+    """Return a query for the metadata and tags of keys. Its parameters are their IDs, the account and the region."""
+    return f"""
+SELECT head,
+(SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{TAGS_ATTACHMENT}')
+FROM (VALUES {build_placeholders(keys, "TEXT")}) AS wanted CROSS JOIN keys
+WHERE key_id = column1 AND account = ? AND region = ? ORDER BY key_id
 """  # noqa: S608 - question marks
 
 
@@ -233,6 +251,21 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
             (KeyId(_require_str(key_id)), _build_record_with_attachments(head, dict(zip(kinds, contents, strict=True))))
             for key_id, head, *contents in rows
         ]
+
+    async def find_keys_with_tags(
+        self, account: AccountId, region: Region, key_ids: Collection[KeyId]
+    ) -> list[KeyRecord]:
+        """Return those of these keys that exist, with their tags, by key ID; raises RecordError for a malformed row."""
+        if not key_ids:
+            return []
+        wanted = [(key_id,) for key_id in key_ids]
+        statement = _build_tags_query(round_up_row_count(wanted))
+        rows = await self._database.fetch(statement, (*flatten_rows(wanted), account, region))
+        return [_build_record_with_attachment(head, TAGS_ATTACHMENT, tags) for head, tags in rows]
+
+    async def has_lost_changes(self, account: AccountId, region: Region) -> bool:
+        """Whether the database is known to lack changes that may concern this account's keys in the region."""
+        return bool(await self._database.fetch(_SELECT_ANY_LOST_CHANGE, (account, region)))
 
     async def list_access_rules(self, after: KeyId, limit: int) -> list[tuple[str, dict[str, bytes]]]:
         """Return a page of key ARNs with their policy, grants and aliases; raises RecordError for a malformed row."""

@@ -5,6 +5,7 @@ from typing import Final
 from keystead.core.operations.quotas import build_throttling_error
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.aws_json import extension
+from keystead.core.protocols.aws_json.model import GET_RESOURCES_OPERATION
 from keystead.errors import ServiceError
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.transport.http.messages import Responder
@@ -25,6 +26,7 @@ RESPONSE_BYTES_PER_ITEM: Final = {
     **{name: 1024 for name in OPERATIONS if name.endswith("Batch")},
     extension.LOOKUP_EVENTS_OPERATION: 2 * MIB,
     extension.SEARCH_KEYS_OPERATION: 4 * MIB,
+    GET_RESOURCES_OPERATION: 4 * MIB,
 }
 """For the operations in which a short request can have a long response. Only a batch has more than one item."""
 

@@ -33,7 +33,8 @@ def test_every_condition_key_is_known() -> None:
     source = "".join(
         path.read_text() for path in (ROOT / "src" / "keystead" / "core").rglob("*.py") if path.stem != "known_keys"
     )
-    assert set(re.findall(r'"((?:iam|keystead|kms|sts):[a-z]+[:/]?)"', source)) == KNOWN_CONDITION_KEYS
+    names = set(re.findall(r'"((?:iam|keystead|kms|sts):[a-z]+[:/]?)"', source))
+    assert names - {"kms:key"} == KNOWN_CONDITION_KEYS  # that is a resource type
 
 
 @pytest.mark.parametrize(

@@ -157,3 +157,39 @@ def test_a_failover_and_its_recovery_raise_no_alarm(run):
         assert await sweep(cluster) == []
 
     run(script)
+
+
+def test_a_lost_key_makes_every_list_incomplete_and_an_outdated_key_only_its_owners(run):
+    async def script(cluster, _snapshot):
+        reader = cluster.ports.reader
+        ((account, region),) = await cluster.database.fetch("SELECT DISTINCT account, region FROM keys")
+
+        async def execute(statement, *values):
+            await cluster.database.write(lambda transaction: transaction.execute(statement, values))
+
+        async def check_owner_and_stranger():
+            return [await reader.has_lost_changes(owner, region) for owner in (account, "9" * 12)]
+
+        assert await check_owner_and_stranger() == [False, False]
+        await execute("INSERT INTO rolled_back_keys (key_id) VALUES (?)", KEY)
+        assert await check_owner_and_stranger() == [True, False]
+        await execute("UPDATE rolled_back_keys SET key_id = 'missing'")
+        assert await check_owner_and_stranger() == [True, True]
+        await execute("DELETE FROM rolled_back_keys")
+        columns = "digest, position, ordinal, created, reporter, recovered, content"
+        await execute(f"INSERT INTO lost_changes ({columns}) VALUES (?, 1, 0, 0, 'a', 0, ?)", bytes(32), b"")  # noqa: S608
+        assert await check_owner_and_stranger() == [True, True]
+        await execute("UPDATE lost_changes SET recovered = 1")
+        assert await check_owner_and_stranger() == [False, False]
+
+    run(script)
+
+
+def test_keys_are_found_by_id_only_for_their_owner(run):
+    async def script(cluster, _snapshot):
+        ((account, region),) = await cluster.database.fetch("SELECT DISTINCT account, region FROM keys")
+        find = cluster.ports.reader.find_keys_with_tags
+        assert len(await find(account, region, [OTHER, "missing", KEY])) == 2
+        assert await find("9" * 12, region, [KEY]) == await find(account, "elsewhere", [KEY]) == []
+
+    run(script)

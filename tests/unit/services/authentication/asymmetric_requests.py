@@ -9,6 +9,7 @@ from botocore.credentials import Credentials
 from botocore.crt.auth import CrtSigV4AsymAuth
 
 from keystead.core.protocols.authentication import AuthenticationRequest
+from keystead.core.protocols.aws_json.model import GET_RESOURCES_TARGET
 from keystead.identifiers import Region
 from tests.simulators.front_end import split_headers
 
@@ -25,7 +26,8 @@ def make_signed_request(
     """Return a request as the client signs it, and its time in milliseconds; it is for AWS STS without a target."""
     headers = {"Host": "localhost"} | ({"X-Amz-Target": target} if target else {})
     request = AWSRequest(method="POST", url="http://localhost/", data=BODY, headers=headers)
-    version(owner, "kms" if target else "sts", region).add_auth(request)  # type: ignore[call-arg]
+    service = "tagging" if target == GET_RESOURCES_TARGET else "kms" if target else "sts"
+    version(owner, service, region).add_auth(request)  # type: ignore[call-arg]
     names, values = split_headers(
         (name.lower().encode(), str(value).encode()) for name, value in request.headers.items()
     )

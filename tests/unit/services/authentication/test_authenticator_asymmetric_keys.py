@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import AccessKey, add_access_key
 from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticationSuccess, RequestFailure
+from keystead.core.protocols.aws_json.model import GET_RESOURCES_TARGET
 from keystead.core.protocols.proof import AuthenticationProofIssuer, verify_proof
 from keystead.errors import ServiceError, WrongBody, WrongSignature
 from keystead.identifiers import AccountId, OperatorId, root_arn
@@ -129,3 +130,12 @@ def test_a_request_without_a_region_set_is_refused(credentials: CredentialStore)
     names = request.names.replace(b"x-amz-region-set", b"other")
     verdict = authenticate_request(credentials, replace(request, names=names), now)
     assert verdict.code == "InvalidSignatureException"
+
+
+def test_a_module_verifies_a_signature_for_the_tagging_api(credentials: CredentialStore) -> None:
+    request, now = make_signed_request(ASYMMETRIC_CREDENTIALS, target=GET_RESOURCES_TARGET)
+    verdict = authenticate_request(credentials, request, now)
+    assert isinstance(verdict, AuthenticationSuccess)
+    signed = verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now).signed
+    assert signed is not None
+    assert signed.action == "Tagging.GetResources"

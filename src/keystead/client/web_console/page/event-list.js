@@ -24,7 +24,7 @@ const ROWS_PER_LOAD = 25;
 const MAX_PAGES_PER_LOAD = 10; // each page has up to 50 events; the user can request more
 const PAGE_INTERVAL_MS = 500; // matches the account's request quota
 const SHELL_WORD_PATTERN = /^\w[\w+=,.@:/-]*$/;
-const READING_OPERATION_PATTERN = /^(Keystead\.)?(Check|Count|Describe|Get(?!KmipObject)|List|Lookup|Search)/;
+const READING_OPERATION_PATTERN = /^(\w+\.)?(Check|Count|Describe|Get(?!KmipObject)|List|Lookup|Search)/;
 
 /** Return the events that match a filter, newest first. `request` is the LookupEvents request that covers them. */
 export function renderEventList(filter, request, signal) {

@@ -11,7 +11,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta
 
-from keystead.core.protocols.aws_json import kmip, shapes
+from keystead.core.protocols.aws_json import kmip, shapes, tagging
 from keystead.core.protocols.aws_json.model import (
     KEYSTEAD_TARGET_PREFIX,
     Blob,
@@ -831,5 +831,7 @@ KEYSTEAD_OPERATIONS: Final[Mapping[str, KeysteadOperation]] = MappingProxyType(
         for name, request, response in _SHAPES
     }
 )
-OPERATIONS: Final[Mapping[str, ModelledOperation]] = MappingProxyType({**shapes.OPERATIONS, **KEYSTEAD_OPERATIONS})
-"""All operations: those of the service model and Keystead's own."""
+OPERATIONS: Final[Mapping[str, ModelledOperation]] = MappingProxyType(
+    {**shapes.OPERATIONS, **KEYSTEAD_OPERATIONS, tagging.GET_RESOURCES_MODEL.name: tagging.GET_RESOURCES_MODEL}
+)
+"""All operations: those of the service model, Keystead's own, and GetResources."""

@@ -8,6 +8,9 @@ from msgspec import Meta, Struct
 KMS_TARGET_PREFIX: Final = "TrentService."
 KEYSTEAD_TARGET_PREFIX: Final = "Keystead."
 """Prefix of Keystead's own operations. It is part of their names too, so they cannot clash with those of AWS KMS."""
+TAGGING_API_NAME: Final = "ResourceGroupsTaggingAPI_20170126"
+GET_RESOURCES_TARGET: Final = f"{TAGGING_API_NAME}.GetResources"
+GET_RESOURCES_OPERATION: Final = "Tagging.GetResources"
 OPERATIONS_WITH_DEFAULT_KEY: Final = frozenset(
     {"Keystead.Encrypt", "Keystead.EncryptBatch", "Keystead.GenerateDataKeyBatch"}
 )
@@ -28,6 +31,8 @@ def get_operation_name(target: str) -> str:
 
     The names of Keystead's own operations keep their prefix.
     """
+    if target == GET_RESOURCES_TARGET:
+        return GET_RESOURCES_OPERATION
     prefix, separator, name = target.rpartition(".")
     if prefix + separator == KEYSTEAD_TARGET_PREFIX:
         return target

@@ -20,6 +20,7 @@ COMMON_ERROR_STATUSES: Final[Mapping[str, int]] = MappingProxyType(
         "ExpiredTokenException": HTTPStatus.BAD_REQUEST.value,
         "IncompleteSignatureException": HTTPStatus.BAD_REQUEST.value,
         "InvalidNextTokenException": HTTPStatus.BAD_REQUEST.value,
+        "InvalidParameterException": HTTPStatus.BAD_REQUEST.value,
         "InvalidSignatureException": HTTPStatus.BAD_REQUEST.value,
         "InvalidTimeRangeException": HTTPStatus.BAD_REQUEST.value,
         "KeyMaterialSupersededException": HTTPStatus.BAD_REQUEST.value,

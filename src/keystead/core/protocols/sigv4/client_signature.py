@@ -14,10 +14,10 @@ from keystead.core.protocols.aws_json.model import get_operation_name
 from keystead.core.protocols.sigv4.authorization import ASYMMETRIC_ALGORITHM, Authorization, parse_signed_headers
 from keystead.core.protocols.sigv4.canonical import HeaderValues, build_request_template
 from keystead.core.protocols.sigv4.verification import (
-    KMS_SIGNING_NAME,
     MAX_REQUEST_TIME_SKEW_MS,
     REGION_SET_HEADER,
     UnverifiedRequest,
+    get_signing_name,
     parse_signing_time,
 )
 from keystead.errors import FormatError, ProofExpired, ServiceError, SignatureError, WrongSignature
@@ -90,7 +90,7 @@ def verify_client_signature(signature: ClientSignature, body_digest: bytes, now:
         access_key_id="",  # not signed: the public key identifies the signer
         date=date,
         region=region,
-        service=KMS_SIGNING_NAME,
+        service=get_signing_name(headers["x-amz-target"]),
         signed_headers=tuple(headers),
         algorithm=ASYMMETRIC_ALGORITHM,
     )

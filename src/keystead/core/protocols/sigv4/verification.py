@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.core.protocols.aws_json.model import GET_RESOURCES_TARGET
 from keystead.core.protocols.sigv4.authorization import (
     SIGNATURE_HEX_DIGITS,
     Authorization,
@@ -32,15 +33,18 @@ from keystead.primitives.cache import Cache, estimate_strings_bytes
 from keystead.primitives.digest import Mac
 
 KMS_SIGNING_NAME: Final = "kms"
+TAGGING_SIGNING_NAME: Final = "tagging"
 STS_SIGNING_NAME: Final = "sts"
 IAM_SIGNING_NAME: Final = "iam"
 _MAX_CACHE_KEY_BYTES: Final = 1_024
 """Longer headers are parsed on every request, so that they cannot fill the memory."""
 _SIGNATURE_FIELD: Final = b"Signature="
 _TARGET_HEADER: Final = "x-amz-target"
+_GET_RESOURCES_TARGET: Final = GET_RESOURCES_TARGET.encode()
 _REQUIRED_SIGNED_HEADERS: Final = MappingProxyType(
     {
         KMS_SIGNING_NAME: ("host", _TARGET_HEADER),
+        TAGGING_SIGNING_NAME: ("host", _TARGET_HEADER),
         STS_SIGNING_NAME: ("host", "x-amz-date"),
         IAM_SIGNING_NAME: ("host", "x-amz-date"),
     }
@@ -67,9 +71,11 @@ class RequestTemplateCache:
         self._query_method = query_method
         self._regions = regions
         self._service = service
-        self._cache: Cache[tuple[bytes, bytes, bytes], RequestTemplate] = Cache("request_templates")
+        self._cache: Cache[tuple[bytes, bytes, bytes, str], RequestTemplate] = Cache("request_templates")
 
-    def get_template(self, request: SignedRequest, header: bytes | None) -> tuple[RequestTemplate, bytes]:
+    def get_template(
+        self, request: SignedRequest, header: bytes | None, target: bytes | None
+    ) -> tuple[RequestTemplate, bytes]:
         """Return the signature in an Authorization header, and the cached template of the request's string to sign.
 
         The cache key has everything that determines a template. Raises ServiceError if the header, its scope, or the
@@ -78,10 +84,12 @@ class RequestTemplateCache:
         if header is None:
             raise _build_missing_token_error()
         claims, signature = header[:-SIGNATURE_HEX_DIGITS], header[-SIGNATURE_HEX_DIGITS:]
-        cache_key = (claims, request.names, request.query)
+        # The request itself determines its service, so that no signature for one service is valid for another.
+        service = self._service if target is None else get_signing_name(target)
+        cache_key = (claims, request.names, request.query, service)
         template = self._cache.get(cache_key)
         if template is None or not is_well_formed_sigv4_signature(signature):
-            template, signature = self._parse(request, header.decode("latin-1"))
+            template, signature = self._parse(request, header.decode("latin-1"), service)
             # Only Version 4 requests are cached, and only their signatures have this length. Version 4A takes its
             # region from a header value, which is not part of the cache key.
             key_bytes = sum(map(len, cache_key))
@@ -91,7 +99,7 @@ class RequestTemplateCache:
                 self._cache.put(cache_key, template, size if template.alternative is None else 2 * size)
         return template, signature
 
-    def _parse(self, request: SignedRequest, header: str) -> tuple[RequestTemplate, bytes]:
+    def _parse(self, request: SignedRequest, header: str, service: str) -> tuple[RequestTemplate, bytes]:
         if b"x-amz-signature=" in request.query.lower():
             raise _build_missing_token_error()
         authorization, signature = parse_authorization_header(header)
@@ -105,8 +113,6 @@ class RequestTemplateCache:
                 raise _build_invalid_signature_error(
                     "A request that is signed with Signature Version 4A must not have a query string."
                 )
-        # The request itself determines its service, so that no signature for one service is valid for the other.
-        service = KMS_SIGNING_NAME if _TARGET_HEADER in indexes else self._service
         _check_scope(authorization, service, self._regions)
         method = self._query_method if request.query else b"POST"
         query, covered = request.query, authorization.signed_headers
@@ -121,6 +127,11 @@ class RequestTemplateCache:
             as_sent = build_request_template(authorization, b"/", query, indexes, method)
             template = replace(template, alternative=as_sent)
         return template, signature
+
+
+def get_signing_name(target: bytes) -> str:
+    """Return the service that the credential scope must name in a request with this ``X-Amz-Target``."""
+    return TAGGING_SIGNING_NAME if target == _GET_RESOURCES_TARGET else KMS_SIGNING_NAME
 
 
 def _build_missing_token_error() -> ServiceError:
@@ -187,7 +198,7 @@ def parse_signed_request(request: SignedRequest, templates: RequestTemplateCache
     headers = index_header_names(request.names)
     values = headers.merge_repeated(request.values)
     authorization, date, other_date, token, target, agent = headers.extract((*values, None))
-    template, signature = templates.get_template(request, authorization)
+    template, signature = templates.get_template(request, authorization, target)
     timestamp = date or other_date
     age_ms = now - parse_signing_time(timestamp, template.authorization.date)
     if not -MAX_REQUEST_TIME_SKEW_MS <= age_ms <= MAX_REQUEST_TIME_SKEW_MS:

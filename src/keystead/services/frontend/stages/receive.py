@@ -7,6 +7,7 @@ import msgspec
 from keystead.core.operations.operation import Operation
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.authentication import AuthenticationRequest
+from keystead.core.protocols.aws_json.model import TAGGING_API_NAME
 from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
@@ -52,7 +53,10 @@ def receive_request(request: HttpRequest) -> ReceivedRequest:
 
 def build_unknown_operation_error(request: HttpRequest) -> ServiceError:
     """Return the error for a request that names no operation of this endpoint."""
-    if request.method != b"POST" or request.path != API_PATH or request.names.target is None:
+    # The CBOR protocol names the API in the path instead of the header.
+    if TAGGING_API_NAME.encode() in request.path + request.get_header(request.names.target):
+        problem = "Of the Resource Groups Tagging API, only GetResources is supported, and only in the JSON protocol."
+    elif request.method != b"POST" or request.path != API_PATH or request.names.target is None:
         problem = "The request is not a POST to / with an X-Amz-Target header."
     else:
         target = request.values[request.names.target].decode("latin-1")

@@ -14,7 +14,7 @@ def parse_access_key_id(forms: RequestTemplateCache, access_key_id: str, query: 
     header = f"AWS4-HMAC-SHA256 Credential={scope}, SignedHeaders={SIGNED_HEADER_NAMES}, Signature={'0' * 64}"
     names = f"{SIGNED_HEADER_NAMES};authorization".encode()
     request = SignedRequest(query, names, (b"h", b"d", b"t", header.encode()), bytes(32))
-    form, signature = forms.get_template(request, header.encode())
+    form, signature = forms.get_template(request, header.encode(), b"t")
     assert signature == b"0" * 64
     return form.authorization.access_key_id
 
