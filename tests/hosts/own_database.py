@@ -34,10 +34,10 @@ def create_machine(site: Site, name: str, image: Disk | None = None) -> Machine:
     return new
 
 
-def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None:
+def join(site: Site, host: Machine, inviting: Machine, fingerprint: str, options: str = "") -> None:
     """Apply with a host's invitation, and approve the application there with a quorum."""
     inviting.copy("invitation.json", host)
-    applying = pages.read_commands(PAGE, "Set it up")[-1]
+    applying = pages.read_commands(PAGE, "Set it up")[-1] + options
     site.type_command(host, pages.substitute(applying, {"SHA256:...": fingerprint, "host-b": host.name}))
     host.copy("/var/lib/keystead/application.json", inviting)
     for command in pages.read_commands(joining.PAGE, "Add a host")[3:]:

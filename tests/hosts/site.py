@@ -179,9 +179,13 @@ class Site:
     def add_serving_host(self, host: Machine) -> None:
         """Make clients trust a host's TLS certificate, and wait until its front end serves them."""
         self.hosts[host.name] = host
-        with self._trusted.open("ab") as trusted:
-            trusted.write(host.read("/etc/keystead/tls.pem"))
+        self.trust_certificate(host, "/etc/keystead/tls.pem")
         self.wait_until_served(host.name)
+
+    def trust_certificate(self, host: Machine, path: str) -> None:
+        """Make further clients trust a certificate of a host."""
+        with self._trusted.open("ab") as trusted:
+            trusted.write(host.read(path))
 
     def wait_until_served(self, *names: str) -> None:
         """Wait until the front ends of the named hosts, or of all hosts, have served a request."""

@@ -45,7 +45,7 @@ from keystead.cli.options import (
     JsonOption,
     is_data_directory_named,
 )
-from keystead.cli.selection import read_selection, split_cluster_options
+from keystead.cli.selection import check_clone, read_selection, split_cluster_options
 from keystead.errors import OperatorError, UsageError
 from keystead.host import manual
 from keystead.host.advice import (
@@ -293,7 +293,7 @@ def take_over_from_original(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Make restored or moved data the original, which may destroy keys in its HSMs and key stores."""
+    """Make restored, moved or cloned data the original, which may destroy keys in its HSMs and key stores."""
     from keystead.admin.provision.changes import take_over
 
     raise typer.Exit(take_over.take_over_from_original(data, yes=yes, as_json=as_json))
@@ -480,6 +480,7 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
             return 0
         selection = read_selection(commands, arguments)
         with select_installation(selection):
+            check_clone(commands, arguments, selection)
             commands(arguments)
     except OperatorError as error:
         with select_installation(selection):

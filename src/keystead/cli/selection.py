@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from keystead.cli import shell_selection
 from keystead.cli.ignored_options import parse_levels
-from keystead.host.advice import Selection
+from keystead.host.advice import Selection, is_among
 from keystead.host.config import production
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
 from keystead.host.data_directory import CREDENTIALS_FILE, REGIONS_DIRECTORY, find_main_data_directory
@@ -17,6 +17,13 @@ from keystead.host.directory_stamp import has_valid_stamp
 from keystead.host.layout import ComposeLayout, KubernetesLayout, Layout, SystemdLayout
 
 _STATE_BELOW_ROOT: Final = Path(*STATE_DIRECTORY.parts[1:])
+_COMMANDS_FOR_CLONES: Final = (
+    *("console", "decrypt", "encrypt", "inspect", "key", "login", "reencrypt", "sign", "verify"),
+    *("access import", "client-model", "env", "health", "help", "identify", "operator", "version"),
+    *("audit show", "backup keygen", "backup verify", "domain history", "domain show", "host fingerprints"),
+    *("restore", "serve", "take-over", "up", "upgrade host"),
+)
+"""These are ordinary clients, read only local files, or deal with a clone themselves."""
 
 
 def split_cluster_options(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
@@ -49,6 +56,19 @@ def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: A
     elif path == ("restore",) and data is not None and data.absolute() == STATE_DIRECTORY / INSTALL_STAGING_DIRECTORY:
         data = STATE_DIRECTORY  # where "keystead init" will move it
     return _build_selection(options, data)
+
+
+def check_clone(root: Any, arguments: Sequence[str], selection: Selection) -> None:  # noqa: ANN401 - as above
+    """Raise UnreachableError if the selected installation is a clone, from which the command may reach the original."""
+    path, options = _read_options(root, arguments)
+    command = " ".join(path)
+    is_exempt = options.get("--iam") or {"-h", "--help", "--take-over"} & {*arguments}
+    if is_exempt or not command or is_among(command, _COMMANDS_FOR_CLONES):
+        return
+    from keystead.admin.common import clone_checks
+
+    default = STATE_DIRECTORY if path[0] in {"host", "init", "join"} else _find_default_directory()
+    clone_checks.check_command(command, selection.data or default)
 
 
 def _read_options(root: Any, arguments: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:  # noqa: ANN401

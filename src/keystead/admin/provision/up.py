@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from keystead.admin.common import clone_checks
 from keystead.admin.database_options import check_database_url
 from keystead.backup.state import copy_mark
 from keystead.bootstrap.supervisor.watchdog import Watchdog
@@ -218,6 +219,20 @@ def _warn_about_unapplied_tls_names(data: Path, options: UpOptions) -> None:
             )
 
 
+def _check_for_original(data: Path, *, has_shared_database: bool) -> None:
+    """Warn if this data may share something with an original; raises UnreachableError for a clone's database."""
+    clone_checks.check_command("up", data)
+    if has_shared_database and copy_mark.is_known_copy(data):
+        reason = copy_mark.describe_copy(data)
+        print_message(
+            f"warning: {reason}. If the original uses the same database, whatever you change here changes its keys",
+            "for a test, stop this copy, and restore a backup instead",
+            copy_mark.advise_taking_over(),
+        )
+    elif warning := clone_checks.find_machine_warning(data):
+        print_message(f"warning: {warning.what}", warning.next_step)
+
+
 def _warn_about_unapplied_history_option(directory: DataDirectory, options: UpOptions) -> None:
     from keystead.admin.domain import documents  # noqa: PLC0415  # slow to import
 
@@ -259,13 +274,8 @@ def build_plan(
     directory.check_new_regions(regions)
     if installation is not None and options.has_bounded_history is not None:
         _warn_about_unapplied_history_option(directory, options)
-    if installation is not None and installation.repository and copy_mark.is_known_copy(directory.path):
-        reason = copy_mark.describe_copy(directory.path)
-        print_message(
-            f"warning: {reason}. If the original uses the same database, whatever you change here changes its keys",
-            "for a test, stop this copy, and restore a backup instead",
-            copy_mark.advise_taking_over(),
-        )
+    if installation is not None:
+        _check_for_original(directory.path, has_shared_database=bool(installation.repository))
     _check_files(options)
     names = options.tls_names if options.tls_cert is None else read_certificate_names(options.tls_cert)
     warn_of_unreadable_ca_bundle(options.tls_cert)

@@ -23,6 +23,8 @@ SYMPTOMS_BY_CAUSES: Final = {
     "continuous-backup-failing:target-full": "full-backup-failing:target-full",
     "changes-lost": "continuous-backup-failing:database-lacks-changes full-backup-failing:database-lacks-changes",
     "changes-lost continuous-backup-failing": "clock-unconfirmed:backup",
+    "machine-changed:waiting": """unit-not-ready:audit unit-not-ready:storage
+        process-failing:audit process-failing:storage""",
     "host-cut-off": """host-disconnected other-host-unprotected identity-store-key-missing identity-store-outdated
         database-server-failing database-primary-unreachable database-no-primary database-unreadable""",
     "host-disconnected": "database-server-away:disconnected host-not-serving:disconnected",

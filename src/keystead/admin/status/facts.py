@@ -14,6 +14,7 @@ from keystead.admin.backup.common.advice import BackupCommand, choose_backup_com
 from keystead.admin.backup.restore.start_advice import has_waiting_restore
 from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport
+from keystead.admin.common.clone_checks import find_machine_warning
 from keystead.admin.common.differing_hosts import compare_with_hosts
 from keystead.admin.common.finding import Finding
 from keystead.admin.common.monitoring import find_monitoring_address, query_first_process
@@ -219,6 +220,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     copy_reason: str = ""
     """Why the data is a copy; empty for the original."""
     waiting_for_take_over: list[str] = []
+    machine_warning: Finding | None = None
     missing: list[Finding] = []
     declared_disk_encryption: str = ""
     erasures: ErasuresReport | None = None
@@ -289,6 +291,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             has_waiting_restore=has_waiting_restore(directory),
             copy_reason=copy_mark.describe_copy(directory),
             waiting_for_take_over=list(copy_mark.list_waiting_work(directory)),
+            machine_warning=find_machine_warning(directory),
             full_object_store=_find_full_object_store(directory),
             missing=list(readiness.find_missing_items(directory, endpoint, has_proved_backup=has_proved_backup)),
             declared_disk_encryption=read_setup_record(directory).disk_encryption,

@@ -246,6 +246,7 @@ def _find_faults(facts: HostFacts) -> Iterator[Finding]:
     if facts.waiting_for_take_over:
         what = f"{facts.copy_reason}, so this waits: {', and '.join(facts.waiting_for_take_over)}"
         yield Finding("not-taken-over", Severity.WARNING, what, copy_mark.advise_taking_over(), separator="; ")
+    yield from filter(None, [facts.machine_warning])
     if facts.is_growing:
         step = "unless it still runs, repeat your host grow command"
         yield Finding("growth-unfinished", Severity.WARNING, "the move of this host to PostgreSQL is unfinished", step)

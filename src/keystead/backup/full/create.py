@@ -25,6 +25,7 @@ from keystead.backup.full.recovery_keys import WRITER_DIRECTORY
 from keystead.backup.full.scratch import create_work_directory
 from keystead.backup.settings.reading import add_settings_to_copy
 from keystead.backup.state import continuous_files, full_files, state_files, verification_cache
+from keystead.backup.state.clones import MACHINES_FILE
 from keystead.backup.state.copy_mark import PUBLIC_PLACE_FILE
 from keystead.core.audit.breaks import ACKNOWLEDGED_FILE_SUFFIX, EXTENT_FILE_SUFFIX
 from keystead.core.backup.catalog import Proof
@@ -522,7 +523,8 @@ def _is_included_file(path: Path) -> bool:
     is_trail = parent_name == AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
     is_trail = is_trail or path.name.endswith((EXTENT_FILE_SUFFIX, ACKNOWLEDGED_FILE_SUFFIX))
     is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
-    is_left_out = is_left_out or path.name in {*state_files.HOST_ONLY_FILES, CLOCK_HISTORY_FILE, PUBLIC_PLACE_FILE}
+    is_left_out = is_left_out or path.name in {*state_files.HOST_ONLY_FILES, CLOCK_HISTORY_FILE}
+    is_left_out = is_left_out or path.name in {PUBLIC_PLACE_FILE, MACHINES_FILE}
     # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.
     is_left_out = is_left_out or path.parent.match("authentication/archiver")
     is_left_out = is_left_out or parent_name == RECOVERY_COPY_DIRECTORY.name  # on a coordinator's volume

@@ -12,6 +12,8 @@ from typing import Final
 
 import msgspec
 
+from keystead.backup.state import clones
+from keystead.backup.state.origin import PLACE_FILE as PLACE_FILE  # noqa: PLC0414 - part of this interface
 from keystead.backup.state.origin import Origin, identify_origin
 from keystead.errors import NotTakenOver, OperatorError
 from keystead.host import service_names
@@ -21,10 +23,8 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
 from keystead.primitives.digest import sha256
 
-PLACE_FILE: Final = "place.json"
-"""The ``Origin`` at which a service's directory is the original."""
 RESTORED_PLACE: Final = b"null"
-"""The content of that file after a restore: the directory is the original nowhere."""
+"""The content of ``PLACE_FILE`` after a restore: the directory is the original nowhere."""
 PUBLIC_PLACE_FILE: Final = "original-place"
 """Beside an original's public documents, a digest of its place for users who may not read the record."""
 
@@ -47,6 +47,7 @@ def record_first_place(directory: Path) -> None:
 
 def publish_place(coordinator_directory: Path, domain_directory: Path) -> None:
     """Let every user of this host see whether the coordinator's directory is the original."""
+    clones.publish_machines(domain_directory.parent)
     with suppress(OSError):  # without the file, commands ask
         disk = HostDisk(domain_directory, public=True)
         if _describe_copied_directory(coordinator_directory):
@@ -123,6 +124,7 @@ def advise_taking_over() -> str:
 def mark_as_restored(data: Path) -> None:
     """Make a region's data directory a copy, wherever it is; raises OSError."""
     (data / DOMAIN_DIRECTORY / PUBLIC_PLACE_FILE).unlink(missing_ok=True)
+    clones.forget_machines(data)
     for directory in _list_service_directories(data):
         HostDisk(directory).write(PLACE_FILE, RESTORED_PLACE)
 
@@ -133,11 +135,13 @@ def take_over(data: Path) -> None:
         with act_as_owner(directory):
             _record_place(directory)
             if directory.name == service_names.COORDINATOR_SERVICE:
+                clones.forget_machines(data)
                 publish_place(directory, data / DOMAIN_DIRECTORY)
 
 
 def prepare_move(data: Path) -> None:
     """Let an original be the original where its services next start. A copy stays a copy; raises OSError."""
+    clones.forget_machines(data)
     for directory in _list_service_directories(data):
         if not _describe_copied_directory(directory):
             HostDisk(directory).unlink(PLACE_FILE)

@@ -8,6 +8,8 @@ import msgspec
 from keystead.host.config.pods import COMMAND_DATA_DIRECTORY
 from keystead.host.config.production import STATE_DIRECTORY
 
+PLACE_FILE: Final = "place.json"
+"""The ``Origin`` at which a service's directory is the original."""
 MACHINE_ID_FILE: Final = Path("/etc/machine-id")
 TRANSIENT_MACHINE_ID_FILE: Final = Path("/run/machine-id")
 """If ``/etc`` is read-only, systemd mounts this file there, with an ID that may change at every boot."""

@@ -230,6 +230,8 @@ def _run_entry_point(service: str, config: Path, supervisor: int | None) -> int:
         raise_file_descriptor_limit()
         PROCESS_BUDGET.limit_bytes = choose_cache_budget(runs_alone=supervisor is None)
         EVICTION_LOG.write = ServiceLog(service, HostClock()).create_throttled_logger("connection_evicted", "warning")
+        if not _wait_while_clone(service, config):
+            return 0
         entry_point = import_module(f"keystead.bootstrap.{ServiceName(service).entry_point}")
         # The collection before the event loop starts would otherwise scan all loaded modules.
         gc.freeze()
@@ -242,6 +244,14 @@ def _run_entry_point(service: str, config: Path, supervisor: int | None) -> int:
     if supervisor is not None:
         report_startup_error(supervisor, problem)
     return 1
+
+
+def _wait_while_clone(service: str, config: Path) -> bool:
+    if service in {ServiceName.MODULE, ServiceName.DEVICE}:  # they never wait, and load as little code as they can
+        return True
+    from keystead.bootstrap.runtime.clone_wait import wait_while_clone  # noqa: PLC0415 - see above
+
+    return wait_while_clone(service, config)
 
 
 def apply_cache_setting(cache_mib: int | None, workers: int = 1) -> None:

@@ -29,6 +29,7 @@ from keystead.admin.backup.status import (
 )
 from keystead.admin.cluster.kubectl import Cluster, Pod
 from keystead.admin.cluster.pod_facts import PodFacts
+from keystead.admin.common.clone_checks import build_machine_warning
 from keystead.admin.common.finding import Finding
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.provision.database import database_servers
@@ -445,6 +446,11 @@ def break_other_region() -> Iterator[Finding]:
 @occurs_in(UP, SYSTEMD)
 def run_copy_with_hsms() -> Iterator[Finding]:
     yield from judge(copy_reason="this data was restored", waiting_for_take_over=["dropping domain keys"])
+
+
+@occurs_in(UP, SYSTEMD)
+def run_clone_with_archive() -> Iterator[Finding]:
+    yield from judge(machine_warning=build_machine_warning(["the audit archive"], is_waiting=True))
 
 
 @occurs_in(SYSTEMD, KUBERNETES)

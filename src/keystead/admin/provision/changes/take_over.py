@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from keystead.backup.full.create import require_installation
-from keystead.backup.state import copy_mark
+from keystead.backup.state import clones, copy_mark
 from keystead.errors import ForbiddenError
 from keystead.host.data_directory import read_host_installations
 from keystead.host.service_names import COORDINATOR_SERVICE
@@ -17,7 +17,7 @@ def take_over_from_original(data: Path, *, yes: bool, as_json: bool) -> int:
     # A user who may not read the records would otherwise be told that a copy is the original.
     HostDisk(data / COORDINATOR_SERVICE).list_names()
     regions = read_host_installations(data)
-    copies = [directory for directory in regions if copy_mark.is_known_copy(directory)]
+    copies = [directory for directory in regions if copy_mark.is_known_copy(directory) or clones.is_clone(directory)]
     if copies:
         _ask(copies, yes=yes)
     for directory in copies:
@@ -30,7 +30,9 @@ def take_over_from_original(data: Path, *, yes: bool, as_json: bool) -> int:
 
 
 def _ask(copies: list[Path], *, yes: bool) -> None:
-    print_message(copy_mark.describe_copy(copies[0]))
+    print_message(copy_mark.describe_copy(copies[0]) or clones.CLONE_REASON)
+    if clones.is_clone(copies[0]) and (resources := clones.list_shared_resources(copies[0])):
+        print_message(f"after taking over, this host uses {' and '.join(resources)} in the original's name")
     waiting = {work for directory in copies for work in copy_mark.list_waiting_work(directory)}
     if waiting:
         print_message("taking over allows the following, by which a remaining original loses keys:", *sorted(waiting))

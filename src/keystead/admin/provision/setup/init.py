@@ -6,6 +6,7 @@ from tempfile import TemporaryDirectory
 
 import msgspec
 
+from keystead.admin.common import clone_checks
 from keystead.admin.domain import files, signing
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.setup import inherit, lost_hosts, production_host, take_over
@@ -124,6 +125,7 @@ def _install_host(
         production_host.prepare_staging_directory(incoming, options)
         _create_domain(incoming, options, operators)
         return production_host.install_host(incoming, options)
+    clone_checks.require_movable(incoming.path)
     if len(operators) > 1:
         _check_operators_are_in_domain(operators, installation.domain, incoming.path, options.state_directory)
     if DEPLOYMENT_TARGETS[options.layout].has_pods:

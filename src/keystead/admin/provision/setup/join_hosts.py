@@ -24,7 +24,7 @@ from keystead.admin.provision.setup.unapplied_options import report_unapplied_op
 from keystead.admin.provision.up import read_certificate_names
 from keystead.backup.settings.reading import read_settings
 from keystead.backup.settings.value import MIN_FORMAT_LEVEL_FOR_SETTINGS, InstallationSettings
-from keystead.backup.state import copy_mark
+from keystead.backup.state import clones, copy_mark
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.supervisor import first_start, main
 from keystead.core.domain.change_request import AddHost
@@ -239,9 +239,10 @@ def read_public_documents(data: Path) -> dict[str, bytes]:
     # A compromised coordinator could put symbolic links into the domain directory to get secret files copied into
     # the invitation, so those are not followed.
     documents = {}
+    local_files = {other_hosts.DISCOVERED_HOSTS_FILE, clones.MACHINES_FILE}
     for path in sorted((data / DOMAIN_DIRECTORY).iterdir()):
         with suppress(FileNotFoundError):  # pruned meanwhile
-            if path.is_file() and path.name != other_hosts.DISCOVERED_HOSTS_FILE and path.suffix != ".new":
+            if path.is_file() and path.name not in local_files and path.suffix != ".new":
                 documents[path.name] = read_regular_file(path)
     return documents
 

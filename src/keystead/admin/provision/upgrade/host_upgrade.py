@@ -16,13 +16,14 @@ from urllib.parse import urlsplit
 import msgspec
 
 import keystead
-from keystead.admin.common import systemd_units
+from keystead.admin.common import clone_checks, systemd_units
 from keystead.admin.common.health import query_health
 from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.database import database_users
 from keystead.admin.provision.database.database_setup import DATABASE_SERVER_UNIT
 from keystead.admin.provision.upgrade import database_upgrade
 from keystead.admin.repository.clock import require_confirmed_clock, require_no_key_held
+from keystead.backup.state import clones
 from keystead.core.format_level import VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError
 from keystead.host import service_names
@@ -107,7 +108,9 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
     """
     _require_systemd_host()
     _reject_rolling_skip(back=back)
-    if not back:
+    # A clone has the original's name in the database cluster, so it would make the original hand over.
+    upgrades_server = not back and not clones.is_clone(production.STATE_DIRECTORY)
+    if upgrades_server:
         database_upgrade.require_upgradable_server()
     installed = _restore_previous_units() if back else _install_new_units()
     if not back:
@@ -123,17 +126,23 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
             systemd_units.run_command("systemctl", "stop", unit)
         else:
             _restart_unit(unit, progress)
-    if not back and database_upgrade.upgrade_server():  # after its agent, which writes its configuration
+    if upgrades_server and database_upgrade.upgrade_server():  # after its agent, which writes its configuration
         ordered.append(DATABASE_SERVER_UNIT)
     program = _update_command_symlink(installed)  # last, because an older program could not repeat this command
     PROGRESS_FILE.unlink(missing_ok=True)
     if as_json:
         print_json(HostUpgradeReport(program, ordered))
+    _print_next_steps(program, back=back)
+    return ExitStatus.DONE
+
+
+def _print_next_steps(program: str, *, back: bool) -> None:
     print_message(f"this host runs {program}")
+    if warning := clone_checks.find_machine_warning(production.STATE_DIRECTORY):
+        print_message(f"warning: {warning.what}", warning.next_step)
     print_message("next: the same on the other hosts, one after the other")
     if not back:
         print_message(f"then, once you are sure that you will not roll back: {format_command('upgrade', 'finish')}")
-    return ExitStatus.DONE
 
 
 def _require_systemd_host() -> None:
