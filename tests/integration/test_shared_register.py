@@ -1,19 +1,21 @@
 """Services in processes of their own share users and key stores through a database, until a host leaves the domain."""
 
+import asyncio
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from keystead.core.domain.change_request import AddOperator, RemoveOperator
 from keystead.core.domain.state import Operator, Permission
+from keystead.core.failures import FailureCode
 from keystead.core.identities.store import SealingKeyPurpose
 from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore
-from keystead.errors import UnknownSealingKey
+from keystead.errors import PeerUnavailable, UnknownSealingKey
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import AccountId
 from keystead.persistence.engines.sqlite import upgrade
@@ -21,8 +23,12 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.key_stores.registry import KeyStoreRegistry
+from keystead.transport.clients.identity_client import PROBE_BODY, PROBE_REQUEST, IdentityClient, list_refusal_codes
+from keystead.transport.modules.session_keeper import OperatorIdentity
+from keystead.transport.unix import UnixNetwork
 from tests.simulators.identity_trail import change_identity_store
 from tests.simulators.modules import ModuleDomain
+from tests.simulators.parties import make_person
 
 pytestmark = pytest.mark.slow
 
@@ -170,3 +176,28 @@ def test_a_key_store_service_takes_over_from_a_host_that_is_lost(tmp_path: Path)
         with installation.run_key_store_service("host-b"):
             installation.wait_until((tmp_path / "host-b-keystores.sock").exists)
     assert key_stores("host-b").stores == {store.id: store}
+
+
+def test_a_host_without_the_database_refuses_sts_unless_it_is_alone(tmp_path: Path) -> None:
+    installation = Installation(tmp_path)
+    identity = make_person("identity", Permission.IDENTIFY)
+    installation.change(AddOperator(identity.operator))
+    (other_host,) = installation.domain.state.get_operators_with_permission(Permission.VOUCH)
+    database, unreachable = tmp_path / "shared.sqlite", tmp_path / "unreachable"
+    database.rename(unreachable)
+
+    async def probe() -> list[FailureCode]:
+        operator = OperatorIdentity(operator=identity.operator.id, key=identity.key)
+        client = IdentityClient(UnixNetwork(), operator, f"unix:{tmp_path}/host-a.sock")
+        with closing(client), suppress(PeerUnavailable):  # on a busy machine
+            return list_refusal_codes(await client.send_request(PROBE_REQUEST, PROBE_BODY))
+        return [FailureCode.OTHER]
+
+    with installation.run_host("host-a"):
+        installation.wait_until(lambda: asyncio.run(probe()) == [FailureCode.CUT_OFF])
+        installation.change(RemoveOperator(other_host))
+        installation.wait_until(lambda: asyncio.run(probe()) == [])
+        installation.change(AddOperator(make_person("host-b", Permission.VOUCH).operator))
+        installation.wait_until(lambda: asyncio.run(probe()) == [FailureCode.CUT_OFF])
+        unreachable.rename(database)
+        installation.wait_until(lambda: asyncio.run(probe()) == [])
