@@ -11,7 +11,7 @@ from botocore.config import Config
 from tests import object_store
 from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import retry_until_success
-from tests.hosts import images, pages
+from tests.hosts import pages
 from tests.hosts.machines import Machine
 from tests.hosts.one_host import PUBLIC_LISTEN_OPTIONS, set_up_host
 from tests.hosts.replacement import replace_lost_host
@@ -77,9 +77,6 @@ def test_a_lost_host_is_restored_with_its_later_changes_from_a_directory(site: S
 def test_the_coordinator_reaches_a_bucket_from_its_sandbox(site: Site, tmp_path: Path) -> None:
     with object_store.running_object_store(tmp_path / "store", CLIENT_ADDRESS):
         host = set_up_host(site)
-        site.type_command(
-            host, f"cd {images.CHECKOUT} && {pages.find_inline_code(PAGE, 'To an S3 bucket', 'deploy/systemd/install')}"
-        )
         endpoint = f"http://{CLIENT_ADDRESS}:{object_store.PORT}"
         values = {"ACCESS-KEY-ID": object_store.ACCESS_KEY, "SECRET-ACCESS-KEY": object_store.SECRET}
         settings = pages.read_listings(PAGE, "To an S3 bucket", "toml")[0]

@@ -205,7 +205,10 @@ def add_operator(
     ],
     permission: Annotated[
         list[str] | None,
-        typer.Option(help="A permission: govern, carry, serve, vouch, link, identify or kmip. Can be repeated."),
+        typer.Option(
+            help="A permission. People need govern, which lets them approve changes. The others are for services: "
+            "carry (coordinator), serve (front end), vouch (authentication), link, identify and kmip. Can be repeated."
+        ),
     ] = None,
 ) -> None:
     """Add an operator, or change an existing operator's name or permissions."""
@@ -248,7 +251,7 @@ def change_rules(
 ) -> None:
     """Change the quorum rules. Without --keep or --replace, --constitutional and --rule replace all of them.
 
-    Changes without a rule of their own need the constitutional quorum.
+    Changes without a rule of their own need the default quorum, which --constitutional sets.
     """
     from keystead.admin.domain.changes import build_change_to_edit_rules, build_change_to_replace_rules
 
@@ -275,7 +278,7 @@ def change_settings(
         bool,
         typer.Option(
             "--salted-branch-ids",
-            help="Keep receipts from verifying for a restored domain that repeats their drop. This cannot be undone.",
+            help="Keep a receipt from counting for a copy that is restored from before its erasure. Cannot be undone.",
         ),
     ] = False,
 ) -> None:

@@ -216,7 +216,10 @@ def show_who_used_key(
     key: KeyArgument,
     *,
     since: Annotated[
-        str, typer.Option(metavar="TIME", help="How long ago, such as 12h, or a time in UTC, such as 2027-01-31.")
+        str,
+        typer.Option(
+            metavar="TIME", help="How long ago, such as 12h, or a time in UTC, such as 2027-01-31 or yesterday."
+        ),
     ] = "30d",
     until: Annotated[str | None, typer.Option(metavar="TIME", help="End of the period.", show_default="now")] = None,
     operation: Annotated[

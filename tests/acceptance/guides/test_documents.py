@@ -68,6 +68,7 @@ SOAK_PAGES = ("docs/how-to/audit-trail.md", "docs/how-to/users-and-roles.md")
 """The slowest pages. Other acceptance tests also verify audit trails and manage users."""
 ERASURE_HEADING = "Get a receipt"
 """This section drops a domain key, so it cannot share an installation."""
+DOUBTFUL_BACKUP_HEADING = "Before you delete a backup"
 SEPARATELY_TESTED_PAGES = (
     "docs/how-to/continuous-backup.md",
     "docs/how-to/kmip.md",
@@ -184,7 +185,27 @@ def test_transcripts_about_tokens_print_what_they_show(folder: Path) -> None:
 def test_transcripts_about_the_service_print_what_they_show(document: str, folder: Path) -> None:
     """In a new service."""
     with start_as_declared(document, folder):
-        run_transcript(read_transcript_steps(document), folder)
+        run_transcript(read_transcript_steps(document, without=DOUBTFUL_BACKUP_HEADING), folder)
+
+
+@pytest.mark.parametrize("has_own_key", [True, False])
+def test_the_check_before_a_deletion_names_a_key_that_only_that_backup_has(folder: Path, *, has_own_key: bool) -> None:
+    """The doubtful file is from a copy of the installation that has gone its own way."""
+    page = "docs/how-to/back-up-and-restore.md"
+    with start_as_declared(page, folder):
+        setup = "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key"
+        copying = "keystead restore --from backups --recovery-key recovery.key --data copy"
+        run_in_one_shell(["keystead key create shared", setup, copying, "keystead key create later"], folder)
+    with running_keystead(folder / "copy"):
+        creating = ["keystead key create own --data copy"] if has_own_key else []
+        setup = "mkdir other && keystead backup setup --to other --recovery-key recovery.key --data copy"
+        run_in_one_shell([*creating, setup, "cp $(ls other/*/full-*.age | tail -n 1) doubtful.age"], folder)
+    steps = read_transcript_steps(page, only=DOUBTFUL_BACKUP_HEADING)
+    if has_own_key:
+        run_transcript(steps, folder)
+    else:
+        printed = run_in_one_shell([f"{{ {command}; }} 2>&1" for command, _ in steps], folder)[-1]
+        assert printed[-1].startswith("proved: ")
 
 
 def test_transcripts_about_an_erasure_print_what_they_show(folder: Path) -> None:

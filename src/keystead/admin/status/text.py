@@ -125,9 +125,9 @@ def _describe_backups(report: StatusReport, now: int) -> Iterator[str]:
         if len(report.not_backed_up) > 1:  # the audit trails always are, as --help says
             yield f"           not in these backups: {', '.join(report.not_backed_up)}"
         if _has_finding(report, "backup-target-missing"):
-            yield "way back   none while the backup target is missing"
+            yield "opened by  nothing while the backup target is missing"
         else:
-            yield from (f"way back   {describe_way(way, now)}" for way in last.ways_back)
+            yield from (f"opened by  {describe_way(way, now)}" for way in last.ways_back)
 
 
 def _describe_ending_keys(report: StatusReport, data: Path, now: int) -> Iterator[str]:

@@ -124,8 +124,8 @@ def test_a_missing_target_is_named_first_and_is_no_way_back():
     assert lines[1] == "problem: the backup target is missing, or has lost its files: no such directory: /mnt/backup"
     assert lines[2].startswith("  next: mount the target")
     assert lines[3].startswith("  as a result: the continuous backup is failing")
-    assert [line for line in lines if line.startswith("way back")] == [
-        "way back   none while the backup target is missing"
+    assert [line for line in lines if line.startswith("opened by")] == [
+        "opened by  nothing while the backup target is missing"
     ]
 
 
