@@ -21,7 +21,7 @@ from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL, find_affected_ke
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, KeysteadError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError
 from keystead.host import service_names
-from keystead.host.advice import get_layout
+from keystead.host.advice import build_missing_installation_error, get_layout
 from keystead.host.data_directory import (
     DataDirectory,
     find_shared_services_directory,
@@ -402,7 +402,7 @@ async def _compare_with_file(
 def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
     """Open the database of a data directory, run an action on it, and return the result; raises OperatorError."""
     if not data.is_dir() or DataDirectory(data).read_installation() is None:
-        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+        raise build_missing_installation_error(data)
 
     async def run() -> T:
         async with open_database_context(locate_repository(data)) as database:
