@@ -56,8 +56,8 @@ def install(cluster: Cluster) -> dict[str, str]:
 def replace_pods(cluster: Cluster) -> None:
     commands = adapt(read_step("On Kubernetes"))
     cluster.type(*commands[:3])
-    for pod in ("module-0", "module-1", "authentication-0", "authentication-1"):
-        cluster.type(*(line.replace("module-0", pod) for line in commands[3:6]))
+    for pod in ("module-1", "module-2", "authentication-0", "authentication-1"):
+        cluster.type(*(line.replace("module-1", pod) for line in commands[3:6]))
     cluster.type(commands[3])
     cluster.type(*commands[6:-1])
 
