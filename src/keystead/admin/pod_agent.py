@@ -83,7 +83,7 @@ def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> No
             pipe.send(recipients.wait_for_writer(data, convert(request, recipients.WaitRequest)))
         case "DrillRequest":
             command_data = pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY)
-            drill.send_expectation(pipe, data, command_data, request["target"], TerminalDialog())
+            drill.send_expectation(pipe, data, command_data, convert(request, drill.DrillRequest), TerminalDialog())
         case "DrillRecord":
             print_result(record_drill(data, request["fingerprint"], convert(request, drill.DrillRecord).drill))
             pipe.send(message=True)

@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from keystead.admin.backup.common import progress
 from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.restore import from_target
 from keystead.admin.backup.settings.continuous import read_s3_settings
@@ -26,6 +25,7 @@ from keystead.core.backup.catalog import Proof
 from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import PeerUnavailable
 from keystead.host.terminal import ExitStatus
+from keystead.output import progress
 from keystead.transport import s3
 from tests.acceptance.backup.shipped_changes import create_ciphertext, require_decrypted, run, wait_until_shipped
 from tests.acceptance.backup.target_bucket import bucket  # noqa: F401 - a fixture

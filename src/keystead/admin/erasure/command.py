@@ -22,6 +22,7 @@ from keystead.core.keys import receipt as receipts
 from keystead.host.advice import complete_commands, format_command, select_region
 from keystead.host.data_directory import read_region_installations
 from keystead.identifiers import DomainKeyId
+from keystead.output.progress import show_progress
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
@@ -135,7 +136,10 @@ def _write_receipts(run: drop.Run, erasures: Sequence[Erasure], store: ReceiptSt
     """Write the missing receipts that the modules sign, and return the erasures that need a drop first."""
     domain = documents.read_domain(documents.DomainDocumentLocation(data=run.data))
     remaining = []
-    for erasure in erasures:
+    counted = show_progress(
+        erasures, run.dialog, lambda done: f"handled the receipts of {done} of {len(erasures)} keys"
+    )
+    for erasure in counted:
         if store.is_full:
             return []  # the operator's next call continues
         has_receipt = store.has_receipt(erasure.key)

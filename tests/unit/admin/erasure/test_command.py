@@ -13,6 +13,7 @@ from keystead.admin.erasure.survey import Erasure, Survey
 from keystead.core.keys.receipt import RECEIPT_CODEC
 from keystead.host.advice import select_region
 from keystead.identifiers import KeyId
+from keystead.output import progress
 from tests.simulators.bounded_domain import BoundedDomain
 from tests.simulators.modules import FrontEnd
 from tests.simulators.shredded_key import POLICY
@@ -54,6 +55,14 @@ def write_receipts(domain, monkeypatch, sign):
 def test_the_type_of_a_refusal_decides_the_next_step(monkeypatch, refusal, remaining_count, waiting_for):
     report, remaining = write_receipts(BoundedDomain(), monkeypatch, Mock(side_effect=refusal("any words")))
     assert (len(remaining), report.waiting_for) == (remaining_count, waiting_for)
+
+
+def test_writing_receipts_shows_its_progress(monkeypatch):
+    monkeypatch.setattr(progress, "PROGRESS_INTERVAL_SECONDS", 0)
+    monkeypatch.setattr(documents, "read_domain", Mock())
+    run = start_run()
+    command._write_receipts(run, [Mock(key="key")] * 2, ReceiptBatch(set()))  # noqa: SLF001
+    run.dialog.report_progress.assert_called_with("handled the receipts of 2 of 2 keys")
 
 
 def test_the_last_drop_may_be_that_of_a_middle_domain_key(monkeypatch):

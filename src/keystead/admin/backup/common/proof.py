@@ -9,7 +9,6 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.admin.backup.common.progress import show_progress
 from keystead.admin.backup.common.sealed_stores import ENCRYPTION_LABEL_BY_STORE
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap import backup_proof
@@ -22,6 +21,7 @@ from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import service_names
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostDisk
+from keystead.output.progress import show_progress
 from keystead.output.result import Dialog
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines import sqlite

@@ -7,7 +7,6 @@ from typing import Any, Final
 
 import msgspec
 
-from keystead.admin.backup.common.progress import show_progress
 from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.backup.full import encrypted_file
 from keystead.backup.full.encrypted_file import Description, OpenedHeader
@@ -16,6 +15,7 @@ from keystead.backup.target.locations import open_target
 from keystead.backup.target.targets import BackupTarget, SegmentStore, StoredSegment, parse_segment_number
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError
+from keystead.output.progress import show_progress
 from keystead.output.result import Dialog
 from keystead.primitives import age
 

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice, stored_objects, ways
+from keystead.admin.backup.common.memory_check import RESTORE, RESTORE_AGAINST, MemoryCheck
 from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.common.survey import DirectorySnapshot
@@ -105,6 +106,9 @@ def replay_changes_and_find_losses(
     copy: Path, summary: BackupSummary, against: Path | None, source: ReplayOptions | None, dialog: Dialog | None
 ) -> BackupSummary:
     """Apply later changes to an unpacked backup, and determine what a restore would lose; raises OperatorError."""
+    if dialog is not None:
+        memory = MemoryCheck(RESTORE if against is None else RESTORE_AGAINST, dialog)
+        memory.add_database(summary.manifest.domain, copy / SQLITE_FILE)
     known = []
     later: dict[str, HostSettings] = {}
     if source is not None:
@@ -282,7 +286,7 @@ def verify_backup(archive: Path) -> Result:
 
 def restore_backup(archive: Path, data: Path, against: Path | None, dialog: Dialog, *, dry_run: bool) -> Result:
     """Restore a backup, or only show what that would lose."""
-    summary = preview_restore(archive, data, None if against is None else against.resolve())
+    summary = preview_restore(archive, data, None if against is None else against.resolve(), dialog=dialog)
     loss = f"a restore loses all keys and changes since {format_time(summary.manifest.taken)}"
     if against is None:
         loss += (

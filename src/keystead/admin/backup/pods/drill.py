@@ -2,8 +2,11 @@
 
 import time
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
+from typing import cast
 
+from keystead.admin.backup.common.memory_check import DRILL_IN_POD, DRILL_WITH_CLUSTER, MemoryCheck
 from keystead.admin.backup.common.proof import KeyOpener
 from keystead.admin.backup.common.replay_options import ReplayOptions, open_target_of_other_host
 from keystead.admin.backup.common.result_builder import ResultBuilder
@@ -27,6 +30,8 @@ class DrillRequest(Message, frozen=True):
     """Asks what a target must have; empty for the installation's own."""
 
     target: str
+    takes_warnings: bool = False
+    """Whether warnings may precede the answer. Version 0.10 neither sends nor reads this."""
 
 
 class _Expectation(Message, frozen=True):
@@ -35,6 +40,24 @@ class _Expectation(Message, frozen=True):
     target: str
     s3: S3Settings | None
     certificates: str | None
+
+
+class _Warning(Message, frozen=True):
+    text: str
+    details: Sequence[str]
+
+
+class _RelayingDialog:
+    """A dialog in a pod, whose standard error the operator sees only after a failure."""
+
+    def __init__(self, pipe: Pipe) -> None:
+        self._pipe = pipe
+
+    def report_progress(self, text: str, *details: str) -> None:
+        self._pipe.send(_Warning(text, details))
+
+    def confirm(self, question: str) -> bool | None:  # noqa: ARG002 - as in Dialog
+        return None
 
 
 class DrillRecord(Message, frozen=True):
@@ -58,13 +81,16 @@ def run_drill(
     pod = coordinator.name
     has_writer = pods.BACKUP_SERVICE in coordinator.containers
     with cluster.connect(pod, pods.BACKUP_SERVICE if has_writer else service_names.COORDINATOR_SERVICE) as pipe:
-        expected = pipe.call(DrillRequest("" if source is None else source.target), _Expectation)
+        expected = _ask_for_expectation(pipe, "" if source is None else source.target, dialog)
     known = {expected.domain: expected.knowledge}
     with (
         ResultBuilder(dialog) as builder,
         open_target_of_other_host(expected.target, expected.s3, expected.certificates) as own,
     ):
-        options = RestoreOptions(source=source or own, recovery_key=recovery_key, backups=backups, open_keys=open_keys)
+        memory = MemoryCheck(DRILL_WITH_CLUSTER, dialog)
+        options = RestoreOptions(
+            source=source or own, recovery_key=recovery_key, backups=backups, open_keys=open_keys, memory=memory
+        )
         drilled = drill.drill_target(options, identity, known, expected.domain, builder)
         if drilled and (expected.knowledge.uploaded or not expected.target):
             record = DrillRecord(recovery_keys.compute_fingerprint(identity.recipient), drilled[expected.domain])
@@ -73,16 +99,27 @@ def run_drill(
     return builder.result
 
 
-def send_expectation(pipe: Pipe, data: Path, command_data: Path, target: str, dialog: Dialog) -> None:
+def _ask_for_expectation(pipe: Pipe, target: str, dialog: Dialog) -> _Expectation:
+    pipe.send(DrillRequest(target, takes_warnings=True))
+    while isinstance(message := pipe.receive_any(_Warning | _Expectation), _Warning):
+        dialog.report_progress(message.text, *message.details)
+    return cast("_Expectation", message)
+
+
+def send_expectation(pipe: Pipe, data: Path, command_data: Path, request: DrillRequest, dialog: Dialog) -> None:
     """Answer a ``DrillRequest`` in the writer's container. Only ``command_data`` has the coordinator's sockets."""
-    domain = require_installation(data).domain
+    domain, target = require_installation(data).domain, request.target
     if target and read_policy(data) is None:  # the chart's job takes the backups
         # This is the coordinator's container, which has no room to copy the database for a comparison.
         pipe.send(_Expectation(domain, HostKnowledge(is_expected=False), "", None, None))
         return
     own = drill.require_own_target(data)
     is_own = target.rstrip("/") in {"", own.target.rstrip("/")}
-    knowledge = drill.read_host(data, own if is_own else ReplayOptions(target, None), dialog, is_expected=is_own)
+    source = own if is_own else ReplayOptions(target, None)
+    if request.takes_warnings:
+        dialog = _RelayingDialog(pipe)
+    check_memory = partial(MemoryCheck(DRILL_IN_POD, dialog).add_database, domain)
+    knowledge = drill.read_host(data, source, dialog, check_memory, is_expected=is_own)
     drill.request_upload(data)
     drill.wait_for_upload(command_data, time.monotonic())
     pipe.send(_Expectation(domain, knowledge, own.target, own.s3, read_bucket_certificates(own.s3)))

@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.common.progress import show_progress
 from keystead.admin.backup.common.sealed_stores import open_sealed_file, read_identity_store
 from keystead.backup.full.create import copy_repository
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
@@ -25,6 +24,7 @@ from keystead.core.identities.principals import Identity
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostClock, HostDisk
+from keystead.output.progress import show_progress
 from keystead.output.result import Dialog
 from keystead.persistence.domain.backups import SELECT_VERSION_DATES
 from keystead.persistence.domain.domain_directory import DomainTokenFiles, parse_file_version
@@ -81,12 +81,16 @@ def _read_tables(connection: sqlite.Connection, time: int, *, with_pending: bool
             yield summarize_entry(journal.build_entry(checkpoint, [content for (content,) in changes], time))
 
 
-def read_installation_keys(data: Path) -> list[Inventory]:
-    """Return all that an installation has acknowledged about keys, even while it runs; raises OperatorError."""
+def read_installation_keys(data: Path, before_reading: Callable[[Path], object] = lambda _: None) -> list[Inventory]:
+    """Return all that an installation has acknowledged about keys, even while it runs; raises OperatorError.
+
+    ``before_reading`` is called with a copy of its database.
+    """
     try:
         with TemporaryDirectory() as directory:
             copy = Path(directory, SQLITE_FILE)
             copy_repository(data, copy)
+            before_reading(copy)
             return read_database(copy, HostClock().now(), with_pending=True)
     except OperatorError as error:
         raise OperatorError(f"cannot read the keys in {data}: {error.problem}", error.next_step) from None

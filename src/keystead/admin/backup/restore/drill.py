@@ -2,13 +2,15 @@
 
 import asyncio
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import chdir, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
+from keystead.admin.backup.common.memory_check import DRILL, DRILL_FROM_TARGET, MemoryCheck
 from keystead.admin.backup.common.proof import KeyOpener
 from keystead.admin.backup.common.regions import find_separate_targets
 from keystead.admin.backup.common.replay_options import ReplayOptions
@@ -60,7 +62,11 @@ def run_drill(
     with suppress(OSError, OperatorError):  # a drill also works on a host without an installation
         directories = list_domains(data)
     is_own_target = _is_own_target(data, source)
-    known = {domain: read_host(path, source, dialog, is_expected=is_own_target) for domain, path in directories.items()}
+    memory = MemoryCheck(DRILL if directories else DRILL_FROM_TARGET, dialog)
+    known = {
+        domain: read_host(path, source, dialog, partial(memory.add_database, domain), is_expected=is_own_target)
+        for domain, path in directories.items()
+    }
     shipping = [directory for directory in directories.values() if _is_own_target(directory, source)]
     for directory in shipping:
         request_upload(directory)
@@ -74,7 +80,12 @@ def run_drill(
             command = format_command("backup", "drill", "--recovery-key", recovery_key, data=directory)
             elsewhere[domain] = f"the region {directory.name}, which has its own target: {command}"
     options = RestoreOptions(
-        source=source, recovery_key=recovery_key, backups=backups, elsewhere=elsewhere, open_keys=open_keys
+        source=source,
+        recovery_key=recovery_key,
+        backups=backups,
+        elsewhere=elsewhere,
+        open_keys=open_keys,
+        memory=memory,
     )
     preferred = next(iter(directories), None) if is_own_target else None
     fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
@@ -185,7 +196,9 @@ def _is_own_target(data: Path, source: ReplayOptions) -> bool:
     return settings is not None and settings.has_target(source.target)
 
 
-def read_host(data: Path, source: ReplayOptions, dialog: Dialog, *, is_expected: bool) -> HostKnowledge:
+def read_host(
+    data: Path, source: ReplayOptions, dialog: Dialog, before_reading: Callable[[Path], object], *, is_expected: bool
+) -> HostKnowledge:
     """Return the contents that an installation expects in a target."""
     uploaded = {}
     if _is_own_target(data, source):
@@ -193,7 +206,8 @@ def read_host(data: Path, source: ReplayOptions, dialog: Dialog, *, is_expected:
         if progress is not None:
             uploaded[progress.stream_id] = progress.segment.number
     try:
-        return HostKnowledge(contents.read_installation_keys(data), contents.read_settings(data), uploaded, is_expected)
+        keys = contents.read_installation_keys(data, before_reading)
+        return HostKnowledge(keys, contents.read_settings(data), uploaded, is_expected)
     except (OSError, OperatorError) as error:
         dialog.report_progress(f"warning: the backups are not compared with the keys of this host: {error}")
         return HostKnowledge((), HostSettings(unread=["keys and users"]), uploaded, is_expected)

@@ -8,6 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import stored_objects, survey
+from keystead.admin.backup.common.memory_check import RESTORE, RESTORE_AGAINST, MemoryCheck
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.restore import adoption, contents, destination, summaries
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
@@ -38,10 +39,9 @@ def restore_from_target(
     """Restore the newest state in a target to a new data directory; raises OperatorError if it finds none."""
     identity = recovery_keys.read_recovery_key(options.recovery_key)
     replaced = {} if against is None else list_domains(against.resolve())
-    known = {
-        domain: HostKnowledge(contents.read_installation_keys(path), contents.read_installation_settings(path))
-        for domain, path in replaced.items()
-    }
+    memory = MemoryCheck(RESTORE_AGAINST if replaced else RESTORE, dialog)
+    options = replace(options, memory=memory)
+    known = {domain: _read_replaced_region(path, domain, memory) for domain, path in replaced.items()}
     region = None if find_main_data_directory(data) == data else data.name
     with ResultBuilder(dialog) as builder, ExitStack() as stack:
         restored = None if dry_run else stack.enter_context(destination.create_data_directory(data.absolute()))
@@ -74,6 +74,11 @@ def restore_from_target(
         if not is_cluster_selected():  # there, the directory is only a step towards the objects
             builder.add_verdict(_suggest_next_steps(options, report, results, data, against))
     return builder.result
+
+
+def _read_replaced_region(data: Path, domain: str, memory: MemoryCheck) -> HostKnowledge:
+    keys = contents.read_installation_keys(data, partial(memory.add_database, domain))
+    return HostKnowledge(keys, contents.read_installation_settings(data))
 
 
 def _suggest_next_steps(
@@ -126,7 +131,7 @@ def restore_regions(
         reports: list[RestoreReport] = []
         results = {}
         for region, domain in choose_regions(found, options, preferred, dialog).items():
-            unpacker = Unpacker(source, identity, open_scratch, stack, dialog)
+            unpacker = Unpacker(source, identity, open_scratch, stack, dialog, options.memory)
             restore = RegionRestore(found, domain, options, unpacker, surroundings)
             if not reports or restore.has_backup:
                 result = restore.choose()

@@ -17,7 +17,6 @@ from typing import Final, NamedTuple
 import msgspec
 
 from keystead.admin.backup.common.predecessors import record_predecessors
-from keystead.admin.backup.common.progress import show_progress
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.restore.replay_files import BackupFileUpdater, ReplayStoppedError
 from keystead.backup.full.archive import Manifest
@@ -53,6 +52,7 @@ from keystead.errors import (
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_time
+from keystead.output.progress import show_progress
 from keystead.output.result import Dialog
 from keystead.persistence.database import Database, Transaction
 from keystead.persistence.engines import engine, sqlite

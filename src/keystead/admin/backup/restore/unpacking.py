@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
-from keystead.admin.backup.common.progress import show_progress
+from keystead.admin.backup.common.memory_check import RESTORE, MemoryCheck
 from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import FoundBackup, Stream, build_target_error
@@ -22,6 +22,7 @@ from keystead.core.backup.inventory import Inventory, Lineage, has_successor, su
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal
 from keystead.output.formatting import format_time
+from keystead.output.progress import show_progress
 from keystead.output.result import Dialog
 from keystead.primitives import age
 
@@ -62,6 +63,7 @@ class Unpacker:
         create_scratch: Callable[[], AbstractContextManager[Scratch]],
         stack: ExitStack,
         dialog: Dialog,
+        memory: MemoryCheck | None = None,
     ) -> None:
         """The candidates stay unpacked until ``stack`` is closed."""
         self._source = source
@@ -69,6 +71,7 @@ class Unpacker:
         self._create_scratch = create_scratch
         self._stack = stack
         self.dialog = dialog
+        self._memory = memory or MemoryCheck(RESTORE, dialog)
         self._inventories: dict[str, list[Inventory]] = {}
         self.damaged: dict[str, str] = {}
         """Why each backup that was tried in vain is unusable, by path."""
@@ -110,6 +113,7 @@ class Unpacker:
         inventories = self._inventories[backup.path]
         if stream.directory is not None and stream.last_segment is not None:
             summary = summaries.apply_changes(scratch.directory, summary, self._source, stream.directory, self.dialog)
+            self._memory.add_database(backup.description.domain, scratch.database)
             inventories = contents.read_database(scratch.database, stream.end_time)
         return Candidate(stream, backup, scratch, summary, inventories)
 
@@ -176,6 +180,7 @@ class Unpacker:
             return None
         try:
             summary = summaries.verify_unpacked_backup(manifest, scratch.directory)
+            self._memory.add_database(backup.description.domain, scratch.database)
             self._inventories[backup.path] = contents.read_database(scratch.database, manifest.taken)
         except OperatorError as error:
             self.damaged[backup.path] = error.problem

@@ -105,7 +105,8 @@ def draw_account(draw, action, other_action, resources):
     def draw_policy(**more):
         """A trust policy has no Resource, and cannot have NotPrincipal."""
         elements = draw.choices(["Principal"] * 9 + ["NotPrincipal"] * bool(more), k=2)
-        listed = [draw.choices([*names, ACCOUNT, ACCOUNT, ACCOUNT, "*"], k=2) for _ in elements]
+        choices = {"Principal": [*names, ACCOUNT, ACCOUNT, ACCOUNT, "*"], "NotPrincipal": names}
+        listed = [draw.choices(choices[element], k=2) for element in elements]
         pairs = zip(elements, listed, strict=True)
         return build_policy(*(draw_statement(**{element: {"AWS": chosen}}, **more) for element, chosen in pairs))
 
