@@ -330,6 +330,12 @@ _BACKUP_MISTAKES = {
     "a backup is deleted by a copy": Mistake(
         "backup/state/full_files.py", "self.origin.is_same_place(origin)", "True", _FULL_BACKUP_TESTS
     ),
+    "a job deletes the backups that a revert has made it forget": Mistake(
+        "admin/backup/files/retention.py",
+        " if file.name not in self.withheld",
+        "",
+        "unit/admin/backup/files/test_job_records.py",
+    ),
     "a backup of a job is displaced by a failed one": make_disabled_condition(
         "admin/backup/files/single.py", "entry.proof is Proof.FAILED", "unit/admin/backup/common/test_writer.py"
     ),

@@ -391,7 +391,7 @@ HELP_PANELS: Final[Mapping[str, Mapping[str, str]]] = {
 HELP_PANELS_BY_GROUP: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     "backup": {
         "Automatic backups (recommended)": ("setup", "drill", "now", "list", "fetch", "recipient"),
-        "For single files": ("keygen", "verify", "continuous"),
+        "For single files": ("keygen", "settle", "verify", "continuous"),
     },
     "host": {
         "Add and remove hosts": ("grow", "add", "fingerprints", "remove", "admit"),

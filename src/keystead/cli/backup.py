@@ -346,6 +346,31 @@ def write_keys(
     _finish(write_keys_file(recovery_key, output, _DIALOG, is_new_key_wanted=new_recovery_key), as_json=as_json)
 
 
+@app.command()
+def settle(
+    directory: Annotated[str, typer.Argument(help="The directory, as the job names it after --to.")],
+    *,
+    rotated: Annotated[
+        bool | None,
+        typer.Option(
+            "--rotated/--not-rotated",
+            help="Whether you rotate its disks or move its files away, so that a job may find none of them. "
+            "With either option, no backup is given up.",
+            show_default="unchanged",
+        ),
+    ] = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """End the findings of a job about its directory.
+
+    Backups that the database has no record of are given up: they move to the subdirectory set-aside.
+    """
+    from keystead.admin.backup.files.job_records import settle_directory
+
+    _finish(settle_directory(data, Path(directory), is_rotated=rotated), as_json=as_json)
+
+
 @app.command("write", hidden=True)
 def write_requested(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> None:
     """Write the backup that the coordinator has asked for. Only systemd and keystead up run this."""

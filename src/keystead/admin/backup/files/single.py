@@ -9,7 +9,7 @@ import msgspec
 from keystead.admin.backup.common import advice, ways, writer
 from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.common.result_builder import ResultBuilder
-from keystead.admin.backup.files import retention
+from keystead.admin.backup.files import job_records, retention
 from keystead.admin.backup.settings import recovery_key_guard, setup
 from keystead.admin.backup.status import automatic_status, coverage
 from keystead.backup.full import create, recovery_keys
@@ -17,7 +17,8 @@ from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
 from keystead.client.output_file import require_unused_path
 from keystead.core.backup.catalog import Proof
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError, UsageError
+from keystead.host import volumes
 from keystead.host.open_directories import open_directory
 from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives.process_hardening import disable_memory_dumps
@@ -59,7 +60,9 @@ def take_encrypted_backup(
     installation = create.require_installation(data)
     root_slots = root_slots or writer.includes_root_secrets(keys, create.verify_domain(data, installation.domain))
     files = retention.read_backup_files(data, directory.absolute(), CIPHERTEXT_SUFFIX, keep, keys.recipients)
+    record_error = None
     with ResultBuilder(dialog) as builder:
+        _require_mounted(files, builder)
         with create_scratch() as copy, open_directory(directory.absolute()) as directory_fd:
             taken = create.copy_snapshot(data, installation.domain, *copy, root_slots=root_slots)
             state = create.verify_domain(copy.directory, installation.domain)
@@ -67,17 +70,25 @@ def take_encrypted_backup(
             manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
             test = partial(prove_backup, dialog=dialog)
             entry, _, file = writer.encrypt_and_prove(copy, manifest, data, keys, target.name, None, test)
+            try:
+                files = job_records.compare_with_records(files, builder, target.name)
+            except UnreachableError as error:
+                record_error = error  # a database on a full disk needs its backup all the more
             require_unused_path(target, "another job chose the same name; run this one again")
             has_failed = entry.proof is Proof.FAILED
             ways_back = ways.find_ways_of_manifest(state, manifest, entry.proof)
             if has_failed:  # its other keys are of use, but it must not count as a backup
                 target = target.with_name(f"failed-{target.name}")
-            elif files.can_replace_earlier(ways_back):
+            elif record_error is None and files.can_replace_earlier(ways_back):
                 retention.make_room(files, builder)
             create.store_backup(directory_fd, file, target)
         if has_failed:
             raise OperatorError(
                 f"{target} is written, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
+            )
+        if record_error is not None:
+            raise OperatorError(
+                f"{target} is written, but not recorded: {record_error.problem}", record_error.next_step
             )
         create.record_backup(data, manifest, entry.proof)
         report = automatic_status.summarize_entry(entry, str(target))
@@ -87,3 +98,9 @@ def take_encrypted_backup(
         secrets = ways.add_ways_to_entry(entry, ways_back, state).secrets
         retention.apply_retention(files, ways_back, msgspec.structs.replace(secrets, file=target.name), builder)
     return builder.result
+
+
+def _require_mounted(files: retention.BackupFiles, builder: ResultBuilder) -> None:
+    if volumes.find_missing_volume(files.directory) is not None:
+        job_records.compare_with_records(files, builder)  # fails the check, in case nobody reads the job's error
+        volumes.require_mounted(files.directory)
