@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from tests.operators import mistake_steps, owner_steps, recovery_steps, target_steps, time_steps
+from tests.operators import job_steps, mistake_steps, owner_steps, recovery_steps, target_steps, time_steps
 from tests.operators.features import ALTERNATIVES, Feature, Features
 from tests.operators.playing import Step
 from tests.operators.steps import History
@@ -28,7 +28,7 @@ class Conditions(NamedTuple):
 
 _STOPS = {Feature.MEMORY: "it stops the host, which ends root secrets in memory: lose_host is what follows"}
 _SHARES_DATABASE = {Feature.POSTGRESQL: "a copy of the data directory would use the original's database"}
-_HIDES_REVERT = {Feature.JOB: "only a continuous backup can reveal that a whole host has gone back in time"}
+_HIDES_REVERT = {Feature.JOB: "a job reveals a revert only past one of its own runs, as in restore_later_files"}
 _AUTOMATIC = Feature.AUTOMATIC_BACKUPS
 
 STEPS: dict[Step, Conditions] = {
@@ -85,6 +85,11 @@ STEPS: dict[Step, Conditions] = {
     target_steps.return_after_replacement: Conditions(_AUTOMATIC, _STOPS),
     target_steps.interrupt_key_replacement: Conditions(_AUTOMATIC),
     target_steps.lose_recovery_key: Conditions(_AUTOMATIC, _STOPS),
+    target_steps.move_store: Conditions(_AUTOMATIC),
+    job_steps.take_one_time_files: Conditions(),
+    job_steps.copy_reverted_host: Conditions(_AUTOMATIC, _STOPS),
+    job_steps.restore_later_files: Conditions(Feature.JOB, _STOPS),
+    job_steps.give_up_later_files: Conditions(Feature.JOB, _STOPS),
     mistake_steps.start_without_module_files: Conditions(obstacles=_STOPS),
     mistake_steps.lose_mount: Conditions(),
     mistake_steps.switch_off_hsm: Conditions(Feature.HSM),

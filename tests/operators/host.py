@@ -248,6 +248,9 @@ class Host:
         command = f"keystead status --check --json --data {self.directories[region]}"
         return json.loads(self.run(command, check=False).stdout)
 
+    def list_codes(self) -> list[str]:
+        return [finding["code"] for finding in self.read_status()["findings"]]
+
     def try_to_decrypt(self, ciphertexts) -> dict[bytes, str]:
         return {blob: get_outcome(self._impatient_kms.decrypt, CiphertextBlob=blob) for blob in ciphertexts}
 

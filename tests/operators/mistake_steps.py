@@ -1,11 +1,11 @@
 """The steps in which something is missing, or in which the operator takes the wrong one of two."""
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 from tests.acceptance.probes import wait_until
 from tests.operators.host import Host
+from tests.operators.mounts import unmount
 from tests.operators.site import Site
 from tests.operators.steps import AUTOMATIC_BACKUPS, History
 
@@ -28,21 +28,10 @@ def lose_mount(history: History) -> None:
     history.work()
     if history.operator.has_job:
         history.operator.write_backup_files()
-    else:
-        wait_until(lambda: history.host.read_status()["failed_checks"])
+    wait_until(lambda: history.host.read_status()["failed_checks"])
     mount()
-
-
-def unmount(target: Path) -> Callable[[], None]:
-    """Leave an empty mount point, and return what mounts the target again."""
-    disk = target.rename(target.with_name("unmounted"))
-    target.mkdir()
-
-    def mount():
-        shutil.rmtree(target)
-        disk.rename(target)
-
-    return mount
+    if history.operator.has_job:
+        history.operator.run_job()
 
 
 def switch_off_hsm(history: History) -> None:

@@ -8,7 +8,8 @@ from tests.forking.backup_faults import LOST_ANSWERS
 from tests.operators.disaster import list_ways_back, start_restored_host
 from tests.operators.recovery_steps import drill
 from tests.operators.site import DAY_SECONDS
-from tests.operators.steps import History
+from tests.operators.steps import AUTOMATIC_BACKUPS, History
+from tests.simulators.bucket import running_bucket, write_settings
 
 _STEPS_OF_REPLACEMENT = (
     "settings.continuous._prepare_target",
@@ -58,7 +59,7 @@ def return_after_replacement(history: History) -> None:
         finally:
             successor.stop()
     history.work()
-    wait_until(lambda: "backup-histories-diverged" in _list_codes(history))
+    wait_until(lambda: "backup-histories-diverged" in history.host.list_codes())
     for directory in set(operator.target.iterdir()) - earlier:
         shutil.move(directory, history.site.folder)
     history.back_up()
@@ -71,7 +72,7 @@ def interrupt_key_replacement(history: History) -> None:
     step = history.random.choice(_STEPS_OF_REPLACEMENT)
     command = history.host.add_data_option(f"keystead backup recipient replace --recovery-key {new_key}")
     assert history.host.run(command, check=False, variables={"KEYSTEAD_TEST_INTERRUPT_AT": step}).returncode
-    if "backup-change-unfinished" in _list_codes(history):
+    if "backup-change-unfinished" in history.host.list_codes():
         history.operator.recovery_key = new_key
         history.operator.follow(command)
     _drill_once_the_check_passes(history)
@@ -85,14 +86,27 @@ def lose_recovery_key(history: History) -> None:
         history.site.clock.advance(181 * DAY_SECONDS)
     history.host.wait_for_sweep()
     history.back_up()
-    if "drill-overdue" not in _list_codes(history):
+    if "drill-overdue" not in history.host.list_codes():
         history.operator.report("nothing asks for a drill half a year after the last one")
     history.replace_recovery_key()
     _drill_once_the_check_passes(history)
 
 
-def _list_codes(history: History) -> list[str]:
-    return [finding["code"] for finding in history.host.read_status()["findings"]]
+def move_store(history: History) -> None:
+    """The backups go to another server, whose bucket has the same name and begins as a copy. Then they come back."""
+    operator = history.operator
+    options = f"s3://bucket/backups --recovery-key {operator.recovery_key} --s3-settings"
+    with running_bucket() as old, running_bucket() as new:
+        for name, server in (("old.toml", old), ("new.toml", new)):
+            server.objects.update(old.objects)
+            write_settings(history.site.folder / name, server)
+            history.host.enter(f"keystead backup setup --to {options} {name}")
+            history.work()
+        operator.wait_for_backups()
+        drill(history)
+        if not history.host.run(f"keystead restore --from {options} old.toml --dry-run", check=False).returncode:
+            operator.report("the former server restores without the later keys, and reports no gap")
+        operator.enter(AUTOMATIC_BACKUPS)
 
 
 def _drill_once_the_check_passes(history: History) -> None:

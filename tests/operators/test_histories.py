@@ -10,7 +10,7 @@ import pytest
 from keystead.backup.shipping.service import SHIP_INTERVAL_SECONDS
 from tests.acceptance.service import ON_POSTGRESQL
 from tests.effort import choose_repetitions, use_random_seed
-from tests.operators import target_steps
+from tests.operators import job_steps, mistake_steps, target_steps
 from tests.operators.features import Feature
 from tests.operators.playing import create_operator, keep_promises, play_steps, play_with_features
 from tests.operators.steps import AUTOMATIC_BACKUPS, CONTINUOUS_BACKUP, MANUAL_BACKUPS, History, choose_steps
@@ -55,6 +55,20 @@ def test_a_drill_passes_whenever_the_check_does(tmp_path, step):
     with create_operator(tmp_path, frozenset({Feature.AUTOMATIC_BACKUPS})) as operator, keep_promises(operator):
         operator.checks_restores = False  # the generated histories add those
         play_with_features(History(operator, Random(0)), [getattr(target_steps, step)])
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("feature", "steps"),
+    [
+        pytest.param(Feature.JOB, [job_steps.give_up_later_files, mistake_steps.lose_mount], id="settled"),
+        pytest.param(Feature.JOB, [job_steps.restore_later_files, job_steps.take_one_time_files], id="restored"),
+        pytest.param(Feature.AUTOMATIC_BACKUPS, [job_steps.copy_reverted_host, target_steps.move_store], id="mixed"),
+    ],
+)
+def test_every_kind_of_backup_has_the_same_guards(tmp_path, feature, steps):
+    with create_operator(tmp_path, frozenset({feature})) as operator, keep_promises(operator):
+        play_with_features(History(operator, Random(0)), steps)
 
 
 @pytest.mark.soak

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.acceptance.probes import wait_until
 from tests.operators.disaster import list_ways_back, start_restored_host
 from tests.operators.host import copy_directory
-from tests.operators.mistake_steps import unmount
+from tests.operators.mounts import unmount
 from tests.operators.site import DAY_SECONDS
 from tests.operators.steps import History
 

@@ -26,6 +26,7 @@ TLS_FILES = {"tls.crt": b"certificate", "tls.key": b"key"}
 class BackupPods:
     def __init__(self, site, stack):
         self.site, self.host = site, site.create_host()
+        self.bucket_url = ""
         data = self.host.data
         self.modules = tuple(module.name for module in self.host.domain.hosts)
         service_names.write_module_list(data, self.modules)
@@ -77,8 +78,12 @@ class BackupPods:
         for service in services:
             (self.host.data / service / keys.PIN_FILE).unlink()
 
+    def use_bucket(self, url, settings):
+        self.bucket_url = url
+        write_files(self.root / "etc/keystead-bucket", {"s3.toml": settings.read_bytes()})
+
     def create_writer(self, keep=7, keep_days=14):
-        values = BackupValues("kms", str(self.site.target), keep, keep_days, self.services)
+        values = BackupValues("kms", self.bucket_url or str(self.site.target), keep, keep_days, self.services)
         return WriterService(self.root, values, TerminalDialog(), retry_seconds=0)
 
     def start(self, **retention):
