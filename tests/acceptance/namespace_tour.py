@@ -107,6 +107,7 @@ ERASURE = (
     Step("rotation begin", "name your key with --key", ExitStatus.USAGE),
     Step("shred finish --retired-keys --key operator_key --yes", "SHRED_COMPLETE"),
     Step("shred verify receipts/{shredded}.receipt", "SHRED_COMPLETE"),
+    Step("shred verify receipts/{shredded}.receipt --json", "no_material"),
     Step("shred receipt {shredded}", "signed by 2"),
     Step("rotation abort --key operator_key", "rotation status", ExitStatus.REFUSED),
     Step("rotation begin --key operator_key"),

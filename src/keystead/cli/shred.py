@@ -1,6 +1,7 @@
 """``keystead shred``: receipts for shredded keys."""
 
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -145,6 +146,8 @@ def verify(  # noqa: PLR0913, options of a command
             "this command needs Linux for anything but a statement with --domain",
             "ask the operators for a statement; see docs/how-to/prove-an-erasure.md",
         )
+    from keystead.admin.cluster.key_records import fetch_key_record
+    from keystead.admin.cluster.kubectl import get_selected_cluster
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.shred_receipts import verify_receipt
     from keystead.admin.erasure.claims import find_claims
@@ -157,6 +160,16 @@ def verify(  # noqa: PLR0913, options of a command
         )
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
     finder = None if statement_format in {None, 1} else find_claims
+    cluster = get_selected_cluster()
+    fetch_record = None if cluster is None else partial(fetch_key_record, cluster)
     raise typer.Exit(
-        verify_receipt(source, receipt, statement=statement, notes=note or (), find_claims=finder, as_json=as_json)
+        verify_receipt(
+            source,
+            receipt,
+            statement=statement,
+            notes=note or (),
+            find_claims=finder,
+            fetch_record=fetch_record,
+            as_json=as_json,
+        )
     )

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import chdir, suppress
+from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
@@ -53,6 +54,7 @@ _UNCOVERED_COPIES = (
     "a copy made by someone who tampered with the service's database before the erasure was complete",
     "an offline or replacement security module that the operators approved, but never finished adding to the service",
 )
+RecordReader: TypeAlias = Callable[[KeyId], KeyRecord]
 ClaimsFinder: TypeAlias = Callable[[Path, Path | None, ShreddingReceiptBody, DomainDirectory], Claims]
 
 
@@ -147,11 +149,13 @@ def verify_receipt(
     statement: Path | None = None,
     notes: Sequence[str] = (),
     find_claims: ClaimsFinder | None = None,
+    fetch_record: RecordReader | None = None,
     as_json: bool,
 ) -> int:
     """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it.
 
     ``statement`` names a new file for a customer, with these notes. With ``find_claims``, it has format 2.
+    ``fetch_record`` is for a data directory that does not lead to the database.
     """
     if source.directory is None and source.domain is not None:
         source = _select_region(source, source.domain.lower())
@@ -168,7 +172,7 @@ def verify_receipt(
         if isinstance(refusal, errors.ReceiptRefused):
             advice += ". If that region was restored, the key may work again: ask for its erasure and a new receipt"
         raise errors.ForbiddenError(f"{receipt} is not a valid receipt: {refusal}", advice) from None
-    key_record = _check_key_record(source, body, domain.state)
+    key_record = _check_key_record(source, body, domain.state, fetch_record or partial(read_key_record, source.data))
     # A replica may be created again under its ID, which leaves the receipt for the earlier one true.
     if key_record.result == "has_material" and not body.key_id.startswith("mrk-"):
         raise errors.ForbiddenError(
@@ -263,13 +267,12 @@ def _select_region(source: documents.DomainDocumentLocation, domain_id: str) -> 
 
 
 def _check_key_record(
-    source: documents.DomainDocumentLocation, body: ShreddingReceiptBody, state: DomainState
+    source: documents.DomainDocumentLocation, body: ShreddingReceiptBody, state: DomainState, read_record: RecordReader
 ) -> RecordCheck:
     if source.directory is not None:
         return RecordCheck(reason="only the public documents were given")
     try:
-        with chdir(source.data):  # a database's socket address may be relative to it
-            record = asyncio.run(asyncio.wait_for(_read_key_record(KeyId(body.key_id)), _RECORD_TIMEOUT_SECONDS))
+        record = read_record(KeyId(body.key_id))
     except errors.OperatorError as error:
         return RecordCheck(reason=error.problem)
     except OSError as error:
@@ -279,6 +282,12 @@ def _check_key_record(
     if result == "no_material" and uncovered and body.key_id.startswith("mrk-"):
         return RecordCheck(reason="the record is of a later replica, which needs a receipt of its own")
     return RecordCheck(result, "the record names an unknown domain key" if result == "not_checked" else "")
+
+
+def read_key_record(data: Path, key_id: KeyId) -> KeyRecord:
+    """Return a key's record from the database of a data directory; raises OperatorError, OSError."""
+    with chdir(data):  # a database's socket address may be relative to it
+        return asyncio.run(asyncio.wait_for(_read_key_record(key_id), _RECORD_TIMEOUT_SECONDS))
 
 
 async def _read_key_record(key_id: KeyId) -> KeyRecord:
