@@ -212,8 +212,6 @@ def _describe_unready_pod(pod: Pod, found: PodFacts, restart: str, request: Stat
 
 
 def _find_pod_problems(request: StatusRequest) -> Iterator[Finding]:
-    missing = list(_find_missing_pods(request))
-    yield from missing
     for pod, found in request.pods:
         problems = {name: report.problem if report else "does not answer" for name, report in found.reports.items()}
         is_silent = None in found.reports.values() or (pod.role in pod.containers and not found.reports)
@@ -228,9 +226,12 @@ def _find_pod_problems(request: StatusRequest) -> Iterator[Finding]:
             yield Finding("pod-failing", Severity.PROBLEM, what, advice, subject=pod.role)
         elif not pod.is_ready or not found.reports:
             yield _describe_unready_pod(pod, found, restart, request)
+    missing = list(_find_missing_pods(request))
+    yield from missing
     # Until a pod exists and is ready, its Secret may be the only copy of its keys.
     has_holders = _ROLES_WITH_FIRST_FILES.issubset(pod.role for pod, _ in request.pods)
-    if request.has_first_files and has_holders and not missing and all(pod.is_ready for pod, _ in request.pods):
+    has_holders &= _ROLES_WITH_FIRST_FILES.isdisjoint(finding.subject for finding in missing)
+    if request.has_first_files and has_holders and all(pod.is_ready for pod, _ in request.pods):
         delete = request.cluster.format_command("delete", "secret", "--selector", _FIRST_FILES_SELECTOR)
         what = "the Secrets with the first files still exist, and a copy of them decrypts keys"
         yield Finding("first-files-remain", Severity.PROBLEM, what, delete)

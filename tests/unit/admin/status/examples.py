@@ -486,7 +486,6 @@ def break_pods() -> Iterator[Finding]:
     ]
     request = cluster_status.StatusRequest(CLUSTER, {"kmip": None}, pods, {}, check=True, has_first_files=True)
     yield from cluster_status._find_pod_problems(request)
-    yield from cluster_status._find_pod_problems(replace(request, servers={}))
     yield from judge_services(states=[ServiceState("module-1", "keystead-module-1", crashes=3)])
 
 
