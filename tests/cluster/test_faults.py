@@ -26,6 +26,7 @@ def test_status_names_each_fault_and_the_guides_repair_them(tmp_path: Path, imag
         make_volume_unwritable(cluster)
         freeze_and_crash_coordinator(cluster)
         lose_node_of_coordinator(cluster)
+        lose_database(cluster)
 
 
 def read_commands(heading: str) -> list[str]:
@@ -113,3 +114,19 @@ def lose_node_of_coordinator(cluster: Cluster) -> None:
     cluster.type(pages.substitute("\n".join(commands), names))
     wait_for_passed_check(cluster)
     assert decrypt(cluster) == PLAINTEXT
+
+
+def lose_database(cluster: Cluster) -> None:
+    encrypt(cluster)
+    trail = cluster.type(f"{KEYSTEAD} audit show --json").splitlines()
+    cluster.database.reset_database("keystead")
+    save, stop, *restoring = read_commands("Restore only the database")
+    cluster.type(save, stop)
+    cluster.database.reset_database("keystead")
+    *finishing, _check = read_commands("Finish the restore")
+    print(cluster.type("exec 2>&1", *restoring, *finishing))  # noqa: T201 - shown if the test fails
+    wait_for_passed_check(cluster)
+    assert decrypt(cluster) == PLAINTEXT
+    assert "CreateKey" in "".join(trail)
+    assert set(trail) <= set(cluster.type(f"{KEYSTEAD} audit show --json").splitlines())
+    cluster.type(f"{KEYSTEAD} audit verify")

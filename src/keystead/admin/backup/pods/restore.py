@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.common.result_builder import ResultBuilder
-from keystead.admin.backup.pods import objects
+from keystead.admin.backup.pods import objects, surviving_volumes
 from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.common import kubernetes
@@ -33,10 +33,6 @@ from keystead.persistence.engines import copying, engine, sqlite
 
 _GUIDE: Final = "docs/how-to/kubernetes-restore.md"
 _DATABASE_FIELD_PATTERN: Final = re.compile(r"^(repository|register) *=.*\n?", re.MULTILINE)
-_CLAIMS: Final = (
-    *("state-keystead-module-1", "state-keystead-module-2", "domain-keystead-coordinator-0"),
-    *("state-keystead-authentication-0", "state-keystead-authentication-1"),
-)
 _DATABASE_CLIENTS: Final = (
     service_names.COORDINATOR_SERVICE,
     service_names.FRONT_END_SERVICE,
@@ -58,9 +54,10 @@ class Destination(msgspec.Struct, frozen=True):
 def restore_into_namespace(destination: Destination, source: Path | Callable[[Path], Result], dialog: Dialog) -> Result:
     """Return the objects for ``kubectl apply`` as the report, unless the restore fails; raises OperatorError.
 
-    ``source`` is a restored data directory, or a function that creates one.
+    ``source`` is a restored data directory, or a function that creates one. If the volumes of a stopped installation
+    survive, only the database is filled, and there is no report.
     """
-    _check_destination(destination)
+    claim = _check_destination(destination, is_restored=isinstance(source, Path))
     identity = read_recovery_key(destination.recovery_key)
     password = {}
     if destination.password_file is not None:
@@ -76,6 +73,10 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
             builder.add(replace(restored, report=None, lines=(), remarks=[*summary, *restored.remarks]))
             if restored.status is not ExitStatus.DONE:
                 return builder.result
+        if claim is not None:
+            write_files(data / service_names.COORDINATOR_SERVICE, password)
+            builder.add_remarks([_refill_database(destination, data, claim, dialog)])
+            return builder.result
         stored = _require_backup_of_pods(data)
         modules = _renumber_modules(data)
         for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
@@ -135,17 +136,27 @@ def _list_next_commands(
     yield format_command("status", "--check")
 
 
-def _check_destination(destination: Destination) -> None:
+def _check_destination(destination: Destination, *, is_restored: bool) -> str | None:
+    """Return a surviving claim if only the database is to be filled."""
     check_database_url(destination.database)
-    if destination.is_output_a_terminal:
+    claim = surviving_volumes.find_surviving_claim(destination.cluster)
+    if claim is not None and is_restored:  # as after a recovery, whose modules are not those on the volumes
+        raise surviving_volumes.build_volume_error(destination.cluster, claim)
+    if claim is None and destination.is_output_a_terminal:
         raise UsageError("the output has every secret", "append: | kubectl apply --server-side --filename -")
-    for claim in _CLAIMS:
-        # Its pod would ignore the restored files, and a running installation would be pointed at another database.
-        if destination.cluster.fetch_object("persistentvolumeclaim", claim) is not None:
-            raise ForbiddenError(
-                f"the namespace {destination.cluster.namespace} still has the volume {claim}",
-                f"restore into another namespace, or replace only what is lost: {pods.ADMISSION_ADVICE}",
-            )
+    return claim
+
+
+def _refill_database(destination: Destination, data: Path, claim: str, dialog: Dialog) -> Remark:
+    if require_installation(data).repository is not None:  # adopted, so there is nothing to fill
+        raise surviving_volumes.build_volume_error(destination.cluster, claim)
+    asyncio.run(surviving_volumes.resume_journal_epoch(data / SQLITE_FILE))
+    _fill_database(data, destination.database, dialog)
+    step = f"next: install the chart again, and put back any later changes: {format_command('repository', 'recover')}"
+    what = (
+        f"only the database was restored, because the namespace {destination.cluster.namespace} still has its volumes"
+    )
+    return Remark(what, [step, f"see {surviving_volumes.DATABASE_GUIDE}"])
 
 
 def _require_backup_of_pods(data: Path) -> objects.Objects:
