@@ -32,6 +32,7 @@ const SYNONYMS = {
 };
 /** Queries that lead to a page in docs, although other pages use these words more, or in another sense. */
 const KEYWORDS = {
+    "explanation/choose-a-backup": "which backup, backup types, backup strategy",
     "how-to/audit-trail": "compliance, splunk, syslog",
     "how-to/back-up-and-restore": "snapshot, export keys",
     "how-to/clients": "golang, python, java, javascript, nodejs, dotnet, library, integration",
