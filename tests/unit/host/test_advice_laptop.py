@@ -16,6 +16,7 @@ from keystead.host.terminal import ExitStatus
         ("access list", "--iam"),
         ("audit show", "--trail"),
         ("backup --to file", ""),
+        ("backup now", ""),
         ("repository losses", ""),
         ("domain show", "--domain-directory"),
         ("rotation begin", "--via"),

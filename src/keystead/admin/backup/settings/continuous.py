@@ -36,6 +36,7 @@ from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
 from keystead.host import open_directories, service_names, volumes
+from keystead.host.advice import build_missing_installation_error
 from keystead.host.arguments import parse_time
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import (
@@ -318,7 +319,7 @@ def _remove_state_files(data: Path, names: Collection[str]) -> None:
 
 def _require_installation(data: Path) -> None:
     if not (data / service_names.COORDINATOR_SERVICE).is_dir() or DataDirectory(data).read_installation() is None:
-        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+        raise build_missing_installation_error(data)
 
 
 def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
