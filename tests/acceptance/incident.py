@@ -1,5 +1,6 @@
 """The commands of ``incidents.md``, and a copy of an installation that is kept while an operator follows them."""
 
+import asyncio
 import json
 import shutil
 import sqlite3
@@ -18,7 +19,9 @@ from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.exit_status import ExitStatus
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.persistence.domain.domain_directory import parse_file_version
-from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome
+from keystead.transport.clients.coordinator_client import fetch_status
+from keystead.transport.unix import UnixNetwork
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.service import query_repository, run_keystead_command, running_keystead
 from tests.hosts import pages
 
@@ -111,7 +114,9 @@ class KeptCopy:
         prepare(copy)
         with running_keystead(copy) as service:
             client = create_client(service.endpoint, self._credentials)
-            assert get_outcome(client.generate_random, NumberOfBytes=1) == "served"
+            # Until the modules have caught up and granted new sessions, a failure would prove nothing.
+            wait_until(lambda: have_modules_caught_up(copy))
+            wait_until(lambda: get_outcome(client.generate_random, NumberOfBytes=1) == "served")
             outcomes = [get_outcome(client.decrypt, CiphertextBlob=blob) for blob in blobs]
         assert "none" not in outcomes
         return [outcome == "served" for outcome in outcomes]
@@ -137,6 +142,13 @@ class KeptCopy:
         services = {operator.id for operator in self._state.operators if operator.name != "operator"}
         has_members = self._state.members_by_id.keys() <= state.members_by_id.keys()
         return has_members and services <= state.operators_by_id.keys() and state.dropped == self._state.dropped
+
+
+def have_modules_caught_up(data: Path) -> bool:
+    """Return whether the modules that run in a data directory have the version of its documents."""
+    status = asyncio.run(fetch_status(UnixNetwork(), f"unix:{data}/run/coordinator.sock"))
+    version = read_domain(DomainDocumentLocation(data=data)).state.version
+    return {module.version for module in status.modules if module.reachable} == {version}
 
 
 def copy_directory(data: Path, copy: Path) -> Path:
