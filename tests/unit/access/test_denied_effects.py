@@ -11,7 +11,8 @@ from keystead.core.kmip.constants import Operation as KmipOperation
 from keystead.core.objects.operations import OPERATIONS as S3_OPERATIONS
 from keystead.core.operations.table import OPERATIONS as KMS_OPERATIONS
 from keystead.core.protocols.aws_json.kmip import KMIP_OPERATIONS
-from tests.unit.access.effects import Denial, Effect, KeyObserver, observe_s3_request
+from tests.simulators.modules import ACCOUNT
+from tests.unit.access.effects import Denial, Effect, KeyObserver, create_caller, format_policy, observe_s3_request
 from tests.unit.access.installation import Installation
 
 AWS_ACTIONS = {
@@ -170,3 +171,16 @@ def test_a_denied_effect_has_no_other_route(key_observer, protocol, name):
         is_open = (protocol, name, effect) in OPEN_ROUTES
         for denial in list_denials(protocol, name, effect):
             assert (effect in observe(name, denial)) == is_open, (effect, denial)
+
+
+@pytest.mark.parametrize(("effect", "is_listed"), [("Allow", True), (None, True), ("Deny", False)])
+def test_only_a_deny_of_the_last_use_stops_the_list_of_key_materials(effect, is_listed):
+    installation = Installation()
+    key = installation.run("CreateKey")["KeyMetadata"]["Arn"]
+    statements = [{"Effect": "Allow", "Action": "kms:ListKeyRotations", "Resource": "*"}]
+    if effect:
+        statements.append({"Effect": effect, "Action": "kms:GetKeyLastUsage", "Resource": key})
+    caller = create_caller(installation.credentials, ACCOUNT, 0, format_policy(*statements))
+    response = installation.send_with_access_key("Keystead.ListKeyMaterials", {"KeyId": key}, caller)
+    assert ("Materials" in response) == is_listed
+    assert ("kms:GetKeyLastUsage" in response.get("Message", "")) != is_listed

@@ -94,6 +94,7 @@ class AccessDenied(ServiceError):
         # Evaluation stops at an explicit deny, so it is then unknown whether the key policy allows the caller. Hide
         # another account's key in that case too.
         key_policy_may_deny = isinstance(decision, ExplicitDeny) or decision.missing is PolicyKind.KEY
+        self.is_explicit = isinstance(decision, ExplicitDeny)
         self._request = request
         self._reason = (
             _UNKNOWN_RESOURCE_REASON

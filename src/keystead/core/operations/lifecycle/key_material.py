@@ -11,9 +11,10 @@ from keystead.core.keys.shredding import (
     find_domain_keys_protecting_material,
     find_recipients_of_domain_keys,
 )
-from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
+from keystead.core.operations.context import ActionOnResource, OperationContext, OperationResult, build_key_change
 from keystead.core.operations.lifecycle.named_material import get_name_and_id_of_material
 from keystead.core.operations.paging import paginate
+from keystead.core.policy.decision import AccessDenied
 from keystead.core.protocols.aws_json import extension
 from keystead.core.request_ids import format_request_id
 from keystead.errors import ServiceError
@@ -26,6 +27,7 @@ def list_key_materials(
     """List the material of every version with its last use, oldest first."""
     (key,) = keys
     metadata = key.metadata
+    _refuse_if_last_use_is_denied(context, key)
     uses = {use.version: use for use in metadata.old_uses}
     page_items, marker = paginate(
         extension.LIST_KEY_MATERIALS_OPERATION,
@@ -100,6 +102,15 @@ def _check_material_safe_to_destroy(
             "LastUsedDate does not match the last use of the key material. "
             "Call ListKeyMaterials for the date, and check whether the material is still in use.",
         )
+
+
+def _refuse_if_last_use_is_denied(context: OperationContext, key: VerifiedKeyRecord) -> None:
+    """Raise AccessDeniedException for a Deny of GetKeyLastUsage. A list without the dates would mean "never used"."""
+    try:
+        context.authorizer.authorize(context, ActionOnResource("kms:GetKeyLastUsage", key.metadata.arn, key))
+    except AccessDenied as denial:
+        if denial.is_explicit:
+            raise
 
 
 def _build_material_entry(
