@@ -99,7 +99,7 @@ class HostStore:
             if not is_same_address(url, own_url):
                 print_message(
                     f"warning: this acts on {self._name_installation()}, but your AWS configuration names {url}",
-                    f"for that one, {remedy}; to confirm this one, add --data {shlex.quote(str(self._data))}",
+                    f"for that one, {remedy}; to silence this warning, add --data {shlex.quote(str(self._data))}",
                 )
                 return
 
