@@ -65,6 +65,8 @@ def check_clone(root: Any, arguments: Sequence[str], selection: Selection) -> No
     is_exempt = options.get("--iam") or {"-h", "--help", "--take-over"} & {*arguments}
     if is_exempt or not command or is_among(command, _COMMANDS_FOR_CLONES):
         return
+    if sys.platform != "linux":  # no host runs here, and the checks need Linux
+        return
     from keystead.admin.common import clone_checks
 
     default = STATE_DIRECTORY if path[0] in {"host", "init", "join"} else _find_default_directory()
