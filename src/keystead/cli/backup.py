@@ -300,7 +300,7 @@ def replace_recipients(
 ) -> None:
     """Encrypt new backups to another recovery key instead.
 
-    A removed key still opens the earlier backups. If it was stolen, see docs/how-to/back-up-and-restore.md.
+    A removed key still opens the earlier backups. If it was stolen, see docs/how-to/incidents.md.
     """
     _change_recipients(data, recovery_key, fingerprints or None, is_confirmed=yes, as_json=as_json)
 
@@ -314,7 +314,7 @@ def remove_recipient(
 ) -> None:
     """Stop encrypting new backups to a recovery key.
 
-    A removed key still opens the earlier backups. If it was stolen, see docs/how-to/back-up-and-restore.md.
+    A removed key still opens the earlier backups. If it was stolen, see docs/how-to/incidents.md.
     """
     _change_recipients(data, None, [fingerprint], as_json=as_json)
 
