@@ -18,8 +18,8 @@ def find_job_problems(directories: Iterable[JobDirectory], data: Path) -> Iterat
                 f"They are kept, because they may have the only copy of a key (files: {len(later)}, up to {later[-1]})"
             )
             step = (
-                "restore the last of them (docs/how-to/backup-files.md#if-the-check-fails), "
-                f"or give up their changes: {settle}"
+                "restore the last of them with --against, which lists the keys that only this host has "
+                f"(docs/how-to/backup-files.md#if-the-check-fails), or give up their changes: {settle}"
             )
             yield Finding("job-files-unrecorded", Severity.PROBLEM, what, step)
         if directory.was_replaced:

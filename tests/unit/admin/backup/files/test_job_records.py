@@ -84,6 +84,15 @@ def test_a_host_that_is_restored_from_the_later_file_has_its_key_and_no_finding(
     assert site.drill("--data", restored.data)["opened_keys"] == 2
 
 
+def test_the_advised_restore_names_a_key_that_only_the_reverted_host_has(site, host):
+    later = revert_past_key(host)
+    run_job(host)
+    key_id = host.create_key()
+    assert "--against" in host.list_job_problems()[0].next_step
+    report = site.restore("--from", site.target, "--backup", later.name, "--against", host.data)
+    assert str(key_id) in str(report["left_out"])
+
+
 def test_a_full_directory_does_not_cost_the_later_files(host, monkeypatch):
     run_job(host)
     later = revert_past_key(host)
