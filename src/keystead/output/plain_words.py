@@ -1,7 +1,7 @@
 """Puts released wording into plain words for people. ``--json`` keeps it, because programs may match it."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import Final
 
 _PLAIN_BY_RELEASED_PHRASE: Final = {
@@ -29,6 +29,13 @@ _MEANING_BY_PERMISSION: Final = {
     "identify": "pass on AWS STS and AWS IAM requests",
     "kmip": "pass on the requests of KMIP clients",
 }
+_MEANING_BY_SEALING_KEY_STATUS: Final = {
+    "holds": "the module uses this sealing key now",
+    "renewed": "the module has replaced this sealing key, and destroys it when it installs that change",
+    "outstanding": "this sealing key may still exist, so receipts that depend on it stay pending",
+    "destroyed": "a quorum has recorded that this sealing key is destroyed",
+}
+_SEALING_KEY_STATUS_PATTERN: Final = re.compile(r"  (?:since version \d+|versions \d+ to \d+)  (\w+)$")
 _PERMISSIONS_PATTERN: Final = re.compile(r"  may ([a-z, ]+?)  ")
 
 
@@ -37,7 +44,9 @@ def reword(line: str) -> str:
     return _RELEASED_PHRASE_PATTERN.sub(lambda match: _PLAIN_BY_RELEASED_PHRASE[match[0]], line)
 
 
-def explain_permissions(lines: Iterable[str]) -> list[str]:
-    """Return a line for each permission that these lines give to an operator."""
+def explain_terms(lines: Collection[str]) -> list[str]:
+    """Return a line for each permission of an operator, and each status of a sealing key, that these lines name."""
     named = {name for line in lines for names in _PERMISSIONS_PATTERN.findall(line) for name in names.split(", ")}
-    return [f"  ({name}: {meaning})" for name, meaning in _MEANING_BY_PERMISSION.items() if name in named]
+    named.update(status for line in lines for status in _SEALING_KEY_STATUS_PATTERN.findall(line))
+    meanings = _MEANING_BY_PERMISSION | _MEANING_BY_SEALING_KEY_STATUS
+    return [f"  ({name}: {meaning})" for name, meaning in meanings.items() if name in named]

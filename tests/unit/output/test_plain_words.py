@@ -4,7 +4,7 @@ import re
 
 from keystead.admin.domain.overview import build_state_report, print_state
 from keystead.core.domain.state import Permission
-from keystead.output.plain_words import explain_permissions
+from keystead.output.plain_words import explain_terms
 from tests.simulators.bounded_domain import SALT_SWITCH, BoundedDomain
 
 UNCLEAR_WORDS = re.compile(r"\bslot|holder|(?<!-)constitutional|(?<!-)salted")
@@ -19,8 +19,9 @@ def test_the_text_of_a_domain_has_no_unexplained_term(capsys):
     printed = capsys.readouterr().out
     assert UNCLEAR_WORDS.findall(printed) == []
     assert "(govern: approve changes to the domain)" in printed
+    assert "(holds: the module uses this sealing key now)" in printed
 
 
 def test_every_permission_is_explained():
     names = ", ".join(permission.name.lower() for permission in Permission)
-    assert len(explain_permissions([f"ada  may {names}  01a0"])) == len(Permission)
+    assert len(explain_terms([f"ada  may {names}  01a0"])) == len(Permission)

@@ -17,7 +17,7 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import create_table, format_elapsed, style_text
-from keystead.output.plain_words import explain_permissions, reword
+from keystead.output.plain_words import explain_terms, reword
 from keystead.output.printing import create_console
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
@@ -123,7 +123,7 @@ def print_state(report: DomainStateReport) -> None:
                 console.print(f"  {len(omitted)} earlier ones, which --json lists")
             for line in lines[len(omitted) :]:
                 console.print(f"  {reword(line)}")
-            for explanation in explain_permissions(lines):
+            for explanation in explain_terms(lines):
                 console.print(explanation, style="dim")
     if report.warnings:
         console.print()

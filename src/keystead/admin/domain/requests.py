@@ -25,7 +25,7 @@ from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_message
 from keystead.output.formatting import format_command, format_time, parse_duration
-from keystead.output.plain_words import explain_permissions, reword
+from keystead.output.plain_words import explain_terms, reword
 from keystead.output.preview import Preview, announce_preview
 from keystead.output.printing import create_console
 from keystead.persistence.domain.domain_directory import DomainDirectory, read_data_format_level
@@ -375,7 +375,7 @@ def print_request(report: DomainChangeRequestReport) -> None:
         for mark, lines, style in (("- ", section.removed, "red"), ("+ ", section.added, "green")):
             for line in lines:
                 console.print(f"{mark}{reword(line)}", style=style)
-        for explanation in explain_permissions([*section.removed, *section.added]):
+        for explanation in explain_terms([*section.removed, *section.added]):
             console.print(explanation, style="dim")
     for warning in report.warnings:
         console.print()

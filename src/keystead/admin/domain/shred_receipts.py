@@ -233,8 +233,8 @@ def build_statement(
 def _explain_statement(path: Path, report: ReceiptReport) -> None:
     verdict = "NOT complete" if report.outstanding else "complete"
     print_message(
-        f"wrote {path}: the erasure of {report.key} is {verdict}; the file shows no restore or change of modules "
-        f"after domain version {report.newest_version}",
+        f"wrote {path}: the erasure of {report.key} is {verdict}; the file cannot show a restore or a change of "
+        f"modules after domain version {report.newest_version}",
         "it discloses your operators, hosts, modules and quorum rules, and the encrypted domain keys, which a module's "
         "or recovery member's secrets open",
         f"send it as an attachment, and the domain ID another way: {report.domain}",

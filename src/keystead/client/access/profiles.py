@@ -177,7 +177,7 @@ def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> 
     place = ""
     if urlsplit(profile.endpoint).hostname in LOOPBACK_HOSTS:
         page = "containers.md#serve-other-computers" if is_in_container else "tls.md"
-        place = f", only on this host (for other computers, see docs/how-to/{page})"
+        place = f", only on Keystead's host (for other computers, see docs/how-to/{page})"
     importing = format_command("access", "import", path.name, *options)
     # The profile names its certificate file by an absolute path.
     needs = f", which also needs {_locate_ca_bundle(path)} at that path" if profile.certificates else ""

@@ -17,7 +17,7 @@ def test_an_authority_with_the_serial_number_zero_is_read_without_a_warning(tmp_
 
 
 @pytest.mark.parametrize(
-    ("endpoint", "place"), [("https://keys.example", "For a person: "), ("http://[::1]:80", "only on this host")]
+    ("endpoint", "place"), [("https://keys.example", "For a person: "), ("http://[::1]:80", "only on Keystead's host")]
 )
 def test_two_lines_say_how_and_where_a_profile_works(endpoint, place, tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
