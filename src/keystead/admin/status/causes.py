@@ -15,7 +15,8 @@ SYMPTOMS_BY_CAUSES: Final = {
     "module-slow module-unreachable unit-slow unit-unreachable": "no-report:same",
     "service-hanging:cryptography": "front-end-unreachable",
     "service-hanging:coordinator": "coordinator-unreachable",
-    "service-hanging:authentication": "authentication-unreachable",
+    # The identity service's report waits for its probe of the authentication service.
+    "service-hanging:authentication": "authentication-unreachable service-hanging:identity",
     "service-hanging:identity service-missing:identity unit-unreachable:identity": "identity-service-failing",
     "disk-unwritable": "module-trail-failing identity-trail-failing",
     "backup-target-missing": """continuous-backup-failing full-backup-failing full-backup-needed full-backup-overdue

@@ -12,6 +12,7 @@ from keystead.admin.cluster.pod_facts import PodFacts
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.repository.clock import ClockReport
 from keystead.admin.status import causes, cluster_status, host_status, judging
+from keystead.admin.status.causes import find_root_cause
 from keystead.admin.status.facts import BackupFacts, DatabaseFacts
 from keystead.admin.status.report import HostReport
 from keystead.core import metrics
@@ -229,3 +230,12 @@ def test_the_fault_of_one_region_is_not_blamed_on_another(regions):
         "keys cannot be used; 1 problem needs attention",
         "problem: no security module answers",
     ]
+
+
+def test_an_identity_service_that_waits_for_a_hanging_authentication_service_is_not_blamed():
+    identity, authentication = (
+        Finding("service-hanging", Severity.PROBLEM, f"{service} does not answer", "restart it", subject=service)
+        for service in ("identity", "authentication")
+    )
+    assert find_root_cause(identity, [identity, authentication], ()) == authentication
+    assert find_root_cause(identity, [identity], ()) is None
