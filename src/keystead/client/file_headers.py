@@ -115,8 +115,9 @@ def list_outdated_files(connection: ConnectionOptions, paths: Sequence[str], *, 
     with connect(connection) as client:
         newest = _fetch_versions(client, {arn for header in search.headers.values() for arn in header.key_versions})
     report = find_outdated_files(search, newest)
-    count = f"at least {len(report.outdated)}" if report.coverage.unread else len(report.outdated)
-    print_message(f"{count} of {report.encrypted_files} encrypted files are under an old version of their key")
+    count = len(report.outdated)
+    verdict = f"{count} of {report.encrypted_files} encrypted files are under an old version of their key"
+    print_message(f"not all files could be checked; so far, {verdict}" if report.coverage.unread else verdict)
     if as_json:
         print_json(report)
     else:

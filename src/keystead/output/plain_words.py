@@ -10,6 +10,9 @@ _PLAIN_BY_RELEASED_PHRASE: Final = {
     "holders of sealing keys": "sealing keys, with which modules receive the domain keys",
     "constitutional: ": "every change without its own rule (--constitutional): ",
     "constitutional changes": "changes without a rule of their own",
+    "a loss of changes or a restore has skipped time between": (
+        "because of a restore or a loss of changes, nothing is destroyed yet that became due between"
+    ),
     "recovery computers": "the computers on which you use a recovery member",
     "branch IDs are salted: a drop that is repeated after a restore does not revive its receipts": (
         "new receipts do not count for a copy that is restored from before their erasure (--salted-branch-ids)"

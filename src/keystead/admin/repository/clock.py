@@ -19,6 +19,7 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
+from keystead.output.plain_words import reword
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import held_keys
 
@@ -158,7 +159,7 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
                 _require_complete_list(report)
                 reports.append(report)
                 found = asyncio.run(endings.read_endings(repository))
-                lines += [report.describe(), *endings.describe_endings(found, HostClock().now())]
+                lines += [reword(report.describe()), *endings.describe_endings(found, HostClock().now())]
         if not any(report.held_count for report in reports):
             status = format_command("status", data=data)
             lines.append(f"no key waits for this confirmation; {status} lists those that are held until a date")
@@ -177,7 +178,8 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
         print_json({"confirmed": reports})
     else:
         print_lines(
-            "the clock is confirmed: whatever is due will be destroyed, but a key with a hold only when that ends"
+            "the clock is confirmed: whatever is due will be destroyed. A key that status lists as held until a date "
+            "is kept until then"
         )
     return ExitStatus.DONE
 

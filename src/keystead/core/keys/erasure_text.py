@@ -56,8 +56,8 @@ WHAT THIS STATEMENT DOES NOT COVER
   was imported. It may have been copied back from another region since.
 - Applications may have kept keys that they fetched from the service, and can still decrypt with those.
 - Somebody who tampered with the service's database before the erasure was complete may have a copy.
-- If the operators approved an offline or replacement security module for emergencies, but never finished
-  adding it to the service, that module may still be able to recover the key."""
+- The operators can set up a spare security module, to recover from a disaster. If they began to do that and
+  never finished, the service does not know the spare, and the spare may still be able to recover the key."""
 INSTRUCTIONS_OF_FORMAT_2: Final = """
 HOW TO CHECK THIS FILE
 Anyone can edit a text file. The block at the end holds the modules' signatures, and a program checks

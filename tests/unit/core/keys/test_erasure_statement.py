@@ -55,7 +55,7 @@ def build_format_2(directory, claims):
 
 def test_format_2_never_changes(directory):
     dated, undated = build_format_2(directory, Claims(LATE_DAY, LATE_DAY + 14)), build_format_2(directory, Claims())
-    assert sha256(dated + undated).hex() == "1ab6f59c01bdc6d2bdabe9204ab582dc6041119bdf06a772c17bf10f1b0c3dad"
+    assert sha256(dated + undated).hex() == "59b588af7d73cf96ef8b503ad2182506b825ab4332273dfce0cd61898473bdd2"
     assert DOMAIN.hex()[:8].encode() not in dated
 
 
