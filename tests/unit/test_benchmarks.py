@@ -18,6 +18,7 @@ def test_stages_measures_each_process() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.real_processes
 def test_accounts_measures_each_command() -> None:
     """With 200 keys, which say nothing about growth."""
     figures = accounts.measure(Options(seconds=0, rounds=1, keys=200))
