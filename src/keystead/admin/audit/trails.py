@@ -480,9 +480,7 @@ class AuditSearch:
                 "they do once the upgrade to Keystead 0.6 is finished; search earlier events with --principal",
             )
         elif self._first_time:
-            terminal.print_message(
-                f"events name their access key since {format_time(self._first_time)}, the oldest that was searched"
-            )
+            terminal.print_message(f"the oldest event that was searched is from {format_time(self._first_time)}")
         if self._has_matches:
             terminal.print_message(f"searched the audit trails of {self._format_writers(self._trails)}")
         for created in self._created_access_keys:
