@@ -41,7 +41,10 @@ PROTECTED_RESPONSE_HEADERS: Final = {
     "x-amz-object-lock-retain-until-date": "s3:GetObjectRetention",
     "x-amz-object-lock-legal-hold": "s3:GetObjectLegalHold",
 }
-"""The headers of GetObject and HeadObject that need a permission of their own, as in Amazon S3."""
+"""The headers of GetObject and HeadObject that a Deny of another action removes.
+
+Amazon S3 also demands an Allow of that action. Keystead does not, because released versions sent them without one.
+"""
 _OBJECT_LOCK_ACTIONS: Final = ("s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning")
 """CreateBucket needs these too if it turns on Object Lock, and with it versioning."""
 _EXTRA_ACTION_BY_HEADER: Final = {
@@ -129,7 +132,8 @@ def list_further_permissions(
     if request.operation.name in {"GetObject", "HeadObject"}:
         for header, action in PROTECTED_RESPONSE_HEADERS.items():
             is_for_version = target.version and action == "s3:GetObjectTagging"
-            further[header] = RequiredS3Permission("s3:GetObjectVersionTagging" if is_for_version else action, target)
+            denied_action = "s3:GetObjectVersionTagging" if is_for_version else action
+            further[header] = RequiredS3Permission(denied_action, target, needs_allow=False)
     elif request.operation.name in {"DeleteObject", "DeleteObjects"}:
         for position, (key, version) in enumerate(deleted):
             action, other_version = ("s3:DeleteObject", "") if version else ("s3:DeleteObjectVersion", "null")

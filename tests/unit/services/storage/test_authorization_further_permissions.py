@@ -15,7 +15,7 @@ TAG_COUNT = "x-amz-tagging-count"
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 @pytest.mark.parametrize(
-    ("action", "query", "shown"),
+    ("action", "query", "hidden"),
     [
         ("s3:ListBucket", "", set()),
         ("s3:GetObjectTagging", "", {TAG_COUNT}),
@@ -25,12 +25,16 @@ TAG_COUNT = "x-amz-tagging-count"
         ("s3:GetObjectLegalHold", "", {HOLD}),
     ],
 )
-def test_each_protected_header_needs_its_own_permission(method, action, query, shown):
+def test_each_protected_header_is_hidden_only_by_a_deny_of_its_own_action(method, action, query, hidden):
     async def scenario(one):
         change_stored_headers(one, "bucket/old", {MODE: "GOVERNANCE", DATE: "2001-01-01T00:00:00Z", HOLD: "ON"})
-        user = one.create_user(["s3:GetObject", "s3:GetObjectVersion", action])
+        statements = [
+            {"Effect": "Allow", "Action": ["s3:GetObject", "s3:GetObjectVersion"], "Resource": "*"},
+            {"Effect": "Deny", "Action": action, "Resource": "*"},
+        ]
+        user = one.authentication.create_user("user", {"Version": "2012-10-17", "Statement": statements})
         response = await one.call_as(user, method, f"/bucket/old{query}")
-        assert (response.status, response.headers.keys() & PROTECTED_RESPONSE_HEADERS.keys()) == (200, shown)
+        assert (response.status, PROTECTED_RESPONSE_HEADERS.keys() - response.headers.keys()) == (200, hidden)
 
     run_guarded(scenario)
 
