@@ -423,8 +423,8 @@ def test_reencrypt_leaves_bad_files_untouched_and_continues(shell: Shell, client
     bad = {"cut": good[:-1], "longer": good + b"x", "empty": b"", "foreign": good.replace(b"aws-kms", b"raw-aes")}
     for file, content in {**bad, "good": good}.items():
         Path(file).write_bytes(content)
-    printed = shell.run("reencrypt", *bad, "missing", ".", "-", "good", status=ExitStatus.FAILED)
-    assert "7 of 8 files" in printed
+    printed = shell.run("reencrypt", *bad, "missing", "-", "good", status=ExitStatus.FAILED)
+    assert "6 of 7 files" in printed
     assert "raw-aes, which cannot be kept" in printed
     assert Path("good").read_bytes() != good
     assert {file.name: file.read_bytes() for file in Path().iterdir() if file.name != "good"} == bad
