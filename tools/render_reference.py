@@ -137,7 +137,7 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | ETag | the ETag of the encrypted object; the suffix `-0` tells clients that it is not the MD5 of the content |
 | Checksums | verified on upload, but never returned, not even by GetObjectAttributes; downloads are verified by authenticated encryption |
 | Owners in listings | omitted |
-| Permissions | `If-Match` on a write or deletion needs no `s3:GetObject`. A Deny of `s3:DeleteObject` or `s3:DeleteObjectVersion` stops the deletion of an unversioned object, as in Amazon S3, and here also that of the version `null` while versioning is suspended |
+| Permissions | GetObject and HeadObject return the Object Lock headers and the number of tags without a further Allow, but not after a Deny of the actions that read them. `If-Match` on a write or deletion needs no `s3:GetObject`. A Deny of `s3:DeleteObject` or `s3:DeleteObjectVersion` stops the deletion of an unversioned object, as in Amazon S3, and here also that of the version `null` while versioning is suspended |
 | Policies that require conditional requests | DeleteObjects, and a request with an empty `If-Match`, have no `s3:if-match`. `s3:ObjectCreationOperation` is not supported, so such a policy denies multipart uploads |
 | A revoked session | `InvalidToken`, like a malformed session token. In AWS, sessions are revoked with a policy, which gives `AccessDenied` |
 | Keys with control characters | listed correctly by ListObjects. If the object store is SeaweedFS, listings of versions and uploads show `�` for these characters, and a page of versions that ends with such a key makes the next page skip entries: do not use these keys in versioned buckets |
