@@ -24,6 +24,7 @@ from tests.acceptance.domain_operator import remove_delay_before_retirement
 from tests.acceptance.guides.transcripts import run_in_one_shell
 from tests.acceptance.incident import Ciphertexts, KeptCopy, Report, read_step
 from tests.acceptance.probes import get_outcome, wait_until
+from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import only_sqlite, read_rotation, run_keystead_command, running_keystead
 from tests.hosts import pages
 
@@ -78,7 +79,9 @@ class Host:
     def require_left(self, first_kind: str) -> None:
         """Require that this step and all later ones are listed, and that the operator can restore a backup."""
         assert self.read_report().kinds == KINDS[KINDS.index(first_kind) :]
-        assert "proved" in self.type(f"keystead backup drill --recovery-key {self.recovery_key} 2>&1")
+        drill = f"keystead backup drill --recovery-key {self.recovery_key} 2>&1"
+        # After replace-keys, a drill reports a gap until the next automatic full backup is stored.
+        assert "proved" in retry_until_success(lambda: self.type(drill))
 
 
 def replace_module(host: Host, old: str) -> None:
