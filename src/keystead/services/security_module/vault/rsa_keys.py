@@ -9,6 +9,7 @@ import os
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from queue import SimpleQueue
 from time import monotonic
 from types import MappingProxyType
@@ -53,7 +54,8 @@ class KeyGenerationThread:
         self._jobs.put(job)
 
     def _work(self) -> None:
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), self._priority)
+        with suppress(PermissionError):  # a process that already has a lower priority, or a sandbox, refuses this
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), self._priority)
         while True:
             self._jobs.get()()
 

@@ -107,3 +107,15 @@ def test_a_background_worker_runs_jobs_in_order() -> None:
     for number in range(3):
         background(partial(done.put, number))
     assert [done.get(timeout=60) for _ in range(3)] == [0, 1, 2]
+
+
+def test_a_worker_whose_priority_is_refused_still_runs_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Linux refuses it to a module that was started with ``nice -n 10``."""
+
+    def refuse(*_: int) -> None:
+        raise PermissionError
+
+    monkeypatch.setattr(rsa_keys.os, "setpriority", refuse)
+    done: SimpleQueue[int] = SimpleQueue()
+    KeyGenerationThread(rsa_keys.ON_DEMAND_THREAD_NICENESS)(partial(done.put, 1))
+    assert done.get(timeout=60) == 1
