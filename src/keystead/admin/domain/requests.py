@@ -19,7 +19,15 @@ from keystead.core.domain.fingerprints import FingerprintCheck, compute_document
 from keystead.core.domain.hosts import EMPTY_HOST_HISTORY
 from keystead.core.domain.quorum import RequestKind, iter_operators
 from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind, derive_operator_id
-from keystead.errors import ForbiddenError, FormatError, NotFoundError, PeerUnavailable, Refusal, UnreachableError
+from keystead.errors import (
+    ForbiddenError,
+    FormatError,
+    NotFoundError,
+    PeerUnavailable,
+    Refusal,
+    UnreachableError,
+    UsageError,
+)
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME
 from keystead.host.system import HostClock, HostDisk
@@ -172,7 +180,14 @@ def _find_preview_feature(member: Member) -> Preview | None:
 def build_request(
     domain: DomainDirectory, change: change_request.DomainChange, lifetime_ms: int
 ) -> change_request.ChangeRequest:
-    """Return a new request to change the installed version of the domain."""
+    """Return a new request to change the installed version; raises UsageError if nobody could decode it."""
+    try:
+        msgspec.convert(msgspec.to_builtins(change, builtin_types=(bytes,)), type(change), builtin_types=(bytes,))
+    except msgspec.ValidationError as error:
+        raise UsageError(
+            f"a request cannot hold one of these values: {error}",
+            "correct it; a name has at most 64 lowercase letters, digits, '.', '_' and '-'",
+        ) from None
     nonce = SystemRandomness().generate_bytes(_NONCE_BYTES)
     return change_request.ChangeRequest(
         domain.state.domain, domain.hash, change, HostClock().now() + lifetime_ms, nonce
@@ -299,12 +314,17 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
         return preview_change(domain.state, request, history)
     except Refusal as refusal:
         reason, step = str(refusal), "correct the change, and create a new request"
-        signers = {signer for kind in RequestKind for signer in iter_operators(domain.state.rules.get_rule(kind))}
+        signers = list_operators_in_rules(domain.state)
         if isinstance(request.change, change_request.RemoveOperator) and request.change.operator in signers:
             name = rule_syntax.format_operator_name(request.change.operator, domain.state)
             command = format_command("domain", "request", "change-rules", "--replace", f"{name}=SUCCESSOR")
             reason, step = f"the quorum rules still name {name}", f"first run: {command}"
         raise ForbiddenError(f"the modules will reject this request: {reason}", step) from None
+
+
+def list_operators_in_rules(state: DomainState) -> set[bytes]:
+    """Return the IDs of the operators that cannot be removed before the quorum rules change."""
+    return {signer for kind in RequestKind for signer in iter_operators(state.rules.get_rule(kind))}
 
 
 def check_approval(domain: DomainDirectory, approved: change_request.ApprovedRequest) -> approval.ApprovalProgress:
