@@ -35,10 +35,10 @@ class LabelStep(msgspec.Struct, frozen=True):
 
 
 def require_valid_tags(tags: Mapping[str, str]) -> None:
-    """Raise ForbiddenError for a character that the service would refuse without naming it, as AWS KMS does."""
+    """Raise OperatorError for a character that the service would refuse without naming it, as AWS KMS does."""
     for name, value in tags.items():
         for character in filterfalse(is_valid_tag_character, name + value):
-            raise errors.ForbiddenError(
+            raise errors.OperatorError(  # with the exit status of the service's refusal
                 f"nothing was changed, because the tag {name}={value} has the character {character!r}",
                 f"use only letters, digits, spaces and {' '.join(ALLOWED_PUNCTUATION)}",
             )

@@ -6,17 +6,17 @@ import pytest
 
 from keystead.cli.app import run_cli
 from keystead.client.key_labels import describe_changes, plan_tags
-from keystead.errors import ForbiddenError
+from keystead.errors import OperatorError
 from keystead.host.terminal import ExitStatus
 
 
 def test_a_refused_tag_is_named_with_its_character():
-    with pytest.raises(ForbiddenError, match="owner=Sales & Service has the character '&'"):
+    with pytest.raises(OperatorError, match="owner=Sales & Service has the character '&'"):
         list(plan_tags({"stage": "最終 版", "owner": "Sales & Service"}, [], SimpleNamespace()))
 
 
 def test_a_new_key_gets_the_same_explanation(capsys):
-    assert run_cli(["key", "create", "reports", "--tag", "a&b=c"]) == ExitStatus.REFUSED
+    assert run_cli(["key", "create", "reports", "--tag", "a&b=c"]) == ExitStatus.FAILED
     assert "the character '&'" in capsys.readouterr().err
 
 
