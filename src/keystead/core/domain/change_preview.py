@@ -473,9 +473,19 @@ def _warn_of_weaker_rules(before: DomainState, change: change_request.ReplaceQuo
             what = "constitutional changes" if kind is None else format_request_kind(kind)
             yield f"weaker quorum for {what}: {count_min_signers(new)} instead of {count_min_signers(old)}"
     yield from list_lockout_warnings(msgspec.structs.replace(before, rules=change.rules))
-    for coordinator in before.get_operators_with_permission(Permission.CARRY).values():
-        old_steps, new_steps = (quorum.list_rotation_steps_needing_others(rules, coordinator.id) for rules in both)
-        if lost := " and ".join(format_request_kind(step) for step in new_steps if step not in old_steps):
+    yield from _warn_of_waiting_rotations(before, change)
+
+
+def _warn_of_waiting_rotations(before: DomainState, change: change_request.ReplaceQuorumRules) -> Iterator[str]:
+    coordinators = before.get_operators_with_permission(Permission.CARRY)
+    old, new = (
+        {key: quorum.list_rotation_steps_needing_others(rules, key) for key in coordinators}
+        for rules in (before.rules, change.rules)
+    )
+    # If another key takes a coordinator's place, the old one may be stolen, and must not be named again.
+    taken_over = {step for key in coordinators for step in old[key] if step not in new[key]}
+    for key, coordinator in coordinators.items():
+        if lost := " and ".join(format_request_kind(step) for step in new[key] if step not in {*old[key], *taken_over}):
             yield (
                 f"domain key rotations will wait for a quorum, because {coordinator.name} can no longer sign {lost} "
                 "alone: to avoid that, name it in a --rule for each (docs/how-to/operators-and-quorums.md)"

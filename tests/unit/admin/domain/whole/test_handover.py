@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.domain import installation, signing
+from keystead.admin.domain import changes, installation, signing
 from keystead.admin.provision.setup import init
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_preview import preview_change
-from keystead.core.domain.change_request import CODEC, AddDomainKey, ReplaceDomainSettings
+from keystead.core.domain.change_request import CODEC, AddDomainKey, ChangeRequest, ReplaceDomainSettings
 from keystead.core.domain.quorum import QuorumRules, RequestKind, RuleForRequestKind
 from keystead.core.domain.state import DomainSettings, Permission
 from keystead.errors import DropDenied
@@ -112,3 +112,21 @@ def test_init_does_not_say_that_a_former_operator_governs(capsys):
     printed = capsys.readouterr()
     assert f"obsolete key    {key}" in printed.out
     assert "governs" not in printed.err
+
+
+def test_a_coordinator_whose_place_another_key_takes_is_not_to_be_named_again():
+    successor = make_person("successor", Permission.GOVERN, Permission.CARRY)
+    state = Parties([ADA, COORDINATOR, successor], ("module-1", "module-2"), PARTIES.state.rules).state
+    change = changes.build_change_to_edit_rules(state, None, [], {"coordinator": "successor"})
+    preview = preview_change(state, ChangeRequest(state.domain, bytes(32), change, 0, bytes(16)))
+    assert not [warning for warning in preview.warnings if "rotations will wait" in warning]
+
+
+@pytest.mark.parametrize("name", ["Ada", "ada lovelace", "a" * 65])
+@pytest.mark.parametrize("signing_options", [(), ("--sign-with", str(FIRST_KEY))])
+def test_a_name_that_no_module_would_decode_is_refused(capsys, name, signing_options):
+    assert run_cli(["operator", "keygen", "new"]) == ExitStatus.DONE
+    adding = ("add-operator", name, "new.pub", "--permission", "govern")
+    assert run_cli(["domain", "request", *signing_options, *adding]) == ExitStatus.USAGE
+    assert "lowercase letters" in capsys.readouterr().err
+    assert not list(Path().glob("*.request"))
