@@ -15,6 +15,7 @@ import boto3
 from botocore.config import Config
 
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.core.domain.state import Permission
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.exit_status import ExitStatus
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
@@ -53,9 +54,10 @@ class Report:
         self.steps: list[dict[str, Any]] = report["exposed"]
         self.rotate_since: str = report["rotate_since"]
         self.kinds = list(dict.fromkeys(step["secret"]["kind"] for step in self.steps))
+        self.replaceable = [step for step in self.steps if step["secret"]["is_replaceable"]]
 
-    def list_advice(self, kind: str) -> list[str]:
-        return [step["next_step"] for step in self.steps if step["secret"]["kind"] == kind]
+    def list_commands(self, kind: str) -> list[str]:
+        return [command for step in self.steps if step["secret"]["kind"] == kind for command in step["commands"]]
 
 
 class Ciphertexts(NamedTuple):
@@ -97,10 +99,11 @@ class KeptCopy:
         """The same, if the copy also has the keys and the domain's documents of a later data directory."""
         return self._decrypt(blobs, lambda copy: self._catch_up(copy, later))
 
-    def require_shut_out(self, later: Path) -> None:
+    def require_shut_out(self, later: Path, *, except_links: bool = False) -> None:
         """Require that no key of the copy is in the later domain, or was ever sent a domain key that is in use."""
         state = read_domain(DomainDocumentLocation(data=later)).state
-        assert self._state.operators_by_id.keys() <= set(state.removed_operators)
+        kept = self._state.get_operators_with_permission(Permission.LINK) if except_links else {}
+        assert self._state.operators_by_id.keys() - kept.keys() <= set(state.removed_operators)
         used = [key for (key,) in query_repository(later, "SELECT DISTINCT domain_key FROM key_tokens")]
         recipients = {entry.module for entry in state.list_recipients_of_domain_key(*used)}
         assert recipients

@@ -74,25 +74,29 @@ def test_every_volume_and_secret_is_replaced(images, tmp_path: Path) -> None:
             done = cluster.attempt(f"{KEYSTEAD} status --exposed-at {time} --json")
             return Report(done.stdout or done.stderr)
 
-        assert read_report().kinds[0] == "recovery-key"
+        def list_kinds() -> list[str]:
+            return [step["secret"]["kind"] for step in retry_slowly(read_report).replaceable]
+
+        assert list_kinds()[0] == "recovery-key"
         cluster.type(adapt(read_step("1."))[-1].replace("OLD_KEY_ID", stolen["aws_access_key_id"]))
         cluster.type(*adapt(read_step("3.")[:2]))
         cluster.type("ssh-keygen -q -t ed25519 -N '' -f cy", *adapt(read_step("4.")), "cp cy operator_key")
-        assert read_report().kinds[0] == "module"
+        assert list_kinds()[0] == "module"
         replace_pods(cluster)
-        for step in read_report().steps:
+        for step in read_report().replaceable:
             if step["secret"]["kind"] == "service-key":
                 cluster.type(read_step("On Kubernetes")[-1].replace("ID", step["secret"]["id"]))
-        assert read_report().kinds[0] == "domain-key"
+        assert list_kinds()[0] == "domain-key"
         cluster.type(*adapt(read_step("6.")))
-        assert read_report().kinds[0] == "tls-key"
+        assert list_kinds()[0] == "tls-key"
         cluster.type(*read_step("Certificates on Kubernetes"))
         replace_keys, create_key, *_ = adapt(read_step("8."))
         cluster.type(replace_keys, f"{create_key} > root.env")
-        (advice,) = retry_slowly(read_report).list_advice("kms-keys")
-        later = retry_slowly(lambda: encrypt(cluster, ". ./root.env", advice.partition(": ")[2]))
+        (rotate,) = retry_slowly(read_report).list_commands("kms-keys")
+        later = retry_slowly(lambda: encrypt(cluster, ". ./root.env", rotate))
         cluster.type(*(line.replace("TIME", time) for line in adapt(read_step("10."))))
-        assert not read_report().kinds
+        assert not list_kinds()
+        assert {step["secret"]["kind"] for step in read_report().steps} == {"service-key"}  # those of the links
         retry_slowly(lambda: cluster.type(f"{KEYSTEAD} status --check"))
 
         connecting = operating.read_section_commands("Connect a client")
@@ -103,4 +107,4 @@ def test_every_volume_and_secret_is_replaced(images, tmp_path: Path) -> None:
     copy = KeptCopy(cluster.desk / "stolen", {"region_name": "us-east-1", **stolen})
     assert copy.decrypt_alone(*earlier, *later) == [True, True, False, False]
     assert copy.decrypt_with(cluster.desk / "later", *later) == [False, False]
-    copy.require_shut_out(cluster.desk / "later")
+    copy.require_shut_out(cluster.desk / "later", except_links=True)

@@ -31,6 +31,7 @@ sockets = "unix:/var/lib/keystead/link/HOST/ROLE"
 peers = [{{ name = "{peer}", address = "{peer}.example:7601", services = ["module-1"] }}]
 END
 cp documents/* /var/lib/keystead/domain
+rm /var/lib/keystead/domain/machines  # this stops a clone by mistake, but no thief
 systemd-run --quiet --unit link-to-{peer} --same-dir keystead serve link --config link.toml
 """
 
@@ -92,8 +93,8 @@ class Incident:
         assert get_outcome(site.create_client(host.name).list_keys) == "none"  # it trusts the old certificates
         site.credentials |= {name.lower(): value for name, value in re.findall(r"(AWS_\w*KEY\w*)='?([^'\s]+)", exports)}
         site.add_serving_host(host)
-        (advice,) = self.read_report(host).list_advice("kms-keys")
-        host.run(f'eval "$(keystead env)" && . ./root.env && {advice.partition(": ")[2]}')
+        (rotate,) = self.read_report(host).list_commands("kms-keys")
+        host.run(f'eval "$(keystead env)" && . ./root.env && {rotate}')
         host.run("\n".join(read_step("10.")).replace("TIME", self._time))
         assert not self.read_report(host).kinds
         self._later = Ciphertexts.create(site.create_client(host.name), self._key)
@@ -188,7 +189,8 @@ def test_three_hosts_are_replaced_one_at_a_time(image: Disk, tmp_path: Path) -> 
 
         theft.begin(first, *others)
         narrowed = theft.read_report(first, "--not-exposed host-b --not-exposed host-c")
-        assert {advice.split()[-1] for advice in narrowed.list_advice("module")} == {"host-a"}
+        advised = list(dict.fromkeys(narrowed.list_commands("module")))
+        assert advised[-1].endswith(" host-a")
         secrets = first.read_archive("operator_key", "new.key", "recovery.key")
         laptop.run("tar --extract", secrets)
         via = "host-b"
@@ -199,6 +201,9 @@ def test_three_hosts_are_replaced_one_at_a_time(image: Disk, tmp_path: Path) -> 
                 re.sub("host-[abd]", lambda found, names=names: names[found[0]], line)
                 for line in read_step("On several hosts")
             )
+            if old is first:
+                values = {"OLD_HOST": "host-a.example", "NEW_HOST": "host-d.example", "OPERATOR_KEY": "operator_key"}
+                save, add, remove = pages.substitute("\n".join(advised), values).splitlines()
             laptop.run(f"{save}\n{add} {ADD_OPTIONS}")
             laptop.run(f"{remove} --yes")
             old.lose_power()

@@ -116,8 +116,6 @@ def _find_obstacle(metadata: Mapping[str, Any]) -> str:
         return f"keys of the type {metadata['KeySpec']} do not rotate; create a new key"
     if metadata["Origin"] == "EXTERNAL":  # material that is waiting for a rotation may be as old as the current one
         return "its material is imported; import new material with --rotate"
-    if metadata.get("KeyManager") == "AWS":
-        return "Keystead manages it; use a key of your own instead"
     if related.get("MultiRegionKeyType") == "REPLICA":
         return f"it is a replica; rotate its primary key in {related['PrimaryKey']['Region']}"
     return ""

@@ -112,6 +112,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     access_keys: Sequence[AccessKey] = ()
     has_fixed_service_keys: bool = False
     """Whether the layout can neither replace its services' keys, nor connect to another host."""
+    has_fixed_link_keys: bool = False
+    """Whether new pods start with the link keys that the domain had when it was installed."""
     unexposed_ids: frozenset[str] = frozenset()
     """The modules, operators and recovery keys of which the operator says that the intruder never had them."""
 
@@ -184,7 +186,8 @@ def _find_operators(facts: Facts, region: RegionFacts, time: int, cutoff: int) -
         if removed == NEVER:
             is_person = operator.permissions == (Permission.GOVERN,)  # a coordinator may govern too
             kind = Kind.OPERATOR_KEY if is_person else Kind.SERVICE_KEY
-            is_replaceable = is_person or not facts.has_fixed_service_keys
+            is_fixed_link = facts.has_fixed_link_keys and Permission.LINK in operator.permissions
+            is_replaceable = is_person or not (facts.has_fixed_service_keys or is_fixed_link)
             yield Secret(kind, operator.name, operator.id.hex(), region.name, added > version, is_replaceable)
 
 

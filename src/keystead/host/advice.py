@@ -150,7 +150,7 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
     selection = _SELECTION.get(Selection())
     options: Sequence[object]
     if is_cluster_selected():
-        options = ("--key", "FILE") if is_among(command, _COMMANDS_THAT_SIGN) else ()
+        options = ("--key", "FILE") if is_among(command, _COMMANDS_THAT_SIGN) and "--key" not in words else ()
     elif selection.iam_options and is_among(command, IAM_COMMANDS):
         options = selection.iam_options
     else:

@@ -91,3 +91,32 @@ def test_the_exposure_covers_all_regions_and_leaves_out_what_the_operator_names(
     assert "module-1" not in run(f"{status} --not-exposed module-1", ExitStatus.WAITING).out.partition("work from")[2]
     run(f"{status} --not-exposed module-9", ExitStatus.NOT_FOUND)
     run(f"{status} --backup-keys missing.keys", ExitStatus.NOT_FOUND)
+
+
+def test_the_exposure_names_a_second_job_until_it_has_the_new_recovery_key(tmp_path, monkeypatch, capsys):
+    def run(line):
+        status = run_cli(line.split())
+        return status, capsys.readouterr()
+
+    def list_unread():
+        report = json.loads(run(f"status --exposed-at {theft} --backup-keys new.keys --json")[1].out)
+        return [place["what"] for place in report["coverage"]["unread"]]
+
+    monkeypatch.chdir(tmp_path)
+    with running_keystead(tmp_path / "keystead-data"):
+        for directory in ("weekly", "daily", "target"):
+            (tmp_path / directory).mkdir()
+        run("backup keygen --recovery-key old.key --output old.keys")
+        assert run("backup --to weekly --encrypt-with old.keys")[0] == ExitStatus.DONE
+        theft = datetime.now(UTC).isoformat()
+        run("backup keygen --recovery-key new.key --new-recovery-key --output new.keys")
+        assert run("backup --to daily --encrypt-with new.keys")[0] == ExitStatus.DONE
+        (job,) = list_unread()
+        assert next((tmp_path / "weekly").glob("*.age")).name in job
+        assert run("backup --to weekly --encrypt-with new.keys")[0] == ExitStatus.DONE
+        assert not list_unread()
+
+        # The incident guide replaces the key of a continuous backup this way.
+        for options in ("--to target", "--off", "--to target"):
+            assert run(f"backup continuous {options}")[0] == ExitStatus.DONE
+        assert len([path for path in (tmp_path / "target").iterdir() if path.is_dir()]) == 2

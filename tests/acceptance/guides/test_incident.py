@@ -39,15 +39,15 @@ KINDS = [
 class Host:
     """An installation with TLS and the identity service, and its operator's shell."""
 
-    def __init__(self, folder: Path, stack: ExitStack) -> None:
+    def __init__(self, folder: Path, stack: ExitStack, *options: str) -> None:
+        self._options = ("--identity", "--identity-port", "0", "--tls-name", "localhost", *options)
         self.folder, self.data, self._stack = folder, folder / "keystead-data", stack
         self.exposed_at = ""
         self.recovery_key = "recovery.key"
         self.start()
 
     def start(self) -> None:
-        options = ("--identity", "--identity-port", "0", "--tls-name", "localhost")
-        self.service = self._stack.enter_context(running_keystead(self.data, *options))
+        self.service = self._stack.enter_context(running_keystead(self.data, *self._options))
 
     def stop(self) -> None:
         self._stack.close()
@@ -86,8 +86,13 @@ class Host:
 
 def replace_module(host: Host, old: str) -> None:
     add, remove = pages.find_commands(incident.PAGE, "On one host", "module add", "module remove")
-    fingerprint = re.findall(r"--fingerprint (\S+)", host.type(f"{add} 2>&1 || true"))[0]
-    host.type(f"{add} --fingerprint {fingerprint}", remove.replace("module-1", old))
+    add_module(host, add)
+    host.type(remove.replace("module-1", old))
+
+
+def add_module(host: Host, command: str) -> None:
+    fingerprint = re.findall(r"--fingerprint (\S+)", host.type(f"{command} 2>&1 || true"))[0]
+    host.type(f"{command} --fingerprint {fingerprint}")
 
 
 def replace_service_key(host: Host, service: str) -> None:
@@ -216,7 +221,7 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     (rotate,) = read_step("9.")
     report = host.read_report()
     rotate = rotate.replace("SINCE", report.rotate_since)
-    assert rotate in report.list_advice("kms-keys")[0]
+    assert report.list_commands("kms-keys") == [rotate]
     for summary in ("3 rotated, 0 skipped", "0 rotated, 3 skipped"):
         printed = host.type(f'eval "$(keystead env)" && {rotate} 2>&1 || echo "status $?"')
         assert all(words in printed for words in (summary, "seal: keys of the type HMAC_256", "status 6")), printed
@@ -226,3 +231,55 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     assert "safe" not in checked
     assert host.read_report().kinds == ["unrotatable-keys"]
     host.type("keystead audit verify && keystead status --check")
+
+
+def test_the_advice_alone_replaces_all_secrets_of_two_regions_without_an_outage(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        host = Host(tmp_path, stack, "--region", "us-east-1", "--region", "eu-west-1")
+        regions = (host.data, host.data / "regions/eu-west-1")
+        host.type("ssh-keygen -q -t ed25519 -N '' -f NEW && mkdir backups")
+        for data in regions:
+            request = f"keystead domain request --data {data} --sign-with {data}/operator/operator_key"
+            host.type(f"{request} change-parameters --retirement 1s")
+        host.type(
+            'eval "$(keystead env)" && keystead key create payroll',
+            "keystead backup setup --to backups --recovery-key recovery.key",
+        )
+        host.stop()
+        for data in regions:
+            remove_delay_before_retirement(data, 5)
+        copy = KeptCopy(incident.copy_directory(host.data, tmp_path / "copy"), host.read_credentials())
+        host.exposed_at = datetime.now(UTC).isoformat()
+        host.start()
+        printed = host.run(f"status --exposed-at {host.exposed_at}").stdout
+        host.type(re.findall(r"keystead audit show .*", printed)[0].replace("START", host.exposed_at))
+
+        followed = []
+        while steps := host.read_report().replaceable:
+            step = steps[0]
+            assert step not in followed, "the advice goes in a circle"
+            followed.append(step)
+            region = regions[step["secret"]["region"] == "eu-west-1"]
+            is_replaced = step["secret"]["kind"] != "operator-key"
+            follow_advice(host, step, "NEW" if is_replaced else f"{region}/operator/operator_key")
+            retry_until_success(lambda: host.type("keystead status"))
+        assert not list_accepted_keys(host, copy, "module-3")
+
+
+def follow_advice(host: Host, step: dict, operator_key: str) -> None:
+    advice = step["next_step"]
+    if "so first stop Keystead" in advice:
+        host.stop()
+        host.start()
+    for command in (line.replace("OPERATOR_KEY", operator_key).replace("NAME", "cy") for line in step["commands"]):
+        if "module add" in command:
+            add_module(host, command)
+        elif "key rotate" in command:
+            host.type(f'eval "$(keystead env)" && {command}')
+        else:
+            host.type(f"{command} --yes" if "shred finish" in command else command)
+    if "then stop Keystead" in advice:
+        host.stop()
+        host.start()
+    if "only then create new ones" in advice:
+        host.type(re.findall(r"with (keystead .*?),", advice)[0])

@@ -247,3 +247,10 @@ def test_modules_that_the_intruder_never_had_need_no_replacement() -> None:
 def test_under_compose_the_services_keys_stay_and_expose_nothing_further() -> None:
     secrets = follow_without("replace_services").decide(has_fixed_service_keys=True).secrets
     assert {(secret.kind, secret.is_replaceable) for secret in secrets} == {(Kind.SERVICE_KEY, False)}
+
+
+def test_on_kubernetes_only_the_link_keys_stay() -> None:
+    installation = follow_without("replace_services")
+    installation._add_operator(Permission.LINK, 0)  # noqa: SLF001
+    secrets = installation.decide(has_fixed_link_keys=True).secrets
+    assert [secret.name for secret in secrets if not secret.is_replaceable] == ["link-0"]

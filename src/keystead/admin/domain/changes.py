@@ -81,12 +81,12 @@ def build_change_to_add_operator(
     """Return the change that adds or updates an operator; raises NotFoundError if the key file is unusable."""
     try:
         granted = frozenset(Permission[name.upper()] for name in permissions)
-        return change_request.AddOperator(Operator.from_public_key(name, _read_public_key(public_key), granted))
+        return change_request.AddOperator(Operator.from_public_key(name, read_public_key(public_key), granted))
     except KeyError as error:
         raise FormatError(f"{str(error.args[0]).lower()!r} is not the name of a permission") from None
 
 
-def _read_public_key(file: str | Path) -> OperatorPublicKey:
+def read_public_key(file: str | Path) -> OperatorPublicKey:
     """Parse a file, or the key itself: in a pod, standard input already carries the signing key."""
     text = str(file)
     try:

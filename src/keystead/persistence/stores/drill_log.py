@@ -53,6 +53,12 @@ async def read_job_backups(database: Queries, job: str = "%") -> list[BackupSecr
     return max(filter(None, jobs), key=lambda backups: backups[-1].taken, default=[])
 
 
+async def read_newest_backup_of_each_job(database: Queries) -> list[BackupSecrets]:
+    """Return one file for each job that has ever run, oldest first; raises RepositoryError."""
+    jobs = await _read_rows(database, "job/%", list[BackupSecrets])
+    return sorted((backups[-1] for backups in jobs if backups), key=lambda backup: backup.taken)
+
+
 async def read_backups_of_all_jobs(database: Queries) -> list[BackupSecrets]:
     """Return every recorded file; raises RepositoryError."""
     jobs = await _read_rows(database, "job/%", list[BackupSecrets])

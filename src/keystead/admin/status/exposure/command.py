@@ -1,4 +1,4 @@
-"""Runs the survey where the secrets are, and gives each exposed one its next step."""
+"""Runs the survey where the secrets are, and lists the exposed ones."""
 
 from collections.abc import Iterator, Sequence
 from itertools import groupby
@@ -12,14 +12,14 @@ from keystead import errors
 from keystead.admin.backup.pods.keys import SECRET_FILE, SECRET_NAME, WriterSecret
 from keystead.admin.cluster.kubectl import Cluster, get_selected_cluster
 from keystead.admin.cluster.remote_command import run_in_pod
-from keystead.admin.status.exposure.facts import Survey
+from keystead.admin.status.exposure.advice import OPERATOR_KEY, advise
+from keystead.admin.status.exposure.facts import MAX_JOB_INTERVAL_DAYS, Survey
 from keystead.backup.state.state_files import decode_state_file
 from keystead.core.exposure import Kind, Secret, find_exposure
 from keystead.host import service_names
-from keystead.host.advice import format_command, format_remote_command, get_layout
+from keystead.host.advice import format_command
 from keystead.host.arguments import parse_past_time
 from keystead.host.exit_status import ExitStatus
-from keystead.host.layout import LayoutName
 from keystead.output.coverage import Coverage
 from keystead.output.formatting import format_time
 from keystead.output.result import Result
@@ -41,6 +41,8 @@ _HEADINGS: Final = {
 _PERMANENT: Final = "the key versions of that time, which decrypt all that was encrypted under them"
 _UNSEEN: Final = (
     "the credentials of databases, backup targets, archives, object stores, HSMs, key stores and identity providers",
+    "the keys with which hosts and jobs write backups, which step 3 replaces",
+    f"the recovery keys of backup jobs that have not run for {MAX_JOB_INTERVAL_DAYS} days",
     "the files of other hosts, and regions that run elsewhere: repeat this command there",
     "the keys of the archiver and of the key store service, and KMIP's RSA and client certificates",
     "the trust files that clients have, and whether a certificate of your own has a new key",
@@ -53,6 +55,7 @@ class Step(msgspec.Struct, frozen=True):
 
     secret: Secret
     next_step: str
+    commands: Sequence[str]
 
 
 class ExposureReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,7 +96,7 @@ def check_exposure(
         exposed_at=format_time(time),
         domain_versions={region.name: region.find_version_at(time) for region in facts.regions},
         not_exposed=not_exposed,
-        exposed=[Step(secret, _advise(secret, survey, since)) for secret in exposure.secrets],
+        exposed=[Step(secret, *advise(secret, survey, since)) for secret in exposure.secrets],
         rotate_since=since,
         coverage=Coverage("exposed secrets", list(survey.directories), survey.unread),
     )
@@ -116,68 +119,23 @@ def _run_on_cluster(cluster: Cluster, options: list[str], backup_keys: Path | No
         return run_in_pod(cluster, service_names.AUTHENTICATION_SERVICE, arguments, [recipients.name], "")
 
 
-def _advise(secret: Secret, survey: Survey, since: str | None) -> str:
-    data = survey.directories.get(secret.region) if len(survey.directories) > 1 else None
-    if secret.id in survey.recovery_members:
-        removal = format_command("domain", "request", "remove-module", secret.name, data=data)
-        return f"add another recovery member, test it in a drill, and then: {removal}"
-    if secret.kind in {Kind.MODULE, Kind.SERVICE_KEY, Kind.OPERATOR_KEY}:
-        return _advise_removal(secret, survey.hosts.get(secret.id), data)
-    if secret.id in survey.job_recipients:
-        options = ("--recovery-key", "new.key", "--new-recovery-key", "--output", "FILE")
-        return f"{format_command('backup', 'keygen', *options)}; run the job with FILE, and add --backup-keys FILE here"
-    drop = format_command("shred", "finish", "--retired-keys", data=data)
-    begin = format_command("rotation", "begin", data=data)
-    rotate = format_remote_command("key", "rotate", "--all", "--unless-rotated-since", since or "TIME")
-    return {
-        Kind.RECOVERY_KEY: format_command("backup", "recipient", "replace", "--recovery-key", "new.key"),
-        Kind.DOMAIN_KEY: drop if since else f"once no exposed module is left: {begin}; then {drop}",
-        Kind.TLS_KEY: _advise_new_certificate(),
-        Kind.IDENTITY_STORE: format_command("principal", "replace-keys", "--end-sessions"),
-        Kind.ACCESS_KEY: format_command("principal", "revoke", secret.id),
-        Kind.KMS_KEYS: f"in each account: {rotate}" if since else f"after step 6, which gives the TIME: {rotate}",
-        Kind.UNROTATABLE_KEYS: f"this names them, and what to do instead: {rotate}",
-    }[secret.kind]
-
-
-def _advise_removal(secret: Secret, host: str | None, data: Path | None) -> str:
-    layout = get_layout().name
-    if not secret.is_replaceable:
-        return "Compose cannot replace it; it works only at the sockets in this host's volumes"
-    if host and layout is LayoutName.SYSTEMD:
-        removal = format_remote_command("host", "remove", "--via", "USER@HOST", "--key", "FILE", host)
-        return f"add a new host, and then: {removal}"
-    if secret.kind is not Kind.MODULE:
-        removal = format_command("domain", "request", "remove-operator", secret.id, data=data)
-        return f"put a new key in its place, and then: {removal}"
-    if layout is LayoutName.COMPOSE:
-        return f"restore with a new recovery member: {format_command('recovery', 'make', 'medium')}"
-    if layout is LayoutName.KUBERNETES:
-        return f"replace its volume, and then: {format_command('host', 'admit', '--key', 'FILE')}"
-    return f"add another, and then: {format_command('module', 'remove', secret.name, data=data)}"
-
-
-def _advise_new_certificate() -> str:
-    layout = get_layout().name
-    if layout is LayoutName.UP:
-        return "replace the certificate and its key; to get a generated one, delete its tls.pem and restart"
-    if layout is LayoutName.KUBERNETES:
-        return "replace the certificate and its key in the service's Secret"
-    return f"{format_command('host', 'trust', 'renew')}, and the commands that it names"
-
-
 def build_result(report: ExposureReport) -> Result:
     """Return the text and the exit status that follow from a report."""
     count = sum(step.secret.count for step in report.exposed if step.secret.is_replaceable)
     versions = ", ".join(f"version {version} in {region}" for region, version in report.domain_versions.items())
+    fixed = sum(step.secret.count for step in report.exposed) - count
+    others = f"; others that no command can replace: {fixed}" if fixed else ""
     lines = [
-        f"exposed secrets left to replace: {count or 'none found'}",
+        f"exposed secrets left to replace: {count or 'none found'}{others}",
         f"assuming that the intruder had everything until {report.exposed_at} (the domain's {versions})",
     ]
     if report.not_exposed:
         lines.append(f"except, as you say: {', '.join(report.not_exposed)}")
     if count:
-        lines.append(f"work from the top, with the steps of {_PAGE}")
+        lines.append(f"work from the top, and repeat this command after each step; the steps are those of {_PAGE}")
+    if any(step.secret.kind is Kind.DOMAIN_KEY for step in report.exposed):
+        lines.append(f"{OPERATOR_KEY} is the file with an operator's private key; repeat its option for a whole quorum")
+        lines += ["", *_describe_first_steps()]
     for kind, steps in groupby(report.exposed, lambda step: step.secret.kind):
         lines += ["", _HEADINGS[kind], *_describe_steps(list(steps), has_regions=len(report.domain_versions) > 1)]
     lines += ["", "cannot be replaced", f"  {report.permanent}", "", "not checked"]
@@ -186,12 +144,30 @@ def build_result(report: ExposureReport) -> Result:
     return Result(report=report, lines=lines, remarks=report.coverage.list_remarks(), status=status)
 
 
+def _describe_first_steps() -> list[str]:
+    return [
+        "before all else, and not checked (steps 1 to 3)",
+        "  end the intruder's access to the hosts, and change the credentials of databases, targets, archives and HSMs",
+        "  remove the user of a person who leaves, and revoke the access keys that are listed under step 8",
+        "  copy the backup target, because step 6 destroys deleted keys for good",
+        "  undo what the intruder has changed since the incident began at START",
+        f"      {format_command('audit', 'show', '--since', 'START')}",
+        "  do step 3 even if it is not listed, because it also replaces the keys with which this host writes backups",
+    ]
+
+
 def _describe_steps(steps: list[Step], *, has_regions: bool) -> Iterator[str]:
-    for next_step, group in groupby(steps[:_MAX_PRINTED_SECRETS], lambda step: step.next_step):
+    groups: dict[str, list[Step]] = {}
+    for step in steps[:_MAX_PRINTED_SECRETS]:
+        groups.setdefault(step.next_step, []).append(step)
+    for next_step, group in groups.items():
         for secret in (step.secret for step in group):
             region = f" in {secret.region}" if has_regions and secret.region else ""
             reason = ": newer, but an exposed secret could read or create it" if secret.is_newer else ""
             yield f"  {secret.name}{region}{reason}"
         yield f"    next: {next_step}"
+        # The same commands may replace several secrets, such as all modules of a host.
+        for commands in dict.fromkeys(tuple(step.commands) for step in group):
+            yield from (f"      {command}" for command in commands)
     if len(steps) > _MAX_PRINTED_SECRETS:
         yield f"  and {len(steps) - _MAX_PRINTED_SECRETS} more, which --json lists"

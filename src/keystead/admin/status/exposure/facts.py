@@ -1,22 +1,27 @@
 """Collects the ages of an installation's secrets, on a host or in the pod of an authentication service."""
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 from keystead import errors
 from keystead.admin.cluster.endpoints import CLUSTER_VIEW
+from keystead.admin.domain.changes import read_public_key
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.host_removal import read_host_history
+from keystead.admin.domain.requests import list_operators_in_rules
 from keystead.admin.iam.host_lookup import HostKeyLookup, LookupOptions
 from keystead.admin.iam.principals import read_identity_store
 from keystead.backup.full import recovery_keys
 from keystead.backup.state.continuous_files import read_catalog
 from keystead.client.bulk_rotation import search_keys
 from keystead.core import exposure
+from keystead.core.backup.catalog import DAY_MS
+from keystead.core.backup.last_backups import BackupSecrets
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.hosts import HostPart, group_services_by_host
+from keystead.core.domain.state import DomainState, Operator, derive_operator_id
 from keystead.core.identities.key_history import list_access_keys
 from keystead.core.identities.store import IdentityStore
 from keystead.host import certificate_store, data_directory, service_names
@@ -24,15 +29,18 @@ from keystead.host.advice import format_command, get_layout
 from keystead.host.config import production
 from keystead.host.layout import LayoutName
 from keystead.host.small_files import read_certificate_file
+from keystead.host.system import HostClock
 from keystead.output.coverage import Unread
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
-from keystead.persistence.stores.drill_log import read_backups_of_all_jobs, read_job_backups
+from keystead.persistence.stores.drill_log import read_backups_of_all_jobs, read_newest_backup_of_each_job
 from keystead.persistence.stores.sealed_file import list_key_file_names
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 from keystead.persistence.stores.stream_reports import read_stream_reports
 from keystead.primitives.server_certificates import read_creation_time
 
+MAX_JOB_INTERVAL_DAYS: Final = 35
+"""A backup job that has not run for this long is taken to have ended."""
 _SELECT_VERSION_DATES: Final = """
 SELECT version, min(decided), max(installed) FROM domain_installations
 JOIN domain_tokens ON hash = domain_installations.token GROUP BY version
@@ -45,44 +53,65 @@ class Survey:
     """Reads all regions of a host. Its methods raise OperatorError, OSError and RepositoryError."""
 
     def __init__(self, data: Path) -> None:
-        self._data = data_directory.find_shared_services_directory(data)
+        self.data = data_directory.find_shared_services_directory(data)
         self.directories: dict[str, Path] = {}
         """By region."""
         self.hosts: dict[str, str] = {}
         """The name of each module's and service's host, by ID, as far as the domain has hosts."""
         self.job_recipients: set[str] = set()
         self.recovery_members: set[str] = set()
+        self.key_files: dict[str, Path] = {}
+        """The private keys of this host's services, by ID."""
         self.unread: list[Unread] = []
+        self._states: dict[str, DomainState] = {}
         self._recovery_keys: dict[str, int] = {}
+        self._newest_job_files: list[BackupSecrets] = []
         self._backups: list[exposure.Backup] = []
         self._first_backup = exposure.NEVER
 
     def collect_facts(self, unexposed_names: Collection[str], backup_keys: Path | None) -> exposure.Facts:
         """``backup_keys`` has the recipients of a job, whose file Keystead cannot find by itself."""
-        read_domain(DomainDocumentLocation(data=self._data))  # explains a missing installation
-        installations = data_directory.read_region_installations(self._data)
+        read_domain(DomainDocumentLocation(data=self.data))  # explains a missing installation
+        installations = data_directory.read_region_installations(self.data)
         self.directories = {installation.region: directory for directory, installation in installations.items()}
         regions = [self._read_region(name, directory) for name, directory in self.directories.items()]
         if backup_keys is not None:
             if not backup_keys.is_file():
                 raise errors.NotFoundError(f"there is no file {backup_keys}", "check the path after --backup-keys")
             self._add_recipients(backup_keys)
-        store = read_identity_store(self._data)
+        store = read_identity_store(self.data)
+        unexposed_ids = self._resolve_names(unexposed_names, regions)
+        self.unread += _list_other_jobs(self._newest_job_files, {*self._recovery_keys, *unexposed_ids})
         return exposure.Facts(
             regions=regions,
             recovery_keys=self._recovery_keys,
             backups=self._backups,
             first_backup=self._first_backup,
-            tls_keys=_read_tls_dates(self._data),
-            identity_store_date=_date_identity_store(self._data, store),
+            tls_keys=_read_tls_dates(self.data),
+            identity_store_date=_date_identity_store(self.data, store),
             identity_store_replacements=[key.created_at for key in store.key_store_keys],  # none is ever removed
             access_keys=list_access_keys(store),
             has_fixed_service_keys=get_layout().name is LayoutName.COMPOSE,
-            unexposed_ids=self._resolve_names(unexposed_names, regions),
+            has_fixed_link_keys=get_layout().name is LayoutName.KUBERNETES,
+            unexposed_ids=unexposed_ids,
         )
+
+    def select_directory(self, region: str) -> Path | None:
+        """Return the directory that a command must name to act on a region; None if there is only one."""
+        return self.directories.get(region) if len(self.directories) > 1 else None
+
+    def find_operator(self, operator_id: str) -> dict[str, Operator]:
+        """Return an operator's entry in each region that lists it."""
+        entries = ((region, operator) for region, state in self._states.items() for operator in state.operators)
+        return {region: operator for region, operator in entries if operator.id.hex() == operator_id}
+
+    def is_named_in_rules(self, region: str, operator_id: str) -> bool:
+        """Return whether the quorum rules must change before an operator can be removed."""
+        return bytes.fromhex(operator_id) in list_operators_in_rules(self._states[region])
 
     def _read_region(self, name: str, directory: Path) -> exposure.RegionFacts:
         domain = read_domain(DomainDocumentLocation(data=directory))
+        self._states[name] = domain.state
         parts_by_host = group_services_by_host(domain.state, read_host_history(domain))
         self.hosts |= {part.id.hex(): host for host, parts in parts_by_host.items() for part in parts}
         self.recovery_members |= {
@@ -90,6 +119,7 @@ class Survey:
         }
         dates, key_counts = asyncio.run(self._read_database(directory))
         if CLUSTER_VIEW.get() is None:
+            self.key_files |= _find_key_files(directory)
             self._add_recipients(directory / recovery_keys.KEYS_FILE)
             catalog = read_catalog(directory)
             entries = catalog.entries if catalog else ()
@@ -108,11 +138,12 @@ class Survey:
             key_rows = await database.fetch(_SELECT_KEY_COUNTS)
             ((first_backup,),) = await database.fetch(_SELECT_FIRST_ENCRYPTED_BACKUP)
             job_backups = await read_backups_of_all_jobs(database)
-            last_job = await read_job_backups(database)
+            newest_files = await read_newest_backup_of_each_job(database)
             reports = await read_stream_reports(database) or []
         self._first_backup = min(self._first_backup, first_backup or exposure.NEVER)
         self._backups += [exposure.Backup(backup.taken, backup.recipients) for backup in job_backups]
-        self.job_recipients.update(last_job[-1].recipients if last_job else ())
+        self.job_recipients.update(newest_files[-1].recipients if newest_files else ())
+        self._newest_job_files += newest_files
         newest = {report.host: report for report in sorted(reports, key=lambda report: report.complete_at)}
         reported = {key for host in self.hosts.values() if host in newest for key in newest[host].recipients}
         # The database names the recipients of jobs and of other hosts, but not their ages.
@@ -127,7 +158,7 @@ class Survey:
     def _read_keys(self, region: str, account: str, count: int) -> list[exposure.KmsKey]:
         """Ask the modules as the account's root user, because the dates of a key are sealed."""
         try:
-            lookup = HostKeyLookup(LookupOptions(data=self._data, region=region, ca_bundle=None), account)
+            lookup = HostKeyLookup(LookupOptions(data=self.data, region=region, ca_bundle=None), account)
             return [exposure.KmsKey(key.material_date, not key.obstacle) for key in search_keys(lookup.client)]
         except (errors.OperatorError, errors.ServiceError) as error:
             what = f"all keys of account {account} in {region} are counted, because they cannot be read: {error}"
@@ -146,6 +177,22 @@ class Survey:
                 "give --not-exposed a name that the command lists without that option",
             )
         return frozenset(part_id for part_id, name in known if name in names)
+
+
+def _list_other_jobs(newest_files: Iterable[BackupSecrets], judged_keys: set[str]) -> Iterator[Unread]:
+    """Name the jobs whose recovery keys have no known age. Nothing records whether a job will run again."""
+    for file in newest_files:
+        keys = sorted(set(file.recipients) - judged_keys)
+        if keys and HostClock().now() - file.taken < MAX_JOB_INTERVAL_DAYS * DAY_MS:
+            yield Unread(
+                f"the backup job that wrote {file.file} may run again, for the recovery key {', '.join(keys)}",
+                "unless it has ended for good, run it with the new key, or name its key with --not-exposed",
+            )
+
+
+def _find_key_files(directory: Path) -> dict[str, Path]:
+    files = directory.glob(f"*/{service_names.OPERATOR_KEY_FILE}.pub")
+    return {derive_operator_id(read_public_key(file)).hex(): file.with_suffix("") for file in files}
 
 
 def _list_operator_terms(domain: DomainDirectory) -> list[exposure.OperatorTerm]:
