@@ -59,6 +59,7 @@ LONG_STORIES = (
     "cluster/test_emergencies.py",
     "cluster/test_incident.py",
     "cluster/test_life_of_pods.py",
+    "hosts/test_incident.py",
     "hosts/test_whole_life.py",
     "hosts/test_upgrades.py",
     "acceptance/faults/test_year.py",
