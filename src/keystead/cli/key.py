@@ -258,6 +258,7 @@ def rotate(
     """Give keys new key material. Data that was encrypted earlier can still be decrypted.
 
     With several keys, it goes on after a key that it cannot rotate, names those keys, and exits with 6.
+    If a name is unknown, it rotates no key.
     """
     from keystead.client.bulk_rotation import rotate_keys
     from keystead.client.key_rotation import rotate_key, schedule_rotation

@@ -228,6 +228,7 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
 
     checked = host.type(*(command.replace("TIME", host.exposed_at) for command in read_step("10.")))
     assert "left to replace: none found" in checked
+    assert "still exposed, because no command replaces them: 1" in checked
     assert "safe" not in checked
     assert host.read_report().kinds == ["unrotatable-keys"]
     host.type("keystead audit verify && keystead status --check")
@@ -253,6 +254,7 @@ def test_the_advice_alone_replaces_all_secrets_of_two_regions_without_an_outage(
         host.start()
         printed = host.run(f"status --exposed-at {host.exposed_at}").stdout
         host.type(re.findall(r"keystead audit show .*", printed)[0].replace("START", host.exposed_at))
+        assert re.search(r"module add .* &&\n +keystead module remove", printed)
 
         followed = []
         while steps := host.read_report().replaceable:
@@ -268,7 +270,7 @@ def test_the_advice_alone_replaces_all_secrets_of_two_regions_without_an_outage(
 
 def follow_advice(host: Host, step: dict, operator_key: str) -> None:
     advice = step["next_step"]
-    if "so first stop Keystead" in advice:
+    if ", first stop Keystead" in advice:
         host.stop()
         host.start()
     for command in (line.replace("OPERATOR_KEY", operator_key).replace("NAME", "cy") for line in step["commands"]):

@@ -130,7 +130,8 @@ def _advise_service_key(secret: Secret, survey: Survey) -> Advice:
         return Advice("first give the service a new key and restart it, as step 5 describes, or it fails", removals)
     service = secret.name.removeprefix(_OLD_KEY_PREFIX)
     restart = layout.advise_start(service) if layout.name is LayoutName.UP else layout.advise_restart(service)
-    return Advice(f"{service} fails without this key until it has been restarted, so first {restart}; then", removals)
+    condition = f"unless you have restarted {service} since it got its new key"
+    return Advice(f"{condition}, first {restart}, or it fails; then", removals)
 
 
 def _advise_new_key_file(secret: Secret, survey: Survey, file: Path) -> Advice:
@@ -190,6 +191,10 @@ def _advise_access_key(secret: Secret, survey: Survey) -> Advice:
 def _advise_kms_keys(secret: Secret, since: str | None) -> Advice:
     rotate = format_remote_command("key", "rotate", "--all", "--unless-rotated-since", since or "TIME")
     if not secret.is_replaceable:
-        return Advice("the command that rotates the others names them, and says what to do instead", [rotate])
+        return Advice(
+            "follow what this command says of each; a key that gets a successor stays listed until it is destroyed, "
+            "so disable an old signing key, and have verifiers distrust it",
+            [rotate],
+        )
     when = "" if since else "after step 6, which gives the TIME, "
     return Advice(f"{when}rotate them as an administrator of each account", [rotate])

@@ -36,7 +36,7 @@ _HEADINGS: Final = {
     Kind.IDENTITY_STORE: "the identity store (step 8)",
     Kind.ACCESS_KEY: "access keys (step 8)",
     Kind.KMS_KEYS: "KMS keys (step 9)",
-    Kind.UNROTATABLE_KEYS: "KMS keys that cannot be rotated here (step 9)",
+    Kind.UNROTATABLE_KEYS: "KMS keys to replace by hand (step 9)",
 }
 _PERMANENT: Final = "the key versions of that time, which decrypt all that was encrypted under them"
 _UNSEEN: Final = (
@@ -124,9 +124,10 @@ def build_result(report: ExposureReport) -> Result:
     count = sum(step.secret.count for step in report.exposed if step.secret.is_replaceable)
     versions = ", ".join(f"version {version} in {region}" for region, version in report.domain_versions.items())
     fixed = sum(step.secret.count for step in report.exposed) - count
-    others = f"; others that no command can replace: {fixed}" if fixed else ""
+    others = [f"still exposed, because no command replaces them: {fixed}"] if fixed else []
     lines = [
-        f"exposed secrets left to replace: {count or 'none found'}{others}",
+        *others,
+        f"{'other ' if fixed else ''}exposed secrets left to replace: {count or 'none found'}",
         f"assuming that the intruder had everything until {report.exposed_at} (the domain's {versions})",
     ]
     if report.not_exposed:
@@ -148,9 +149,10 @@ def _describe_first_steps() -> list[str]:
     return [
         "before all else, and not checked (steps 1 to 3)",
         "  end the intruder's access to the hosts, and change the credentials of databases, targets, archives and HSMs",
-        "  remove the user of a person who leaves, and revoke the access keys that are listed under step 8",
+        "  remove the user of a person who leaves, and revoke the access keys now, with the commands under step 8",
+        "  an application that cannot wait needs an interim access key, which step 8 then lists again",
         "  copy the backup target, because step 6 destroys deleted keys for good",
-        "  undo what the intruder has changed since the incident began at START",
+        "  undo what the intruder has changed since START, when they may first have got in",
         f"      {format_command('audit', 'show', '--since', 'START')}",
         "  do step 3 even if it is not listed, because it also replaces the keys with which this host writes backups",
     ]
@@ -168,6 +170,8 @@ def _describe_steps(steps: list[Step], *, has_regions: bool) -> Iterator[str]:
         yield f"    next: {next_step}"
         # The same commands may replace several secrets, such as all modules of a host.
         for commands in dict.fromkeys(tuple(step.commands) for step in group):
-            yield from (f"      {command}" for command in commands)
+            # Pasted as a block, they must stop at a failure: a removal relies on the addition before it.
+            yield from (f"      {command} &&" for command in commands[:-1])
+            yield from (f"      {command}" for command in commands[-1:])
     if len(steps) > _MAX_PRINTED_SECRETS:
         yield f"  and {len(steps) - _MAX_PRINTED_SECRETS} more, which --json lists"
