@@ -190,8 +190,9 @@ def apply_retention(
 
 def _delete_files(plan: RetentionPlan, builder: ResultBuilder) -> None:
     for file in plan.delete:
-        file.unlink()
-        builder.add_remarks([Remark(f"deleted: {file}")])
+        with suppress(FileNotFoundError):  # an operator or another job was faster
+            file.unlink()
+            builder.add_remarks([Remark(f"deleted: {file}")])
 
 
 def _describe_remaining_files(files: BackupFiles, plan: RetentionPlan, newest: BackupSecrets | None) -> Result:

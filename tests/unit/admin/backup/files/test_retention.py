@@ -58,6 +58,22 @@ def test_another_writer_deletes_only_its_own_backups(host, kind, monkeypatch):
     assert first.name in host.site.messages
 
 
+def test_a_file_that_disappears_before_its_deletion_does_not_fail_the_job(host, monkeypatch):
+    back_up(host)
+    vanishing, expired = sorted(back_up(host))
+    plan_retention = retention.plan_retention
+
+    def plan_and_lose_file(*arguments, **options):
+        plan = plan_retention(*arguments, **options)
+        vanishing.unlink()
+        return plan
+
+    monkeypatch.setattr(retention, "plan_retention", plan_and_lose_file)
+    (newest,) = back_up(host, "--keep", 1, "--with-root-slots")
+    assert newest > expired
+    assert re.findall(r"deleted: (.*)", host.site.messages) == [str(expired)]
+
+
 def test_a_copy_keeps_the_encrypted_backups_of_the_original(host):
     first = host.run_job("--keep", 1)["file"]
     second = host.copy("other").run_job("--keep", 1)["file"]
