@@ -33,13 +33,18 @@ class Scratch(NamedTuple):
     """An unused path on disk. The database can be too large for memory, and has no secrets in plaintext."""
 
 
+def get_memory_directory() -> Path:
+    """Return the directory for the secrets of an unpacked backup."""
+    return Path(os.environ.get(MEMORY_DIRECTORY_VARIABLE, SHARED_MEMORY_DIRECTORY))
+
+
 @contextmanager
 def create_scratch(disk_directory: Path | None = None, *, needs_memory: bool = True) -> Iterator[Scratch]:
     """Yield a place that is removed afterwards, even after a signal; raises OperatorError, OSError.
 
     Without ``needs_memory``, the secrets go to ``disk_directory`` on a system that has no place for them in memory.
     """
-    memory_directory = Path(os.environ.get(MEMORY_DIRECTORY_VARIABLE, SHARED_MEMORY_DIRECTORY))
+    memory_directory = get_memory_directory()
     if disk_directory is not None and not needs_memory and not os.access(memory_directory, os.W_OK):
         memory_directory = disk_directory
     if not os.access(memory_directory, os.W_OK):

@@ -1,8 +1,12 @@
 """Encrypted full backups that a scheduled job takes, where no coordinator can: in containers and on Kubernetes."""
 
+import errno
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from tempfile import gettempdir
 
 import msgspec
 
@@ -13,7 +17,7 @@ from keystead.admin.backup.files import job_records, retention
 from keystead.admin.backup.settings import recovery_key_guard, setup
 from keystead.admin.backup.status import automatic_status, coverage
 from keystead.backup.full import create, recovery_keys
-from keystead.backup.full.scratch import create_scratch
+from keystead.backup.full.scratch import Scratch, create_scratch, get_memory_directory
 from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
 from keystead.client.output_file import require_unused_path
 from keystead.core.backup.catalog import Proof
@@ -63,7 +67,7 @@ def take_encrypted_backup(
     record_error = None
     with ResultBuilder(dialog) as builder:
         _require_mounted(files, builder)
-        with create_scratch() as copy, open_directory(directory.absolute()) as directory_fd:
+        with _create_job_scratch() as copy, open_directory(directory.absolute()) as directory_fd:
             taken = create.copy_snapshot(data, installation.domain, *copy, root_slots=root_slots)
             state = create.verify_domain(copy.directory, installation.domain)
             target = retention.choose_new_file(files)
@@ -98,6 +102,21 @@ def take_encrypted_backup(
         secrets = ways.add_ways_to_entry(entry, ways_back, state).secrets
         retention.apply_retention(files, ways_back, msgspec.structs.replace(secrets, file=target.name), builder)
     return builder.result
+
+
+@contextmanager
+def _create_job_scratch() -> Iterator[Scratch]:
+    """Name the temporary directories if one is full, because an operator would look at the backup directory."""
+    try:
+        with create_scratch() as scratch:
+            yield scratch
+    except OSError as error:
+        if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+            raise
+        raise OperatorError(
+            f"cannot write the backup's temporary files: {error.strerror}",
+            f"free some space in {gettempdir()}, or set TMPDIR. If that has room, check {get_memory_directory()}",
+        ) from None
 
 
 def _require_mounted(files: retention.BackupFiles, builder: ResultBuilder) -> None:

@@ -1,11 +1,13 @@
 """A job compares its records with its directory, and only an operator ends what it finds."""
 
+import errno
 import re
 import shlex
 import shutil
 from functools import partial
 from itertools import count
 from pathlib import Path
+from tempfile import gettempdir
 from unittest.mock import Mock
 
 import pytest
@@ -237,3 +239,11 @@ def test_a_mistyped_directory_settles_nothing(site, host):
     run_job(host)
     site.run_command("backup", "settle", "typo", "--data", host.data, status=ExitStatus.NOT_FOUND)
     assert f"choose among {site.target}" in site.messages
+
+
+def test_a_job_names_its_full_temporary_directory(site, host, monkeypatch):
+    earlier = run_job(host)
+    monkeypatch.setattr(create, "copy_repository", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+    host.run_job("--keep", 1, status=ExitStatus.FAILED)
+    assert f"free some space in {gettempdir()}, or set TMPDIR" in site.messages
+    assert list(site.target.iterdir()) == [earlier]
