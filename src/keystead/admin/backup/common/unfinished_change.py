@@ -76,7 +76,8 @@ def find_unfinished_change(data: Path) -> Finding | None:
     if record is None:
         return None
     former = record.former
-    changes = [f"added the recovery key {key}" for key in present.recipients if key not in former.recipients]
+    added = [key for key in present.recipients if key not in former.recipients]
+    changes = [f"added the recovery key {key}" for key in added]
     changes += [f"removed the recovery key {key}" for key in former.recipients if key not in present.recipients]
     if present.target != former.target:
         changes.append(f"set the target to {present.target}")
@@ -85,6 +86,9 @@ def find_unfinished_change(data: Path) -> Finding | None:
     if not changes:
         return None
     step = f"keep all recovery keys, and finish it: {format_command(*record.command, data=data)}"
+    if added and len(added) < len(present.recipients):  # the last recipient cannot be removed
+        removal = format_command("backup", "recipient", "remove", *added, data=data)
+        step += f"; if the added key is lost, run this instead: {removal}"
     what = f"an unfinished command has {', and '.join(changes)}"
     return Finding("backup-change-unfinished", Severity.PROBLEM, what, step)
 

@@ -1,5 +1,6 @@
 """A change of the recovery keys that stops halfway is undone, or fails the check until it is repeated."""
 
+import re
 import shlex
 from contextlib import suppress
 from pathlib import Path
@@ -77,6 +78,20 @@ def test_an_interrupted_removal_can_be_repeated(host, monkeypatch):
     print_result(setup.change_recipients(host.data, Path("new.key"), [], TerminalDialog()))
     interrupt(host, monkeypatch, setup, "_add_backup", None, list(host.keys.fingerprints))
     follow_advice(host)
+
+
+@pytest.mark.parametrize("is_key_lost", [False, True])
+def test_an_interrupted_addition_can_be_finished_with_or_without_its_key(site, host, monkeypatch, is_key_lost):
+    interrupt(host, monkeypatch, setup, "warn_about_recovery_key", Path("new.key"), [])
+    (problem,) = list_problems(host)
+    finishing, removing = re.findall(r"keystead ([^;]*)", problem.next_step)
+    if is_key_lost:
+        Path("new.key").unlink()
+    site.run_command(*shlex.split(removing if is_key_lost else finishing))
+    assert not list_problems(host)
+    keys = recovery_keys.read_writer_keys(host.data / recovery_keys.KEYS_FILE)
+    assert len(keys.recipients) == (1 if is_key_lost else 2)
+    site.drill("--data", host.data)
 
 
 def test_a_command_without_the_new_key_does_not_confirm_it(site, host, monkeypatch):
