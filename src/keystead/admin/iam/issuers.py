@@ -19,8 +19,11 @@ from keystead.admin.iam.principals import (
 )
 from keystead.core.common_metrics import Sample
 from keystead.core.identities import fetch_report, issuers
+from keystead.core.identities.principals import Identity
 from keystead.core.identities.revocations import add_revocation
 from keystead.core.identities.store import IdentityStore
+from keystead.core.policy.document import PolicyKind, parse_policy
+from keystead.core.policy.principals import FEDERATED_PREFIX
 from keystead.core.text import find_lookalike
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable
 from keystead.host import service_names
@@ -113,7 +116,16 @@ def put_issuer(data: Path, name: str, options: IssuerOptions) -> Result:
         remarks += describe_next_fetch(issuer, changed.issuers, _read_authentication_metrics(data))
     if before is not None:
         remarks += _report_settings(before, requested, issuer)
+    elif roles := [role.arn for role in stored.identities if _names_issuer(role, issuer)]:
+        what = f"warning: these roles already name {name} in their trust policies, which now apply to its tokens"
+        remarks.append(Remark(f"{what}. If they mean a former provider, change them:", roles))
     return Result(report=_build_report(issuer, account, ()), lines=[issuer.format_arn(account)], remarks=remarks)
+
+
+def _names_issuer(role: Identity, issuer: issuers.Issuer) -> bool:
+    statements = parse_policy(role.trust, PolicyKind.TRUST).statements if role.trust else ()
+    provider = FEDERATED_PREFIX + issuer.format_arn(role.account)
+    return any(statement.principals and provider in statement.principals.names for statement in statements)
 
 
 def _warn_of_risky_settings(issuer: issuers.Issuer) -> Iterator[Remark]:

@@ -181,6 +181,9 @@ def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell
     status, _, told = put_role("sub")
     assert (status, "names the provider shop.example" in told) == (ExitStatus.DONE, True)
     assert shell.run_principal("check")[0] == ExitStatus.WAITING
+    assert shell.put("shop", "--audience", "keys")[2] == ""
+    inherited = shell.put("shop.example", "--audience", "keys", "--membership-claim", "groups")[2]
+    assert "role/sub" in inherited.partition("already name shop.example in their trust policies")[2]
     assert shell.put("shop.example", "--audience", "keys", "--membership-claim", "groups")[2] == ""
     assert put_role("groups")[::2] == (ExitStatus.DONE, "")
     assert shell.run_principal("check")[0] == ExitStatus.DONE
