@@ -1,5 +1,6 @@
 """A real service on a database that goes back in time, or that shows a change which it never commits."""
 
+import shlex
 import shutil
 import sqlite3
 from contextlib import closing, suppress
@@ -75,6 +76,7 @@ def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_
 def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_path):
     data, database = tmp_path / "data", tmp_path / "data" / "repository.sqlite"
     with running_keystead(data) as service:
+        assert "lost changes" not in "".join(service.lines)
         kms = service.create_client()
         key = create_key(kms)["KeyId"]
         with closing(sqlite3.connect(database)) as live, closing(sqlite3.connect(tmp_path / "snapshot")) as snapshot:
@@ -89,7 +91,8 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
 
     with running_keystead(data) as service:
         kms = service.create_client(**NO_RETRIES)
-        wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
+        advice = "".join(service.lines).partition("warning: the database has lost changes")[2].splitlines()[1]
+        assert key in run_keystead_command(*shlex.split(advice.partition("run keystead ")[2])).stdout
         assert get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == INTERNAL_ERROR_CODE
         assert "changes are missing" in run_keystead_command(*request, "add-domain-key").stderr
         unconfirmed = run_keystead_command("repository", "accept-loss", "--data", str(data))

@@ -6,6 +6,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeAlias, TypeVar
@@ -16,9 +17,11 @@ from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_sig
 from keystead.bootstrap.supervisor.backup_writer import watch_backup_requests
 from keystead.bootstrap.supervisor.children import Supervisor
 from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE
+from keystead.core.metrics import LOST_DATABASE_WRITES_METRIC
 from keystead.core.ports import Network, Randomness
 from keystead.errors import KeysteadError, OperatorError, PeerUnavailable, Refusal
 from keystead.host import endpoint, service_names, volumes
+from keystead.host.advice import format_command
 from keystead.host.config import supervised
 from keystead.host.config.service_table import SERVICES, select_generated_certificates, select_tls_servers
 from keystead.host.data_directory import (
@@ -36,6 +39,7 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, try_print_lines, try_print_message
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
+from keystead.transport.monitoring import read_report
 
 T = TypeVar("T")
 FirstStart: TypeAlias = Callable[
@@ -173,12 +177,28 @@ async def _start_and_watch_services(
     loop = asyncio.get_running_loop()
     started_at = loop.time()
     regions = await _await_startup(_start_all_services(plan, supervisor), plan, supervisor, timeout_seconds)
+    await _warn_of_lost_changes(plan)
     banner = format_ready_banner(plan, endpoint.read_credentials(Path()), loop.time() - started_at)
     # Before the banner: once it is shown, the watchdog must keep restarting the supervisor.
     ready()
     try_print_lines(*banner.split("\n"))
     writers = [watch_backup_requests(location.directory) for location in plan.region_directories]
     await asyncio.gather(_watch_module_list(plan, supervisor, regions), _watch_object_store(plan, supervisor), *writers)
+
+
+async def _warn_of_lost_changes(plan: StartupPlan) -> None:
+    """Say if a coordinator has found that its database went back in time. The other keys work, so the start goes on."""
+    from keystead.transport.unix import UnixNetwork  # noqa: PLC0415  # as in _start_region
+
+    socket_name = f"{service_names.COORDINATOR_SERVICE}.monitoring"
+    for location in plan.region_directories:
+        with suppress(PeerUnavailable):  # keystead status reports a coordinator that does not respond
+            report = await read_report(UnixNetwork(), service_names.format_regional_address(location, socket_name))
+            if any(sample.value for sample in report.samples if sample.metric == LOST_DATABASE_WRITES_METRIC.name):
+                try_print_message(
+                    "warning: the database has lost changes, so their keys do not work, and most changes are refused",
+                    f"run {format_command('repository', 'losses', data=Path(plan.data) / location.directory)}",
+                )
 
 
 async def _watch_object_store(plan: StartupPlan, supervisor: Supervisor) -> None:
