@@ -1,6 +1,5 @@
 """Takes one domain key rotation through its backup and its drop. The working directory must be the data directory."""
 
-import asyncio
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
@@ -43,7 +42,7 @@ from keystead.identifiers import DomainKeyId, KeyId
 from keystead.output.result import Dialog, Remark
 from keystead.persistence.database import Database
 from keystead.persistence.domain.domain_directory import DomainDirectory
-from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.keys.ended_keys import list_keys_with_material_under
 from keystead.primitives.openssh import OperatorKey
 
@@ -112,13 +111,8 @@ def find_replaced_keys() -> frozenset[DomainKeyId]:
 
 def query_database(query: Callable[[Database], Awaitable[T]]) -> T:
     """Run a query, which may also ask a module; raises OperatorError."""
-
-    async def run() -> T:
-        async with open_database_context(locate_repository(Path())) as database:
-            return await query(database)
-
     try:
-        return asyncio.run(run())
+        return run_on_database(locate_repository(Path()), query)
     except errors.NeedsHigherLevel:
         raise errors.ForbiddenError(
             "erasures cannot be listed until the upgrade is finished", format_command("upgrade", "finish")

@@ -1,10 +1,10 @@
 """``keystead kmip``: registers, renews, lists and revokes the certificates of KMIP clients."""
 
-import asyncio
 import re
 import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -29,7 +29,7 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import create_table, format_command
 from keystead.output.printing import create_console, print_fields
-from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.keys import kmip_index
 from keystead.primitives.certificates import extract_certificates, has_rsa_key
 from keystead.primitives.client_certificates import (
@@ -328,14 +328,10 @@ def _print_missing_certificates(data: Path, server: ServerDescription, chain: by
 
 def _print_existing_objects(data: Path, user: Identity) -> None:
     """Say that a new client gets the objects of an earlier client with its name."""
-
-    async def count_objects() -> int:
-        async with open_database_context(locate_repository(data)) as database:
-            return await kmip_index.count_objects(database, user.arn, with_destroyed=False)
-
+    count_objects = partial(kmip_index.count_objects, client=user.arn, with_destroyed=False)
     remedy = f"if that is not intended, run {format_command('kmip', 'revoke', user.arn, '--all')}"
     try:
-        count = asyncio.run(count_objects())
+        count = run_on_database(locate_repository(data), count_objects)
     except (OSError, OperatorError, RepositoryError):
         print_message(
             f"the client gets any objects that belong to the name {user.name[2]}, "

@@ -3,11 +3,12 @@
 Services and commands identify a repository by a path or a URL, and need not know its engine.
 """
 
+import asyncio
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from keystead.core.ports import Clock
 from keystead.persistence.database import Database, Queries
@@ -15,6 +16,7 @@ from keystead.persistence.database import Database, Queries
 if TYPE_CHECKING:
     from keystead.persistence.engines.standbys import PostgresqlStandbys
 
+T = TypeVar("T")
 _POSTGRESQL_SCHEMES: Final = ("postgresql://", "postgres://")
 _SERVER_PATTERN: Final = r"(?:\[[^\]/?#@]+\]|[^\[\]:/?#@,]*)(?::[0-9]{0,5})?"
 _URL_PATTERN: Final = re.compile(
@@ -106,6 +108,16 @@ async def open_database_context(repository: str) -> AsyncIterator[Database]:
         yield database
     finally:
         await database.close()
+
+
+def run_on_database(repository: str, action: Callable[[Database], Awaitable[T]]) -> T:
+    """Open a database for one action, in a thread without an event loop; raises RepositoryError."""
+
+    async def run() -> T:
+        async with open_database_context(repository) as database:
+            return await action(database)
+
+    return asyncio.run(run())
 
 
 async def wait_for_database_address(repository: str) -> None:

@@ -1,6 +1,5 @@
 """Keeps the record of what a job has found in its directory, and lets operators settle its findings."""
 
-import asyncio
 import os
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from functools import partial
@@ -22,7 +21,7 @@ from keystead.host.open_directories import open_directory, open_or_create_direct
 from keystead.output.result import Remark, Result
 from keystead.persistence.database import Database
 from keystead.persistence.domain.backups import list_times_of_encrypted_backups
-from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.stores import drill_log
 
 T = TypeVar("T")
@@ -115,12 +114,8 @@ def _set_files_aside(directory: Path, names: Collection[str]) -> Iterator[Remark
 
 
 def _use_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
-    async def run() -> T:
-        async with open_database_context(locate_repository(data)) as database:
-            return await action(database)
-
     try:
-        return asyncio.run(run())
+        return run_on_database(locate_repository(data), action)
     except RepositoryError as error:
         step = "check that it is reachable, and try again"
         raise UnreachableError(f"cannot use the database: {error}", step) from None

@@ -29,8 +29,9 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
 from keystead.output.formatting import format_command
 from keystead.output.result import Remark
+from keystead.persistence.database import Database
 from keystead.persistence.domain.domain_directory import read_data_format_level
-from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
 from keystead.primitives.randomness import SystemRandomness
@@ -90,12 +91,11 @@ def require_current_settings(data: Path) -> None:
 def require_accepted_loss(data: Path, end: Checkpoint) -> None:
     """Raise ForbiddenError while the database lacks the changes after the end of its stream."""
 
-    async def is_lost() -> bool:
-        async with open_database_context(locate_repository(data)) as database:
-            return await lost_changes.report_unknown_changes(database, end, "the backup target", HostClock().now())
+    async def is_lost(database: Database) -> bool:
+        return await lost_changes.report_unknown_changes(database, end, "the backup target", HostClock().now())
 
     try:
-        if not asyncio.run(is_lost()):
+        if not run_on_database(locate_repository(data), is_lost):
             return
     except RepositoryError as error:
         raise UnreachableError(
@@ -144,12 +144,11 @@ def record_choices(
 
 
 def _mark_end(data: Path) -> Checkpoint:
-    async def append() -> Checkpoint:
-        async with open_database_context(locate_repository(data)) as database:
-            return await SqlJournal(database).append_empty_entry(HostClock().now())
+    async def append(database: Database) -> Checkpoint:
+        return await SqlJournal(database).append_empty_entry(HostClock().now())
 
     try:
-        return asyncio.run(append())
+        return run_on_database(locate_repository(data), append)
     except RepositoryError as error:
         raise UnreachableError(
             f"the new settings are in use, but the database cannot record that: {error}",

@@ -3,7 +3,6 @@
 The database and the target are only reasons to refuse. No recipient is ever taken from them.
 """
 
-import asyncio
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -24,7 +23,7 @@ from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, DataDirectory, locate_repository
 from keystead.output.result import Dialog
 from keystead.persistence.domain.backups import read_last_test
-from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.engines.engine import run_on_database
 from keystead.primitives import age
 
 _NEXT_STEP: Final = (
@@ -118,13 +117,12 @@ def _try_to_survey(target: ReplayOptions, identity: age.Identity, dialog: Dialog
 def _has_recovery_key(data: Path) -> bool:
     if DataDirectory(data).read_installation() is None:
         return False
-    return bool(list_known_fingerprints(data)) or asyncio.run(_has_encrypted_backup(data))
+    return bool(list_known_fingerprints(data)) or _has_encrypted_backup(data)
 
 
-async def _has_encrypted_backup(data: Path) -> bool:
+def _has_encrypted_backup(data: Path) -> bool:
     """Whether any host or job of the domain has recorded one."""
     try:
-        async with open_database_context(locate_repository(data)) as database:
-            return await read_last_test(database) is not None
+        return run_on_database(locate_repository(data), read_last_test) is not None
     except RepositoryError as error:
         raise UnreachableError(f"cannot read the database: {error}", "try again when it responds") from None
