@@ -69,7 +69,7 @@ def check_clone(root: Any, arguments: Sequence[str], selection: Selection) -> No
         return
     from keystead.admin.common import clone_checks
 
-    default = STATE_DIRECTORY if path[0] in {"host", "init", "join"} else _find_default_directory()
+    default = STATE_DIRECTORY if path[0] in {"host", "init", "join"} else shell_selection.choose_default_directory()
     clone_checks.check_command(command, selection.data or default)
 
 
@@ -124,13 +124,9 @@ def _build_selection(options: Mapping[str, str], data: Path | None) -> Selection
         root=_find_root(data),
         client_options=_list_options(client, "--profile", "--region", "--data"),
         document_options=documents if "--domain-directory" in documents else (),
-        layout=detect_layout(main or _find_default_directory()),
+        layout=detect_layout(main or shell_selection.choose_default_directory()),
         command_options=tuple(options),
     )
-
-
-def _find_default_directory() -> Path:
-    return DEFAULT_DATA_DIRECTORY if os.path.lexists(DEFAULT_DATA_DIRECTORY) else STATE_DIRECTORY
 
 
 def detect_layout(data: Path) -> Layout | None:

@@ -34,7 +34,7 @@ def read_shell_selection() -> Path | None:
 
 def find_redirection(command: str) -> Path | None:
     """Return the selected data directory, if a command without ``--data`` uses it instead of its default."""
-    selected, default = read_shell_selection(), _choose_default_directory()
+    selected, default = read_shell_selection(), choose_default_directory()
     if selected is None or command in {"up", "init", "join", "restore"}:
         return None
     if command == "env":  # this is how a shell selects another one
@@ -46,7 +46,7 @@ def find_redirection(command: str) -> Path | None:
 
 def check_redirection(command: str, selected: Path) -> None:
     """Raise ForbiddenError for a change while the default is another installation, and announce other surprises."""
-    default = _choose_default_directory()
+    default = choose_default_directory()
     if _is_ambiguous_change(command, selected, default):
         raise ForbiddenError(
             f"this shell has selected {selected}, but {default} is another installation, so nothing was changed",
@@ -79,7 +79,8 @@ def _is_ambiguous_change(command: str, selected: Path, other: Path) -> bool:
     return _has_installation(other) and not _is_same(find_main_data_directory(selected), other)
 
 
-def _choose_default_directory() -> Path:
+def choose_default_directory() -> Path:
+    """Return the data directory of a command for which none is selected."""
     return DEFAULT_DATA_DIRECTORY if os.path.lexists(DEFAULT_DATA_DIRECTORY) else STATE_DIRECTORY
 
 
