@@ -1,10 +1,10 @@
 """The rule of every restore: name what is known to exist and is not in the result.
 
-It compares IDs and digests of sealed records, so it needs no domain key (``spec/encrypted-backups.md``, section 5).
+It compares IDs and digests, so it needs no domain key (``spec/encrypted-backups.md``, section 5).
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -21,6 +21,7 @@ WHOLE_KEY: Final = -1
 """In place of a version number."""
 Material: TypeAlias = tuple[str, int]
 """A key ID, and a version number or ``WHOLE_KEY``."""
+MaterialIds: TypeAlias = Mapping[Material, bytes]
 Record: TypeAlias = tuple[str, Fingerprint]
 """A key ID, and one state of that key."""
 
@@ -60,6 +61,8 @@ class Omissions(msgspec.Struct, frozen=True):
     """Keys that it has, but without some change, such as a revocation."""
     uncertain: set[Material] = set()
     """Earlier versions of its keys, whose destruction may be recorded in metadata that was not opened."""
+    unidentified: set[Material] = set()
+    """Versions that may have other material in a backup or installation whose metadata did not open."""
 
     def describe(self) -> list[str]:
         """Return a name for each omission."""
@@ -71,7 +74,9 @@ class Omissions(msgspec.Struct, frozen=True):
 
     def describe_uncertain(self) -> list[str]:
         """Return a name for each version that may be missing."""
-        return [f"{_describe_material(material)}, unless its owner deleted it" for material in sorted(self.uncertain)]
+        doubts = dict.fromkeys(self.unidentified - self.material, "if it differs in a copy whose keys do not open")
+        doubts |= dict.fromkeys(self.uncertain, "unless its owner deleted it")
+        return [f"{_describe_material(material)}, {doubt}" for material, doubt in sorted(doubts.items())]
 
 
 def _describe_material(material: Material) -> str:
@@ -221,6 +226,8 @@ class RestoredKeys:
         self._past_records = {record for inventory in past for record in inventory.records}
         self._destroyed = {material for inventory in past for material in inventory.destroyed}.union(destroyed or ())
         self._is_metadata_known = destroyed is not None
+        self._is_same_material: dict[Token, bool | None] = dict.fromkeys(database.tokens, True)
+        """None for a token that ``identify_tokens`` could not identify."""
 
     def follows(self, inventory: Inventory) -> bool:
         """Whether the result's journal has passed this point."""
@@ -232,6 +239,40 @@ class RestoredKeys:
         if point.position >= oldest.position - bool(self.entries):
             return False
         return point.epoch == oldest.epoch or max(point.epoch, inventory.time) <= oldest.epoch
+
+    def identify_tokens(self, history: Sequence[Inventory], own: MaterialIds, read: Callable[[], MaterialIds]) -> None:
+        """Compare by material ID those tokens of a backup, stream or host that the journal does not account for.
+
+        A rewrap changes a token just as a rotation in another history does, and ``follows`` may only be guessing.
+        ``own`` is of the result. ``read`` opens the keys at the end of ``history``, and is called only if necessary.
+        """
+        doubts = [
+            (inventory.checkpoint, token)
+            for inventory in history
+            if inventory.tokens and not self._is_accounted_for(inventory)
+            for token in inventory.tokens
+            if token[:2] in own and self._is_alive(token.key_id) and self._is_same_material.get(token) is None
+        ]
+        if not doubts:
+            return
+        ids = read()
+        points = (inventory.checkpoint for inventory in history)
+        lineage = Lineage(max(points, key=lambda point: (point.epoch, point.position)), history)
+        for point, token in doubts:
+            material = (token.key_id, token.version)
+            is_known = material in ids and lineage.contains(point.position, point.hash)
+            self._is_same_material[token] = ids[material] == own[material] if is_known else None
+
+    def _is_accounted_for(self, inventory: Inventory) -> bool:
+        """Whether the journal shows, without a guess, all that this inventory has and the result lacks."""
+        if self._lineage.contains(inventory.checkpoint.position, inventory.checkpoint.hash):
+            return True
+        if inventory.previous is not None:
+            return not self.follows(inventory)
+        return any(map(self._branches_off, Lineage(inventory.checkpoint, self._known).entries))
+
+    def _branches_off(self, entry: Inventory) -> bool:
+        return self._lineage.contains(entry.checkpoint.position - 1, entry.previous or b"")
 
     def find_omissions(self, inventories: Iterable[Inventory]) -> Omissions:
         """Return what these inventories have and the result lacks, unless its destruction is on record."""
@@ -260,13 +301,15 @@ class RestoredKeys:
         # A database does not tell a use of a key from a change, so the entries that led to it count instead.
         if inventory.previous is None:
             for entry in Lineage(inventory.checkpoint, self._known).entries:
-                if self.follows(entry) or self._lineage.contains(entry.checkpoint.position - 1, entry.previous or b""):
+                if self.follows(entry) or self._branches_off(entry):
                     return set()
         return set(inventory.records) - self._past_records
 
     def _add_if_missing(self, token: Token, found: Omissions, *, is_new: bool) -> None:
         material = (token.key_id, token.version)
         domain_key = self._domain_keys.get(material)
+        if not (is_same := self._is_same_material.get(token, True)):
+            (found.unidentified if is_same is None else found.material).add(material)
         if token not in self._past_tokens:
             # Two hosts that each rotate a key give the same number to different material.
             is_other_material = token.version != 1 and (is_new or token.domain_key == domain_key)

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.ports import Randomness
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
@@ -53,6 +54,8 @@ class ProofOutput(msgspec.Struct):
     unreadable: list[str] = []
     removed: list[tuple[str, int]] = []
     """The key versions whose material was deleted or has expired."""
+    material_ids: dict[tuple[str, int], bytes] = {}
+    """By key ID and version. A first version that was generated with its key is the same everywhere, and is omitted."""
     closed: ClosedKeys = msgspec.field(default_factory=ClosedKeys)
 
 
@@ -148,6 +151,9 @@ def _open_key(vault: DomainVault, key_id: str, record: KeyRecord, output: ProofO
     metadata = key.metadata
     if metadata.key_id != key_id:
         raise RecordError("the record belongs to another key")
+    is_imported = metadata.origin == EXTERNAL_ORIGIN
+    for version in metadata.versions if is_imported else metadata.versions[1:]:
+        output.material_ids[key_id, version.number] = version.material_id
     if metadata.shredded:
         output.closed.shredded.append(key_id)
         key = msgspec.structs.replace(key, tokens=record.tokens)
@@ -169,7 +175,8 @@ def _open_material(vault: DomainVault, key: VerifiedKeyRecord, output: ProofOutp
     if metadata.suspended is not None:
         output.closed.suspended.append(metadata.key_id)  # only its owner can open the material
         return
-    if not metadata.versions or not all(version.has_material for version in metadata.versions):
+    has_all_material = metadata.versions and all(version.has_material for version in metadata.versions)
+    if metadata.origin == EXTERNAL_ORIGIN and not has_all_material:
         output.pending_import += 1
         return
     if metadata.spec == "SYMMETRIC_DEFAULT":

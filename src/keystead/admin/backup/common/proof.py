@@ -15,7 +15,7 @@ from keystead.bootstrap import backup_proof
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor import children
 from keystead.core.backup.catalog import Proof
-from keystead.core.backup.inventory import WHOLE_KEY, Material
+from keystead.core.backup.inventory import WHOLE_KEY, Material, MaterialIds
 from keystead.core.keys.record import KeyRecord
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import service_names
@@ -52,6 +52,7 @@ class ProofResult(msgspec.Struct, frozen=True):
     opened_with: str | None = None
     """The recovery member, or the module with an HSM, that was tried instead of the backup's root secrets."""
     keys_pending_import: int = 0
+    material_ids: MaterialIds = {}
 
 
 KeyOpener: TypeAlias = Callable[[Path, DomainDirectory], ProofResult | None]
@@ -92,7 +93,7 @@ def judge_output(output: ProofOutput) -> ProofResult:
         proof = Proof.FAILED
     destroyed = [*output.removed, *((key_id, WHOLE_KEY) for key_id in output.closed.shredded)]
     result = ProofResult(proof, problem, output.opened, output.external, output.closed, output.unreadable, destroyed)
-    return msgspec.structs.replace(result, keys_pending_import=output.pending_import)
+    return msgspec.structs.replace(result, keys_pending_import=output.pending_import, material_ids=output.material_ids)
 
 
 def fail_if_incomplete(result: ProofResult, database: Path) -> ProofResult:

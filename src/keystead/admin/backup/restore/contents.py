@@ -9,13 +9,14 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.common.sealed_stores import open_sealed_file, read_identity_store
 from keystead.backup.full.create import copy_repository
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.backup.target.targets import SegmentStore, StoredSegment
 from keystead.core import journal
 from keystead.core.backup.histories import UNREAD_SETTINGS, HostSettings
-from keystead.core.backup.inventory import Inventory, build_token, summarize_entries, summarize_entry
+from keystead.core.backup.inventory import Inventory, MaterialIds, build_token, summarize_entries, summarize_entry
 from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT
 from keystead.core.current_records import to_fingerprint
 from keystead.core.domain.domain_token import decode_body
@@ -94,6 +95,16 @@ def read_installation_keys(data: Path, before_reading: Callable[[Path], object] 
             return read_database(copy, HostClock().now(), with_pending=True)
     except OperatorError as error:
         raise OperatorError(f"cannot read the keys in {data}: {error.problem}", error.next_step) from None
+
+
+def read_material_ids(data: Path | None, domain: str) -> MaterialIds:
+    """Open an installation's keys as those of a backup, and return their material IDs; none if they do not open."""
+    if data is not None:
+        with suppress(OSError, OperatorError), TemporaryDirectory() as directory:
+            copy = Path(directory, SQLITE_FILE)
+            copy_repository(data, copy)
+            return prove_backup(data, domain, copy).material_ids
+    return {}
 
 
 def read_segments(

@@ -84,6 +84,7 @@ def run_drill(
         recovery_key=recovery_key,
         backups=backups,
         elsewhere=elsewhere,
+        installed=directories,
         open_keys=open_keys,
         memory=memory,
     )

@@ -40,7 +40,7 @@ def restore_from_target(
     identity = recovery_keys.read_recovery_key(options.recovery_key)
     replaced = {} if against is None else list_domains(against.resolve())
     memory = MemoryCheck(RESTORE_AGAINST if replaced else RESTORE, dialog)
-    options = replace(options, memory=memory)
+    options = replace(options, memory=memory, installed=replaced)
     known = {domain: _read_replaced_region(path, domain, memory) for domain, path in replaced.items()}
     region = None if find_main_data_directory(data) == data else data.name
     with ResultBuilder(dialog) as builder, ExitStack() as stack:
@@ -48,7 +48,7 @@ def restore_from_target(
         scratch = partial(create_scratch, None if restored is None else restored.parent, needs_memory=dry_run)
         report, results = stack.enter_context(restore_regions(options, identity, scratch, known, region, dialog))
         if against is not None:
-            builder.add_remarks(_compare_domains(results, against.resolve()))
+            builder.add_remarks(_compare_domains(results, against.resolve(), dry_run=dry_run))
         builder.add(describe_report(report, HostClock().now()))
         if report.gaps and not accepts_gap:
             advice = "try the newest recovery key, another copy of the target, or an earlier backup with --backup"
@@ -177,10 +177,11 @@ def _name_missing_regions(
             report.gaps.extend(f"the target has no usable backup of {name}" for name in lacking)
 
 
-def _compare_domains(results: Mapping[Path, Candidate], against: Path) -> Iterator[Remark]:
+def _compare_domains(results: Mapping[Path, Candidate], against: Path, *, dry_run: bool) -> Iterator[Remark]:
     for directory, result in results.items():
         if directory == Path() or (against / directory).exists():
-            for loss in summaries.find_lost_versions(result.summary.restored_manifest, against / directory):
+            manifest = result.summary.restored_manifest
+            for loss in summaries.find_lost_versions(manifest, against / directory, may_be_older=dry_run):
                 yield Remark(f"a restore loses {loss}")
 
 

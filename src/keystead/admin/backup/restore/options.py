@@ -27,6 +27,8 @@ class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
     survivor: Survivor | None = None
     elsewhere: Mapping[str, str] = {}
     """The domains that a drill leaves out because they have another target, each with the text that says so."""
+    installed: Mapping[str, Path] = {}
+    """The directories on this machine that the result is compared with, by domain."""
     open_keys: KeyOpener | None = None
     """The recovery member or HSM that a drill tries."""
     memory: MemoryCheck | None = None

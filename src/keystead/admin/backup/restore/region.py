@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 from functools import cached_property, partial
+from itertools import groupby
+from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
@@ -153,12 +155,16 @@ class RegionRestore:
         """Test the chosen history, name what it lacks, and record the other histories as its predecessors."""
         manifest, state, changes = result.summary.manifest, result.summary.state, result.summary.changes
         proof = self._prove(result)
-        if self._options.open_keys is not None and proof.proof is not Proof.FAILED:
-            documents = DomainDirectory(HostDisk(result.scratch.directory / DOMAIN_DIRECTORY), state.domain_id)
-            proof = self._options.open_keys(result.scratch.directory, documents) or proof
+        if proof.proof is not Proof.FAILED:
+            proof = self._open_with_member(result, result.scratch.directory) or proof
         included = peers.read_included_segments(result)
         # The host's rows can be ahead of its journal, so they never count as the result's past.
         keys = RestoredKeys(result.inventories[0], [*self._known, *host.inventories[1:]], proof.destroyed)
+        for (stream, backup), evidence in groupby(self._evidence, lambda found: (found.stream, found.backup)):
+            read = partial(self._unpacker.read_material_ids, stream, backup, partial(self._open_with_member, result))
+            keys.identify_tokens([found.inventory for found in evidence], proof.material_ids, read)
+        read = partial(contents.read_material_ids, self._options.installed.get(manifest.domain), manifest.domain)
+        keys.identify_tokens(host.inventories, proof.material_ids, read)
         missing, left_out, revocations = self._compare(result, keys, host)
         until = self._options.source.until
         is_chosen = self._is_named or until is not None
@@ -197,6 +203,10 @@ class RegionRestore:
             passing_backup=self._find_passing_backup(result),
             warnings=warnings,
         )
+
+    def _open_with_member(self, result: Candidate, directory: Path) -> ProofResult | None:
+        domain = DomainDirectory(HostDisk(result.scratch.directory / DOMAIN_DIRECTORY), result.summary.state.domain_id)
+        return None if self._options.open_keys is None else self._options.open_keys(directory, domain)
 
     def _find_passing_backup(self, result: Candidate) -> str | None:
         if self._prove(result).proof is not Proof.FAILED:

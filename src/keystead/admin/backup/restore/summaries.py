@@ -59,10 +59,12 @@ def apply_changes(
     return BackupSummary(manifest, state, changes=changes)
 
 
-def find_lost_versions(manifest: Manifest, against: Path) -> list[str]:
+def find_lost_versions(manifest: Manifest, against: Path, *, may_be_older: bool = False) -> list[str]:
     """List the versions of the domain that only a directory has; raises OperatorError if the backup is unusable."""
     state = verify_domain(against, manifest.domain)
     if state.version < manifest.version:
+        if may_be_older:
+            return []
         raise ForbiddenError(f"{against} is older than the backup", "specify the newest data directory with --against")
     alive = {entry.id.hex() for entry in state.domain_keys}
     if dropped := [key for key in manifest.domain_keys if key not in alive]:

@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
 from keystead.admin.backup.common.memory_check import RESTORE, MemoryCheck
-from keystead.admin.backup.common.proof import prove_backup
+from keystead.admin.backup.common.proof import ProofResult, prove_backup
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import FoundBackup, Stream, build_target_error
 from keystead.admin.backup.restore import contents, summaries
@@ -18,7 +18,7 @@ from keystead.backup.full.scratch import Scratch
 from keystead.backup.target.targets import SegmentStore, format_segment_name
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.histories import UNREAD_SETTINGS, HostSettings
-from keystead.core.backup.inventory import Inventory, Lineage, has_successor, summarize_entries
+from keystead.core.backup.inventory import Inventory, Lineage, MaterialIds, has_successor, summarize_entries
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal
 from keystead.output.formatting import format_time
@@ -51,6 +51,8 @@ class Evidence(NamedTuple):
     stream: Stream
     number: int
     inventory: Inventory
+    backup: FoundBackup | None = None
+    """None for an entry in a segment."""
 
 
 class Unpacker:
@@ -134,8 +136,18 @@ class Unpacker:
                 with self._create_scratch() as scratch:
                     self.unpack(backup, scratch)
             if inventories := self._inventories.get(backup.path):
-                yield from (Evidence(stream, backup.number, inventory) for inventory in inventories)
+                yield from (Evidence(stream, backup.number, inventory, backup) for inventory in inventories)
                 compared.append(checkpoint)
+
+    def read_material_ids(
+        self, stream: Stream, backup: FoundBackup | None, open_keys: Callable[[Path], ProofResult | None]
+    ) -> MaterialIds:
+        """Open a backup, or else the end of a stream, with its own secrets or ``open_keys``; empty if that fails."""
+        with suppress(OperatorError), self._create_scratch() as scratch:
+            if self.unpack(backup, scratch) if backup else self._restore_backup(stream, stream.backups[0], scratch):
+                proof = prove_backup(scratch.directory, stream.newest.domain, dialog=self.dialog)
+                return proof.material_ids or (open_keys(scratch.directory) or proof).material_ids
+        return {}
 
     def read_entries(self, stream: Stream) -> Iterator[tuple[int, JournalEntry]]:
         """Yield each journal entry in the readable segments of a stream, with its segment's number."""

@@ -1,0 +1,175 @@
+"""A result is proved only if no backup or installation that it is compared with has other material for a version."""
+
+import json
+import shutil
+from base64 import b64decode, b64encode
+
+import pytest
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import padding
+
+from keystead.core.domain.change_request import AddDomainKey, AddOperator
+from keystead.core.domain_key_rotation.repository import RewrapOutcome
+from keystead.host.terminal import ExitStatus
+from keystead.persistence.history.journal import SqlJournal
+from tests.simulators import backup_host
+from tests.simulators.parties import make_person
+from tests.unit.admin.backup.restore.test_region import change_domain, list_lacking
+
+pytestmark = pytest.mark.slow
+site = backup_host.site
+
+REFUSED = ExitStatus.REFUSED
+
+
+def create_host(site):
+    """Return a host whose ``first_key`` permits ending its material."""
+    host = site.create_host()
+    statement = {"Effect": "Allow", "Principal": "*", "Action": ["kms:*", "keystead:ShredKey"], "Resource": "*"}
+    host.first_key = host.create_key(Policy=json.dumps({"Statement": statement}))
+    return host
+
+
+@pytest.fixture
+def host(site):
+    return create_host(site).set_up()
+
+
+def list_omissions(report):
+    """Return all that keeps a report from saying ``proved``."""
+    assert report["proof"] == "proved"
+    return list_lacking(report) + report["left_out"]
+
+
+def rotate(host):
+    host.call("RotateKeyOnDemand", host.first_key)
+
+
+def rewrap(host):
+    """Move all keys under a new domain key."""
+    old = host.domain.state.newest_key_id
+    change_domain(host, AddDomainKey())
+    host.run(host.ports.fence.allow_writes(host.domain.state.newest_key_id, host.domain.state.version))
+    for listed in host.run(host.ports.resting.list_keys_under_domain_key(old, "", 100)):
+        change = host.domain.rewrap_record(listed.resting).change
+        host.run(host.ports.rewrap.rewrap(0, [RewrapOutcome(listed, change, left_behind=False)], host.clock.now()))
+    host.run(SqlJournal(host.database).sequence_pending_changes(host.clock.now()))
+
+
+def end_version(host, number):
+    materials = host.call("Keystead.ListKeyMaterials", host.first_key)["Materials"]
+    host.call("Keystead.EndKeyMaterial", host.first_key, KeyMaterialId=materials[number - 1]["KeyMaterialId"])
+
+
+def import_material(host, key, material):
+    options = {"WrappingAlgorithm": "RSAES_OAEP_SHA_256", "WrappingKeySpec": "RSA_2048"}
+    parameters = host.call("GetParametersForImport", key, **options)
+    public_key = serialization.load_der_public_key(b64decode(parameters["PublicKey"]))
+    wrapped = public_key.encrypt(material, padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None))
+    members = {"ImportToken": parameters["ImportToken"], "EncryptedKeyMaterial": b64encode(wrapped).decode()}
+    host.call("ImportKeyMaterial", key, ExpirationModel="KEY_MATERIAL_DOES_NOT_EXPIRE", **members)
+
+
+def expire_segments(host):
+    """Go on until no journal entry is left from the time of the earlier backups."""
+    for _ in range(2):
+        for _ in range(3):
+            host.create_key()
+            host.ship()
+        host.idle()
+        host.back_up(keep=1, keep_days=0)
+
+
+def restore_file(site, file):
+    site.restore("--from", shutil.copy(file, "doubtful.age"), "--data", "scratch")
+
+
+def test_the_only_file_with_a_version_from_before_a_revert_is_not_declared_redundant(site, host):
+    revert = host.take_snapshot()
+    rotate(host)
+    host.ship()
+    file = host.back_up()
+    ciphertext = host.call("Encrypt", host.first_key, Plaintext="eA==")["CiphertextBlob"]
+    revert()
+    host.run(SqlJournal(host.database).start_epoch(host.clock.now()))
+    host.start_coordinator()
+    host.ship()
+    rotate(host)
+    expire_segments(host)
+    with pytest.raises(AssertionError):
+        host.call("Decrypt", host.first_key, CiphertextBlob=ciphertext)
+
+    restore_file(site, file)
+    version = f"version 2 of key {host.first_key}"
+    assert list_lacking(site.restore("--against", "scratch", status=REFUSED)) == [version]
+    assert list_omissions(site.drill("--data", host.data)) == [version]
+    scratch = backup_host.BackupHost(site, site.folder / "scratch", host.domain)
+    assert scratch.call("Decrypt", host.first_key, CiphertextBlob=ciphertext)["Plaintext"] == "eA=="
+
+
+@pytest.mark.parametrize("change", [rewrap, lambda host: (rotate(host), end_version(host, 2))], ids=["rewrap", "end"])
+def test_a_later_change_of_the_own_version_does_not_hide_that_of_a_clone(site, host, change):
+    clone = host.copy("clone")
+    clone.call("RotateKeyOnDemand", host.first_key)
+    rotate(host)
+    change(host)
+    expire_segments(host)
+    assert list_lacking(site.restore("--against", clone.data, status=REFUSED)) == [f"version 2 of key {host.first_key}"]
+    assert list_omissions(site.drill("--data", clone.data)) == [f"version 2 of key {host.first_key}"]
+
+
+def test_a_choice_names_a_version_that_is_only_in_the_segments_of_the_other_history(site, host):
+    other = host.copy("other").set_up()
+    other.call("RotateKeyOnDemand", host.first_key)
+    other.ship()
+    rotate(host)
+    expire_segments(host)
+    assert list_omissions(site.restore("--backup", host.stream.name)) == [f"version 2 of key {host.first_key}"]
+
+
+def test_imported_material_is_compared_from_its_first_version(site, host):
+    same, different = (host.create_key(Origin="EXTERNAL") for _ in range(2))
+    clone = host.copy("clone")
+    for number, one in enumerate((clone, host)):
+        import_material(one, same, bytes(32))
+        import_material(one, different, bytes([number]) * 32)
+    expire_segments(host)
+    assert list_lacking(site.restore("--against", clone.data, status=REFUSED)) == [f"version 1 of key {different}"]
+
+
+def test_an_old_file_of_the_own_history_is_redundant_after_changes_of_the_domain(site, host):
+    rotate(host)
+    host.ship()
+    restore_file(site, host.back_up())
+    change_domain(host, AddOperator(make_person("ben").operator))
+    rewrap(host)
+    rotate(host)
+    expire_segments(host)
+    assert list_omissions(site.restore("--against", "scratch")) == []
+    site.restore("--against", "scratch", "--data", "new", status=REFUSED)
+    assert "older than the backup" in site.messages
+
+    for file in site.folder.glob("scratch/*/root-slot-*"):
+        file.unlink()
+    doubt = f"version 2 of key {host.first_key}, if it differs in a copy whose keys do not open"
+    assert list_omissions(site.restore("--against", "scratch")) == [doubt]
+
+
+def test_the_stream_of_a_replaced_host_is_no_omission_after_a_rewrap(site, host):
+    rotate(host)
+    host.ship()
+    successor = site.restore_host("successor").set_up()
+    rewrap(successor)
+    expire_segments(successor)
+    assert list_omissions(site.drill("--data", successor.data)) == []
+
+
+def test_the_earlier_files_of_a_job_are_no_omission_after_a_rewrap_or_an_ended_version(site):
+    host = create_host(site)
+    for change in (rotate, rotate, rewrap, lambda host: end_version(host, 2)):
+        change(host)
+        host.create_key()
+        host.run_job()
+    report = site.drill("--data", host.data)
+    assert list_omissions(report) == []
+    assert (report["opened_keys"], report["keys_pending_import"]) == (6, 0)
