@@ -6,8 +6,6 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any, Final
 
-import asyncpg
-
 from keystead.errors import ForbiddenError
 from keystead.persistence.domain.domain_tokens import DATABASE_HAS_DOMAIN_SQL
 from keystead.persistence.engines import postgresql, preflight, sqlite
@@ -110,15 +108,12 @@ async def copy_to_sqlite(url: str, target: Path, *, needs_journal: bool = True) 
 @asynccontextmanager
 async def _open_snapshot_transaction(url: str) -> AsyncIterator[postgresql.Connection]:
     """Open a transaction that sees a single snapshot; raises RepositoryUnavailable."""
-    connection = await postgresql.connect(url)
-    try:
-        async with connection.transaction(isolation="repeatable_read"):
-            await connection.execute(_ALLOW_PAUSES_SQL)
-            yield connection
-    except (asyncpg.PostgresError, asyncpg.InterfaceError) as error:
-        raise postgresql.to_unavailable_error(error) from None
-    finally:
-        await connection.close()
+    async with postgresql.open_connection(url, postgresql.BULK_TIMEOUT_SECONDS) as connection:
+        transaction = connection.transaction(isolation="repeatable_read")
+        await transaction.start()
+        await connection.execute(_ALLOW_PAUSES_SQL)
+        yield connection
+        await transaction.commit()
 
 
 def _insert_rows(writer: sqlite3.Connection, insertion: str, rows: list[Any]) -> None:

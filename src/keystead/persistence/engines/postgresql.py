@@ -9,8 +9,8 @@ import asyncio
 import re
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Hashable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import cache, partial
 from itertools import chain, count
 from pathlib import Path
@@ -49,9 +49,11 @@ SECONDS_BEFORE_TRYING_NEXT_SERVER: Final = 0.5
 """Time to wait for a connection to one server before also trying the next."""
 SCAN_TIMEOUT_SECONDS: Final = 60.0
 """Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
+BULK_TIMEOUT_SECONDS: Final = 600.0
+"""Timeout for each step of a copy or a migration, which may sort or rewrite a whole table. The total has no limit."""
 KEEPALIVE_INTERVAL_SECONDS: Final = 5
 DEAD_CONNECTION_SECONDS: Final = 30
-"""A connection ends if the server's host acknowledges nothing for this long, even in a statement without a timeout."""
+"""A connection ends if the server's host acknowledges nothing for this long, whatever a statement's timeout is."""
 INITIAL_RETRY_DELAY_SECONDS: Final = 0.01
 MAX_RETRY_DELAY_SECONDS: Final = 0.5
 _BUILTIN_SERVER_LIST_FILE: Final = Path("/var/lib/keystead/database-servers/addresses")
@@ -75,6 +77,13 @@ TRANSIENT_ERRORS: Final = (
     asyncpg.InsufficientResourcesError,
     asyncpg.ReadOnlySQLTransactionError,  # another server has taken over
     asyncpg.TransactionRollbackError,  # deadlocks and serialization failures
+)
+_STATEMENT_ERRORS: Final = (
+    TimeoutError,
+    ConnectionError,
+    asyncpg.InterfaceError,
+    asyncpg.InternalClientError,
+    asyncpg.PostgresError,
 )
 
 
@@ -240,7 +249,7 @@ class PostgresqlDatabase(database.Database):
                     min_size=0,
                     max_size=MAX_READ_CONNECTIONS + MAX_WRITE_CONNECTIONS,
                     connect=lambda _, **settings: servers.connect(**settings),
-                    connection_class=_PooledConnection,
+                    connection_class=_GuardedConnection,
                     reset=_skip_connection_reset,
                     command_timeout=STATEMENT_TIMEOUT_SECONDS,
                 )
@@ -274,7 +283,7 @@ async def _acquire_connection(pool: Any) -> Connection:  # noqa: ANN401 - asyncp
         raise
 
 
-class _PooledConnection(asyncpg.Connection):  # type: ignore[misc]  # asyncpg has no types
+class _GuardedConnection(asyncpg.Connection):  # type: ignore[misc]  # asyncpg has no types
     """A connection that can be closed without an error, even if its server has vanished."""
 
     _was_standby_wait_cancelled = False
@@ -300,7 +309,7 @@ class _PooledConnection(asyncpg.Connection):  # type: ignore[misc]  # asyncpg ha
 
     async def _cleanup_stmts(self) -> None:
         # asyncpg closes expired prepared statements in the middle of a query, and exempts that from every timeout.
-        async with asyncio.timeout(STATEMENT_TIMEOUT_SECONDS):
+        async with asyncio.timeout(self._config.command_timeout):
             await super()._cleanup_stmts()
 
 
@@ -636,10 +645,10 @@ def _explain_rejected_parameter(url: str, error: Exception) -> OperatorError | N
     return None
 
 
-async def connect(url: str) -> Connection:
+async def connect(url: str, timeout_seconds: float = BULK_TIMEOUT_SECONDS) -> Connection:
     """Connect; raises RepositoryUnavailable, and OperatorError if the URL or the credentials are wrong."""
     try:
-        return await PrimaryConnector(url).connect(command_timeout=None)
+        return await PrimaryConnector(url).connect(command_timeout=timeout_seconds, connection_class=_GuardedConnection)
     except asyncpg.ClientConfigurationError as error:
         raise _explain_rejected_parameter(url, error) or build_invalid_url_error() from None
     except (asyncpg.InvalidAuthorizationSpecificationError, asyncpg.InvalidCatalogNameError) as error:
@@ -660,6 +669,21 @@ async def connect(url: str) -> Connection:
             raise RepositoryUnavailable("a file for the connection, such as sslrootcert, cannot be read") from None
         rejection = _explain_rejected_parameter(url, error) if "parameter" in str(error) else None
         raise rejection or to_unavailable_error(error) from None
+
+
+@asynccontextmanager
+async def open_connection(url: str, timeout_seconds: float) -> AsyncIterator[Connection]:
+    """Yield a connection with a timeout for each statement. What is not committed at the end is rolled back.
+
+    Raises the errors of ``connect``, and RepositoryUnavailable if a statement fails. Errors of local files pass.
+    """
+    connection = await connect(url, timeout_seconds)
+    try:
+        yield connection
+    except _STATEMENT_ERRORS as error:
+        raise to_unavailable_error(error) from None
+    finally:
+        connection.terminate()  # a rollback or a graceful close would wait for a silent server again
 
 
 async def _read_installed_revisions(connection: Connection) -> list[str]:
@@ -692,22 +716,19 @@ async def _change_schema(url: str, scripts_after: Callable[[list[str]], list[str
 
     ``scripts_after`` receives the database's current schema revisions, and returns the SQL scripts to run.
     """
-    connection = await connect(url)
-    try:
-        async with connection.transaction():
+    async with open_connection(url, BULK_TIMEOUT_SECONDS) as connection:
+        try:
+            await connection.execute("BEGIN")
             await connection.execute("SELECT pg_advisory_xact_lock($1)", _UPGRADE_LOCK_ID)
             scripts = scripts_after(await _read_installed_revisions(connection))
             for script in scripts:
                 await connection.execute(script)
-            return bool(scripts)
-    except asyncpg.InsufficientPrivilegeError:
-        raise OperatorError(
-            "the database user may not create tables", "make this user the owner of the database"
-        ) from None
-    except (*TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
-        raise to_unavailable_error(error) from None
-    finally:
-        await connection.close()
+            await connection.execute("COMMIT")
+        except asyncpg.InsufficientPrivilegeError:
+            raise OperatorError(
+                "the database user may not create tables", "make this user the owner of the database"
+            ) from None
+    return bool(scripts)
 
 
 async def require_known_revision(url: str) -> None:
@@ -715,13 +736,8 @@ async def require_known_revision(url: str) -> None:
 
     Raises RepositoryUnavailable if it has no schema yet.
     """
-    connection = await connect(url)
-    try:
+    async with open_connection(url, SCAN_TIMEOUT_SECONDS) as connection:
         installed = await _read_installed_revisions(connection)
-    except (*TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
-        raise to_unavailable_error(error) from None
-    finally:
-        await connection.close()
     if not installed:
         raise RepositoryUnavailable("the database has no schema yet")
     schema.require_supported_revision(installed, schema.load_revisions(_ENGINE_NAME))
@@ -736,13 +752,8 @@ _SYNCHRONOUS_COMMIT_MODES: Final = frozenset({"on", "remote_apply"})
 
 async def list_durability_risks(url: str) -> list[str]:
     """Return a warning for each server setting that can lose acknowledged changes, such as no synchronous standby."""
-    connection = await connect(url)
-    try:
+    async with open_connection(url, SCAN_TIMEOUT_SECONDS) as connection:
         settings = dict(await connection.fetch(_SELECT_DURABILITY_SETTINGS))
-    except (*TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
-        raise to_unavailable_error(error) from None
-    finally:
-        await connection.close()
     concerns = [
         f"{name} is off: a crash of the database's host can lose or damage keys"
         for name in ("fsync", "full_page_writes")

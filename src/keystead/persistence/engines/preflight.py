@@ -1,7 +1,5 @@
 """Checks a PostgreSQL database before a new host relies on it."""
 
-import asyncpg
-
 from keystead.errors import ForbiddenError
 from keystead.identifiers import DomainId
 from keystead.persistence.domain.domain_tokens import DATABASE_HAS_DOMAIN_SQL
@@ -16,16 +14,11 @@ async def require_usable_database(url: str, domain: DomainId | None) -> None:
 
     Changes nothing. Raises RepositoryUnavailable, and OperatorError if the URL or the credentials are wrong.
     """
-    connection = await postgresql.connect(url)
-    try:
+    async with postgresql.open_connection(url, postgresql.SCAN_TIMEOUT_SECONDS) as connection:
         has_tables = await connection.fetchval("SELECT to_regclass('domain_tokens')") is not None
         is_right = has_tables and await connection.fetchval(
             *((DATABASE_HAS_DOMAIN_SQL,) if domain is None else (_SELECT_HAS_DOMAIN, domain))
         )
-    except asyncpg.PostgresError as error:
-        raise postgresql.to_unavailable_error(error) from None
-    finally:
-        await connection.close()
     if domain is None and is_right:
         raise ForbiddenError("the database contains the keys of another Keystead installation", EMPTY_DATABASE_ADVICE)
     if domain is not None and not is_right:
