@@ -110,6 +110,8 @@ class FullBackups:
                     can_make_room = is_lack_of_space(error) and self._is_expiry_due(shipper, policy)
                     if shipper.was_rolled_back or not can_make_room:
                         await self._report_failure(shipper, policy, error)
+            elif policy is not None and shipper is not None:
+                await self._watch_newest_backup(shipper)
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def run_round(self, shipper: JournalShipper, policy: BackupPolicy, *, is_up_to_date: bool = True) -> None:
@@ -151,6 +153,12 @@ class FullBackups:
             self._retries.reset()
         else:  # without a pause, a lasting fault would fill the target
             self._pause()
+
+    async def _watch_newest_backup(self, shipper: JournalShipper) -> None:
+        """Keep the catalog true while the next backup is delayed, because ``keystead status`` relies on it."""
+        with suppress(Exception):  # the next round reports a fault of the target
+            if not shipper.was_rolled_back and await self._has_newest_backup_come_or_gone(shipper):
+                await self._compare_with_target(shipper)
 
     async def _has_newest_backup_come_or_gone(self, shipper: JournalShipper) -> bool:
         """Look for the file much more often than it is read back. Without it, no segment can be restored."""
@@ -198,7 +206,14 @@ class FullBackups:
         )
         backup_id = self._context.randomness.generate_bytes(_BACKUP_ID_BYTES).hex()
         request = full_files.WriterRequest(name, self._context.clock.now(), shipper.files.hash_domain_files(), start)
-        report = await self._writer.write_backup(backup_id, request)
+        writing = asyncio.create_task(self._writer.write_backup(backup_id, request))
+        try:
+            while not writing.done():
+                await self._watch_newest_backup(shipper)
+                await asyncio.wait([writing], timeout=POLL_INTERVAL_SECONDS)
+        finally:
+            writing.cancel()
+        report, catalog = writing.result(), self._get_catalog(shipper)
         if report.failure:
             raise PeerUnavailable(report.failure)
         if report.entry is None:

@@ -14,6 +14,9 @@ from keystead.core.ports import Clock, Disk
 from keystead.errors import PeerUnavailable
 
 START_TIMEOUT_SECONDS: Final = 60.0
+MIN_WRITE_TIMEOUT_SECONDS: Final = 1800.0
+_MIN_BYTES_PER_SECOND: Final = 100_000
+"""The writer shows no progress, so its timeout grows with the database: by almost three hours for each gigabyte."""
 _POLL_INTERVAL_SECONDS: Final = 0.2
 _STATE_FILES: Final = (full_files.POLICY_FILE, full_files.CATALOG_FILE, full_files.TARGET_REPORT_FILE)
 
@@ -39,7 +42,10 @@ class WriterClient:
             if self._clock.monotonic() > deadline:
                 raise PeerUnavailable("the backup writer did not start; under systemd, start keystead-backup.path")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
-        while _is_locked(database):  # noqa: ASYNC110 - another process holds the lock
+        deadline = self._clock.monotonic() + MIN_WRITE_TIMEOUT_SECONDS + database.stat().st_size / _MIN_BYTES_PER_SECOND
+        while _is_locked(database):
+            if self._clock.monotonic() > deadline:
+                raise PeerUnavailable("the backup writer did not finish in time; read its log, and end its process")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         report_name = f"{backup_id}{full_files.REPORT_SUFFIX}"
         report = self.disk.read(report_name)

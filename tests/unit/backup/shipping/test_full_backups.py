@@ -2,14 +2,16 @@
 
 import asyncio
 import errno
+import fcntl
 import shutil
+from contextlib import ExitStack
 
 import pytest
 from msgspec.structs import replace
 
 from keystead.admin.backup.status import automatic_status
 from keystead.backup.shipping import service
-from keystead.backup.state import continuous_files
+from keystead.backup.state import continuous_files, full_files
 from keystead.backup.target.targets import DirectoryTarget, format_segment_name
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.errors import PeerUnavailable
@@ -253,3 +255,67 @@ def test_an_ordered_backup_does_not_fail_while_expiry_can_make_room(host, monkey
         task.cancel()
 
     host.run(wait_for_backup())
+
+
+@pytest.fixture
+def hanging_writer(host):
+    """Make the writer accept each request, and never finish. Yield the copies that it has locked."""
+    directory, copies = host.data / "coordinator" / full_files.DIRECTORY, []
+
+    def accept():
+        (request,) = directory.glob(f"*{full_files.REQUEST_SUFFIX}")
+        copy = stack.enter_context(request.with_suffix(full_files.DATABASE_SUFFIX).open("rb"))
+        fcntl.flock(copy, fcntl.LOCK_EX)
+        request.unlink()
+        copies.append(copy)
+
+    host.trigger.serve = accept
+    with ExitStack() as stack:
+        yield copies
+
+
+async def advance_until(host, is_reached, step_ms):
+    async with asyncio.timeout(30):
+        while not is_reached():
+            host.clock.offset += step_ms
+            await asyncio.sleep(0.01)
+
+
+def test_a_writer_that_never_finishes_fails_the_backup(host, hanging_writer):
+    async def take_backup():
+        task = asyncio.create_task(host.backups.run_round(host.shipper, replace(host.policy, order="now")))
+        await advance_until(host, lambda: hanging_writer, 0)
+        await advance_until(host, task.done, 60_000)
+        await task
+
+    with pytest.raises(PeerUnavailable, match="the backup writer did not finish in time"):
+        host.run(take_backup())
+
+
+@pytest.mark.parametrize("has_failed", [False, True], ids=["during an attempt", "between attempts"])
+def test_a_lost_backup_is_noticed_while_the_next_is_delayed(host, hanging_writer, monkeypatch, has_failed):
+    monkeypatch.setattr("keystead.backup.shipping.full_backups._FIRST_RETRY_SECONDS", 3600.0)
+    continuous_files.write_policy(host.data, replace(host.policy, order="now"))
+
+    def read_catalog():
+        return continuous_files.read_catalog(host.data)
+
+    async def lose_backup():
+        task = asyncio.create_task(host.backups.run(lambda: host.shipper, lambda: True))
+        try:
+            await advance_until(host, lambda: hanging_writer, 0)
+            if has_failed:
+                hanging_writer[0].close()
+                await advance_until(host, lambda: read_catalog().failure, 0)
+            (file,) = host.stream.glob("*.age")
+            file.unlink()
+            host.clock.offset += 11_000
+            await advance_until(host, lambda: read_catalog().entries[-1].is_damaged, 0)
+        finally:
+            task.cancel()
+
+    host.run(lose_backup())
+    report, problems, _ = automatic_status.check_automatic_backups(host.data, None)
+    assert "missing or damaged" in automatic_status.describe_automatic_backups(report, None, host.clock.now())
+    assert "full-backup-failing" in [problem.code for problem in problems]
+    assert len(hanging_writer) == 1
