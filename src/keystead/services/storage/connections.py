@@ -25,6 +25,7 @@ _HEAD_OVERHEAD_BYTES: Final = 32 * 1024
 _COPIES_OF_WAITING_HEAD: Final = 3
 _COPIES_OF_SERVED_HEAD: Final = 8
 _TLS_CONNECTION_BYTES: Final = 2 * READ_BYTES
+FIRST_REQUEST_TIMEOUT_SECONDS: Final = 30.0
 
 
 class StorageConnection(RequestHandler):
@@ -44,6 +45,7 @@ class StorageConnection(RequestHandler):
         self._budget = budget
         self.memory: ConnectionMemory
         self._socket: asyncio.Transport
+        self._first_request_timer: asyncio.TimerHandle
         self._body: StreamReader | None = None
         """The body of the request that is being served."""
         self._refused_body: StreamReader | None = None
@@ -60,6 +62,7 @@ class StorageConnection(RequestHandler):
         self._socket = cast(asyncio.Transport, transport)
         self._socket.set_write_buffer_limits(READ_BYTES)
         self.memory = ConnectionMemory(self._budget, self._give_up_memory)
+        self._first_request_timer = self._loop.call_later(FIRST_REQUEST_TIMEOUT_SECONDS, self._socket.abort)
         super().connection_made(transport)
         self._update_charge()
 
@@ -67,6 +70,7 @@ class StorageConnection(RequestHandler):
         """Release the connection's memory. A request that is being served continues."""
         if self._body is None and self._task_handler is not None:
             self._task_handler.cancel()  # or it would keep its last request while it waits for the rest of the body
+        self._first_request_timer.cancel()
         self._messages.clear()
         self._refused_body = None
         super().connection_lost(exc)
@@ -86,6 +90,7 @@ class StorageConnection(RequestHandler):
         self, application: Callable[[BaseRequest], Awaitable[StreamResponse]], http: BaseRequest
     ) -> StreamResponse:
         """Have the application serve a request, and charge the response."""
+        self._first_request_timer.cancel()
         self._body, self._has_document = http.content, False
         self._head_bytes = len(f"{http.method} {http.raw_path} HTTP/1.1\r\n\r\n")
         self._head_bytes += sum(len(name) + len(value) + len(": \r\n") for name, value in http.raw_headers)

@@ -1,6 +1,7 @@
 """Client of the S3-compatible object store that holds the encrypted objects."""
 
 import re
+import socket
 import ssl
 from collections.abc import AsyncIterable, Callable, Mapping
 from http import HTTPStatus
@@ -20,6 +21,7 @@ from keystead.primitives.tls import create_client_context
 from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware, detect_object_store_product
 
 _READ_TIMEOUT_SECONDS: Final = 30.0
+_WRITE_TIMEOUT_MS: Final = 30_000
 _MAX_CONCURRENT_SHORT_REQUESTS: Final = 512
 """Limit on concurrent requests whose duration depends only on the object store."""
 _READ_BUFFER_BYTES: Final = 128 * 1024
@@ -108,7 +110,7 @@ class ObjectStore:
 
     def _open_pool(self, max_connections: int, *, tls: ssl.SSLContext | bool) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=max_connections, ssl=tls),
+            connector=aiohttp.TCPConnector(limit=max_connections, ssl=tls, socket_factory=_create_socket),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=5.0, sock_read=_READ_TIMEOUT_SECONDS),
             auto_decompress=False,
             skip_auto_headers=("User-Agent", "Accept", "Accept-Encoding", "Content-Type"),
@@ -268,6 +270,14 @@ class ObjectStore:
             if current.status == HTTPStatus.NOT_FOUND:
                 raise StoreError(HTTPStatus.NOT_FOUND, b"")
         require_success(response, response_body)
+
+
+def _create_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+    """Return a socket that fails once the store stops accepting data. aiohttp has no timeout for sending a body."""
+    family, kind, protocol, _, _ = address
+    channel = socket.socket(family, kind, protocol)
+    channel.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _WRITE_TIMEOUT_MS)
+    return channel
 
 
 def quote_name(name: str) -> str:

@@ -1,6 +1,7 @@
 """An object store that is away, broken or full is told as unavailable, and clients try again."""
 
 import asyncio
+import socket
 
 import pytest
 from aiohttp import TCPConnector, web
@@ -136,3 +137,23 @@ def test_an_upload_does_not_use_the_connection_of_a_download():
 
     asyncio.run(main())
     assert len(peers) == 2
+
+
+def test_an_upload_fails_if_the_store_stops_reading(monkeypatch):
+    monkeypatch.setattr("keystead.services.storage.store.object_store._WRITE_TIMEOUT_MS", 200)
+    content = bytes(16 * 1024 * 1024)
+
+    async def stream():
+        yield content
+
+    async def upload(port):
+        store = ObjectStore(f"http://127.0.0.1:{port}", Signer("key", "secret", "us-east-1"), SettableClock())
+        await store.start()
+        try:
+            async with asyncio.timeout(20):
+                await store.read("PUT", "bucket/key", "", {"content-length": str(len(content))}, stream())
+        finally:
+            await store.close()
+
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(ServiceError, match="ServiceUnavailable"):
+        asyncio.run(upload(silent.getsockname()[1]))
