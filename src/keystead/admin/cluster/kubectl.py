@@ -73,7 +73,12 @@ class Cluster(msgspec.Struct, frozen=True):
         with TemporaryFile() as errors:
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors)  # noqa: S603
             source, sink = cast("IO[bytes]", process.stdout), cast("IO[bytes]", process.stdin)
-            pipe = Pipe(source, sink)
+
+            def abort() -> None:
+                errors.write(b"it did not answer in time")
+                process.kill()
+
+            pipe = Pipe(source, sink, abort)
             try:
                 yield pipe
             except PipeClosedError:

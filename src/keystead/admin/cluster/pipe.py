@@ -2,6 +2,7 @@
 
 import io
 import threading
+from collections.abc import Callable
 from typing import IO, Any, Final, TypeVar, cast
 
 import msgspec
@@ -11,6 +12,7 @@ from keystead.errors import PeerUnavailable
 T = TypeVar("T")
 
 AGENT_COMMAND: Final = "pod-agent"
+CALL_TIMEOUT_SECONDS: Final = 120.0
 _LENGTH_BYTES: Final = 4
 _MAX_MESSAGE_BYTES: Final = 256 * 1024 * 1024
 
@@ -26,7 +28,9 @@ class Message(msgspec.Struct, frozen=True, tag=True):
 class Pipe:
     """One end of a connection. Several threads may send. Methods raise PipeClosedError."""
 
-    def __init__(self, source: IO[bytes], sink: IO[bytes]) -> None:
+    def __init__(self, source: IO[bytes], sink: IO[bytes], abort: Callable[[], None] | None = None) -> None:
+        """``abort`` ends the other end. Without it, calls have no timeout."""
+        self._abort = abort
         self._source = source
         self._sink = sink
         self._sending = threading.Lock()
@@ -59,10 +63,15 @@ class Pipe:
             self.has_failed = True
             raise PipeClosedError("no valid answer arrived") from None
 
-    def call(self, request: object, kind: type[T]) -> T:
-        """Send a request, and return its response."""
-        self.send(request)
-        return self.receive(kind)
+    def call(self, request: object, kind: type[T], timeout_seconds: float = CALL_TIMEOUT_SECONDS) -> T:
+        """Send a request, and return its response. For work of unknown length, use ``send`` and ``receive``."""
+        timer = threading.Timer(timeout_seconds, self._abort or (lambda: None))
+        timer.start()
+        try:
+            self.send(request)
+            return self.receive(kind)
+        finally:
+            timer.cancel()
 
 
 class Line(Message, frozen=True):

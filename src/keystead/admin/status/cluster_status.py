@@ -34,6 +34,7 @@ from keystead.host.layout import KubernetesLayout, LayoutName
 from keystead.host.system import HostClock
 
 _ROLES_WITH_FIRST_FILES: Final = frozenset({service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE})
+_REPORT_TIMEOUT_SECONDS: Final = 300.0
 _FIRST_FILES_SELECTOR: Final = "app.kubernetes.io/component=first-files"
 _LOST_NODE_ADVICE: Final = "bring that node back, or follow docs/how-to/kubernetes-restore.md#recover-from-a-lost-node"
 
@@ -68,7 +69,7 @@ def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
     try:
         coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
         with cluster.connect(coordinator.name, coordinator.role) as pipe:
-            return _add_missing_findings(pipe.call(request, StatusReport))
+            return _add_missing_findings(pipe.call(request, StatusReport, _REPORT_TIMEOUT_SECONDS))
     except UnreachableError as error:
         if not any(found.reports for _, found in answers) and any(pod.is_ready for pod in pods):
             raise  # the fault is with kubectl, so nothing is known

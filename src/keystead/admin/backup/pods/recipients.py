@@ -167,7 +167,7 @@ def _deliver_secret(cluster: Cluster, pod: str, request: WaitRequest) -> str:
     with suppress(OperatorError):  # any change of a pod makes its kubelet update the Secret sooner
         cluster.run("annotate", "--overwrite", "pod", pod, annotation)
     with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
-        return pipe.call(request, str)
+        return pipe.call(request, str, timeout_seconds=4 * _SECRET_TIMEOUT_SECONDS)
 
 
 def _read_secret(cluster: Cluster) -> keys.WriterSecret:
