@@ -33,8 +33,9 @@ SYMPTOMS_BY_CAUSES: Final = {
     "database-primary-unreachable": "database-no-primary database-unreadable",
     "region-check-failed": "other-region-failing",
     "other-region-failing": "no-module database-unreadable",
+    # The coordinator's report waits for the database.
     "database-unreadable database-no-primary": f"""database-not-checked loss-detection-failing background-work-failing
-        continuous-backup-failing:other full-backup-failing:other {_DEPENDENT_SERVICES}""",
+        service-hanging:coordinator continuous-backup-failing:other full-backup-failing:other {_DEPENDENT_SERVICES}""",
     "pod-failing:module pod-not-ready:module pod-missing:module": "no-module",
     "module-trail-failing": "no-module",
     "no-module": f"module-unreachable:all pod-failing:authentication authentication-unreachable {_DEPENDENT_SERVICES}",

@@ -232,6 +232,13 @@ def test_the_fault_of_one_region_is_not_blamed_on_another(regions):
     ]
 
 
+def test_a_coordinator_that_waits_for_a_silent_database_is_not_blamed():
+    coordinator = Finding("service-hanging", Severity.PROBLEM, "it does not answer", "kill it", subject="coordinator")
+    database = Finding("database-unreadable", Severity.PROBLEM, "the database cannot be read", "check it")
+    assert find_root_cause(coordinator, [coordinator, database], ()) == database
+    assert find_root_cause(coordinator, [coordinator], ()) is None
+
+
 def test_an_identity_service_that_waits_for_a_hanging_authentication_service_is_not_blamed():
     identity, authentication = (
         Finding("service-hanging", Severity.PROBLEM, f"{service} does not answer", "restart it", subject=service)
