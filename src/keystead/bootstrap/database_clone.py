@@ -22,6 +22,8 @@ from keystead.services.database import files, former_data
 RETRY_INTERVAL_SECONDS: Final = 5.0
 MIN_FREE_BYTES_AFTER_CLONE: Final = 128 << 20
 """Space that a new copy must leave free, for its write-ahead log and for the other services of the host."""
+_CONNECTION_TIMEOUTS: Final = "connect_timeout=30 keepalives_idle=5 keepalives_interval=5 tcp_user_timeout=30000"
+"""By default, a copy waits for two hours if the primary's host vanishes."""
 _REDO_WAL_FILE_PATTERN: Final = re.compile(r"REDO WAL file: +([0-9A-F]{24})$", re.MULTILINE)
 
 
@@ -48,7 +50,8 @@ def clone_data_directory(data: Path, programs: Path, connection: str) -> int:
     # that exist only in a copy that may never be complete.
     options = ["--wal-method=stream", "--no-slot", "--no-password"]
     options.append("--checkpoint=fast")  # a spread checkpoint takes minutes
-    command = [str(programs / "pg_basebackup"), f"--pgdata={incoming}", f"--dbname={connection}", *options]
+    options.append(f"--dbname={connection} {_CONNECTION_TIMEOUTS}")
+    command = [str(programs / "pg_basebackup"), f"--pgdata={incoming}", *options]
     if code := subprocess.call(command):  # noqa: S603 - no shell
         shutil.rmtree(incoming, ignore_errors=True)
         return code

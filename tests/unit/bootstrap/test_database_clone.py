@@ -62,3 +62,12 @@ def test_the_copy_uses_no_replication_slot(data: Path, monkeypatch: pytest.Monke
     monkeypatch.setattr(database_clone.subprocess, "call", lambda command: commands.append(command) or 1)
     assert clone_from_unreachable_primary(data)
     assert "--no-slot" in commands[-1]
+
+
+def test_the_copy_notices_a_primary_that_has_vanished(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    commands: list[list[str]] = []
+    monkeypatch.setattr(database_clone.subprocess, "call", lambda command: commands.append(command) or 1)
+    clone_from_unreachable_primary(data)
+    (connection,) = [word.removeprefix("--dbname=") for word in commands[-1] if word.startswith("--dbname=")]
+    settings = dict(setting.split("=") for setting in connection.split())
+    assert settings.keys() == {"host", "connect_timeout", "keepalives_idle", "keepalives_interval", "tcp_user_timeout"}
