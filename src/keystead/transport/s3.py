@@ -181,6 +181,7 @@ def convert_errors() -> Iterator[None]:
             raise PeerUnavailable(
                 f"cannot send a request{route}: check its URL, and percent-encode its password"
             ) from None
-        raise PeerUnavailable(str(error)) from None
+        # In the middle of a body, botocore does not know the URL.
+        raise PeerUnavailable(str(error).removesuffix(' on endpoint URL: "None"')) from None
     except KeyError as error:
         raise PeerUnavailable(f"the field {error} is missing from the S3 server's response") from None

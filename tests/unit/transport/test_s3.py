@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 from botocore.response import StreamingBody
-from urllib3.exceptions import SSLError
+from urllib3.exceptions import ReadTimeoutError, SSLError
 
 from keystead.errors import PeerUnavailable
 from keystead.transport.s3 import Bucket, convert_errors
@@ -19,4 +19,10 @@ def test_a_client_with_its_own_settings_ignores_the_shell_s_profile(monkeypatch)
 def test_a_damaged_tls_record_in_a_download_counts_as_an_unavailable_store():
     body = StreamingBody(Mock(read=Mock(side_effect=SSLError("bad record mac"))), 10)
     with pytest.raises(PeerUnavailable, match="bad record mac"), convert_errors():
+        body.read()
+
+
+def test_a_timeout_in_a_download_names_no_unknown_url():
+    body = StreamingBody(Mock(read=Mock(side_effect=ReadTimeoutError(None, None, "timed out"))), 10)
+    with pytest.raises(PeerUnavailable, match=r"^Read timeout$"), convert_errors():
         body.read()
