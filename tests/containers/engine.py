@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from uuid import uuid4  # noqa: TID251 - engines in separate PID namespaces can have the same process ID
+from uuid import uuid4
 
 import psutil
 
