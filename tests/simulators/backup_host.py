@@ -310,6 +310,15 @@ class Site:
         return self.run_command("backup", "drill", *words, status=status)
 
 
+def list_lacking(report):
+    return [gap.removeprefix("the result lacks ") for gap in report["gaps"] if gap.startswith("the result lacks ")]
+
+
+def change_domain(host, change):
+    host.domain.change(change)
+    host.domain.publish(HostDisk(host.data / "domain", public=True), host.domain.state.version)
+
+
 def forge_domain(data):
     (file,) = data.glob("domain/token-*")
     content = file.read_bytes()

@@ -226,7 +226,7 @@ def test_a_restored_host_says_that_a_new_recovery_key_replaces_the_earlier_one(l
         assert "already has a recovery key" in fail(ExitStatus.REFUSED, *setup)
         messages = run_keystead_command(*map(str, setup), "--new-recovery-key").stderr
         (adding,) = re.findall(r"to add it: \S+ (.+)", messages)
-        run(*shlex.split(adding.replace("FILE", str(lost.key))))
+        run(*shlex.split(adding.replace("FILE", str(lost.key))), "--yes")  # a terminal asks whether to trust it again
         run(*lost.drill(), "--data", data)
 
 

@@ -12,10 +12,10 @@ from keystead.backup.target.targets import DirectoryTarget
 from keystead.core.domain.change_request import AddOperator, RemoveOperator
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.store import SealingKeyPurpose, rotate_session_key
-from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.history.journal import SqlJournal
 from tests.simulators import backup_host
+from tests.simulators.backup_host import change_domain, list_lacking
 from tests.simulators.parties import make_person
 
 pytestmark = pytest.mark.slow
@@ -23,10 +23,6 @@ site, host = backup_host.site, backup_host.host
 
 REFUSED, USAGE = ExitStatus.REFUSED, ExitStatus.USAGE
 CHANGE_OF_ROOT = f"a change of arn:aws:iam::{backup_host.ACCOUNT}:root"
-
-
-def list_lacking(report):
-    return [gap.removeprefix("the result lacks ") for gap in report["gaps"] if gap.startswith("the result lacks ")]
 
 
 @pytest.fixture
@@ -317,11 +313,6 @@ def test_one_restore_covers_all_regions_and_names_one_without_backups(site):
 def test_backups_keep_their_format_until_the_upgrade_is_finished(site):
     (file,) = site.create_host(level=5).set_up().stream.glob("*.age")
     assert b"keystead-domain" not in file.read_bytes()
-
-
-def change_domain(host, change):
-    host.domain.change(change)
-    host.domain.publish(HostDisk(host.data / "domain", public=True), host.domain.state.version)
 
 
 def test_every_kind_of_restore_names_the_revocations_that_it_loses(site, host):

@@ -13,8 +13,8 @@ from keystead.core.domain_key_rotation.repository import RewrapOutcome
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.history.journal import SqlJournal
 from tests.simulators import backup_host
+from tests.simulators.backup_host import change_domain, list_lacking
 from tests.simulators.parties import make_person
-from tests.unit.admin.backup.restore.test_region import change_domain, list_lacking
 
 pytestmark = pytest.mark.slow
 site = backup_host.site
