@@ -19,7 +19,7 @@ _SAVE_TRAILS_COMMAND: Final = "tar --create --ignore-failed-read */audit authent
 
 
 class Advice(NamedTuple):
-    """What to do, and the commands for it, in their order."""
+    """The next step for a secret, and its commands in order."""
 
     next_step: str
     commands: Sequence[str] = ()

@@ -151,7 +151,7 @@ def _describe_first_steps() -> list[str]:
         "  end the intruder's access to the hosts, and change the credentials of databases, targets, archives and HSMs",
         "  remove the user of a person who leaves, and revoke the access keys now, with the commands under step 8",
         "  an application that cannot wait needs an interim access key, which step 8 then lists again",
-        "  copy the backup target, because step 6 destroys deleted keys for good",
+        "  copy the backup target, because step 6 permanently destroys deleted keys",
         "  undo what the intruder has changed since START, when they may first have got in",
         f"      {format_command('audit', 'show', '--since', 'START')}",
         "  do step 3 even if it is not listed, because it also replaces the keys with which this host writes backups",

@@ -186,7 +186,7 @@ def _list_other_jobs(newest_files: Iterable[BackupSecrets], judged_keys: set[str
         if keys and HostClock().now() - file.taken < MAX_JOB_INTERVAL_DAYS * DAY_MS:
             yield Unread(
                 f"the backup job that wrote {file.file} may run again, for the recovery key {', '.join(keys)}",
-                "unless it has ended for good, run it with the new key, or name its key with --not-exposed",
+                "if it is still scheduled, run it with the new key, or name its key with --not-exposed",
             )
 
 
