@@ -120,3 +120,28 @@ def test_the_exposure_names_a_second_job_until_it_has_the_new_recovery_key(tmp_p
         for options in ("--to target", "--off", "--to target"):
             assert run(f"backup continuous {options}")[0] == ExitStatus.DONE
         assert len([path for path in (tmp_path / "target").iterdir() if path.is_dir()]) == 2
+
+
+def test_a_recovery_key_of_automatic_backups_and_a_job_is_replaced_in_both(tmp_path, monkeypatch, capsys):
+    def follow_advice():
+        capsys.readouterr()
+        run_cli(f"status --exposed-at {theft} --json".split())
+        first = json.loads(capsys.readouterr().out)["exposed"][0]
+        assert first["secret"]["kind"] == "recovery-key"
+        command = first["commands"][0].replace("FILE", "new.keys")
+        assert run_cli(command.split()[1:]) == ExitStatus.DONE
+        return command
+
+    monkeypatch.chdir(tmp_path)
+    with running_keystead(tmp_path / "keystead-data"):
+        for directory in ("files", "target"):
+            (tmp_path / directory).mkdir()
+        for line in (
+            "backup setup --to target --recovery-key old.key",
+            "backup keygen --recovery-key old.key --output old.keys",
+            "backup --to files --encrypt-with old.keys",
+        ):
+            assert run_cli(line.split()) == ExitStatus.DONE
+        theft = datetime.now(UTC).isoformat()
+        assert "recipient replace" in follow_advice()
+        assert "keygen" in follow_advice()

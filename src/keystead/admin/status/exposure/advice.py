@@ -52,7 +52,7 @@ def _format_request(survey: Survey, region: str, *words: object) -> str:
 
 def _advise_recovery_key(secret: Secret, survey: Survey) -> Advice:
     new_key = ("--recovery-key", "new.key")
-    if secret.id in survey.job_recipients:
+    if secret.id in survey.job_recipients - survey.automatic_recipients:  # if both use it, the jobs come second
         keygen = format_command("backup", "keygen", *new_key, "--new-recovery-key", "--output", "FILE")
         return Advice("write a new file, run the job with it, and add --backup-keys FILE here", [keygen])
     return Advice(

@@ -59,6 +59,7 @@ class Survey:
         self.hosts: dict[str, str] = {}
         """The name of each module's and service's host, by ID, as far as the domain has hosts."""
         self.job_recipients: set[str] = set()
+        self.automatic_recipients: set[str] = set()
         self.recovery_members: set[str] = set()
         self.key_files: dict[str, Path] = {}
         """The private keys of this host's services, by ID."""
@@ -120,7 +121,7 @@ class Survey:
         dates, key_counts = asyncio.run(self._read_database(directory))
         if CLUSTER_VIEW.get() is None:
             self.key_files |= _find_key_files(directory)
-            self._add_recipients(directory / recovery_keys.KEYS_FILE)
+            self.automatic_recipients.update(self._add_recipients(directory / recovery_keys.KEYS_FILE))
             catalog = read_catalog(directory)
             entries = catalog.entries if catalog else ()
             self._backups += [exposure.Backup(entry.taken, entry.recipients) for entry in entries]
@@ -146,14 +147,17 @@ class Survey:
         self._newest_job_files += newest_files
         newest = {report.host: report for report in sorted(reports, key=lambda report: report.complete_at)}
         reported = {key for host in self.hosts.values() if host in newest for key in newest[host].recipients}
+        self.automatic_recipients |= reported
         # The database names the recipients of jobs and of other hosts, but not their ages.
         self._recovery_keys = dict.fromkeys(sorted(self.job_recipients | reported), 0) | self._recovery_keys
         dates = {version: exposure.VersionDate(accepted, installed) for version, accepted, installed in version_rows}
         return dates, {row[0]: row[1] for row in key_rows}
 
-    def _add_recipients(self, file: Path) -> None:
+    def _add_recipients(self, file: Path) -> Collection[str]:
         recipients = recovery_keys.read_writer_keys(file).recipients
-        self._recovery_keys |= {recipient.fingerprint: recipient.created for recipient in recipients}
+        dates = {recipient.fingerprint: recipient.created for recipient in recipients}
+        self._recovery_keys |= dates
+        return dates.keys()
 
     def _read_keys(self, region: str, account: str, count: int) -> list[exposure.KmsKey]:
         """Ask the modules as the account's root user, because the dates of a key are sealed."""
