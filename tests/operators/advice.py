@@ -95,6 +95,18 @@ class Operator:
         """From now on, the target must have all changes so far."""
         self._job_began_at = time.monotonic()
         self.write_backup_files()
+        if self.host.has_adopted_database:
+            self._delete_own_files_of_earlier_epochs()
+
+    def _delete_own_files_of_earlier_epochs(self) -> None:
+        """Work around a known issue: after an accepted loss, a restore takes these files for those of another host."""
+        files = sorted(self.target.glob("keystead-*.age"))
+        newest = {file.suffixes[0].split("-")[0]: file for file in files}  # by domain
+        for last in newest.values():
+            domain, _, place = last.suffixes[0].split("-")
+            for file in self.target.glob(f"keystead-*{domain}-*-{place}.age"):
+                if file.suffixes != last.suffixes:
+                    file.unlink()
 
     def write_backup_files(self) -> None:
         """Write a file for each region, as a nightly job does. A recovery member replaces the root secrets."""

@@ -90,6 +90,7 @@ def adopt_database(history: History) -> None:
     options = "".join(f" --adopt-database '{url}'" for url in urls)
     operator.replace_host(operator.create_host())
     history.host.run(f"{operator.format_restore_command(status, history.host.data)}{options} --old-modules-are-gone")
+    history.host.has_adopted_database = True
     start_restored_host(history.host, history.safe, list_ways_back(status)[0])
     history.finish_restore()
 
