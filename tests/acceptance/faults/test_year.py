@@ -72,7 +72,10 @@ def is_target_within_retention(host: AgingHost) -> bool:
 
 
 def are_audit_trails_within_retention(host: AgingHost) -> bool:
-    return not list(host.data.glob("module-*/audit/1.log"))
+    """One module may serve all requests. The other then keeps its only audit file, which a restart needs."""
+    trails = [{file.name for file in folder.glob("*.log")} for folder in host.data.glob("module-*/audit")]
+    used_trails = [names for names in trails if names != {"1.log"}]
+    return bool(used_trails) and all("1.log" not in names for names in used_trails)
 
 
 def create_key_that_ends_unused(host: AgingHost, days: int) -> tuple[str, bytes]:
