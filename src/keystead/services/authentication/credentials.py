@@ -18,6 +18,7 @@ from keystead.core.identities.size_quotas import is_addition_to_full_store
 from keystead.core.identities.store import (
     IdentityStore,
     SealingKeyPurpose,
+    SealingKeys,
     TrustedAuthenticationServices,
     needs_new_session_key,
 )
@@ -140,6 +141,13 @@ class CredentialStore(CredentialReader):
     def keys_and_settings(self) -> IdentityStore:
         """The loaded store without its users and roles: encryption keys, identity providers and the other fields."""
         return self._snapshot.without_identities
+
+    @property
+    def registry_keys(self) -> SealingKeys:
+        """The stored keys that encrypt the key store registry, newest first."""
+        snapshot = self._snapshot
+        # Without a file, the keys exist only in this process, and no other host would ever get them.
+        return () if snapshot.sealed is None else snapshot.without_identities.key_store_keys
 
     @property
     def has_rotatable_keys(self) -> bool:

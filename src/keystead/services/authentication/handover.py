@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 from keystead.core.domain.state import DomainState, Permission
-from keystead.core.identities.store import SEALING_KEYS_CODEC, IdentityStore, TrustedAuthenticationServices
+from keystead.core.identities.store import SEALING_KEYS_CODEC, SealingKeys, TrustedAuthenticationServices
 from keystead.core.protocols import authentication
 from keystead.errors import NotPermitted, UnknownOperator
 from keystead.identifiers import OperatorId
@@ -26,8 +26,8 @@ class LocalIdentityStore(Protocol):
         """The encrypted file of the identity store."""
 
     @property
-    def keys_and_settings(self) -> IdentityStore:
-        """The contents of the identity store other than users and roles, such as its encryption keys."""
+    def registry_keys(self) -> SealingKeys:
+        """The stored keys that encrypt the key store registry, newest first."""
 
     def read_services_trusted_with_keys(self, sealed: bytes) -> TrustedAuthenticationServices | None:
         """Decrypt an identity store, and return its list of the services that may have its encryption keys.
@@ -93,7 +93,7 @@ class IdentityStorePeerHandler:
             raise NotPermitted("the requester is not a key store service of this host")
         signed = challenge + request.recipient
         verify_ed25519(request.service, DomainSeparationLabel.KEY_STORE_KEYS_REQUEST, signed, request.signature)
-        keys = self._store.keys_and_settings.key_store_keys
+        keys = self._store.registry_keys
         sealed = (
             encrypt_to_public_key(
                 request.recipient, DomainSeparationLabel.KEY_STORE_KEYS.value, SEALING_KEYS_CODEC.encode(keys)

@@ -300,6 +300,17 @@ def test_a_new_key_loses_nothing_wherever_the_process_is_killed(is_keyed):
         assert sum(disk.read(f"key-stores.{end}") is not None for end in ("key", "key-2")) == 1
 
 
+def test_a_host_without_an_identity_store_has_no_keys_to_give():
+    """Another process may write the first store, with other keys than the service has in memory."""
+    domain, database = Domain(), Database()
+    host = Host("a", domain, database, Wire()).start()
+    domain.set_operators(host.person)
+    service = Service(host, Database())
+    assert asyncio.run(service.fetch_keys()) == []
+    host.follow()
+    assert len(asyncio.run(service.fetch_keys())) == 1
+
+
 def test_nobody_else_gets_the_keys():
     """Neither a stranger, nor the key store service of another host, nor whoever relays a request."""
     hosts = Hosts()
