@@ -68,9 +68,9 @@ class Host:
         trusted = ca_bundle or self.service.environment["AWS_CA_BUNDLE"]
         return incident.create_client(self.service.endpoint, credentials, str(trusted))
 
-    def read_report(self) -> Report:
+    def read_report(self, options: str = "") -> Report:
         (command,) = read_step("See what is left")
-        return Report(self.run(f"{command.replace('TIME', self.exposed_at)} --json").stdout)
+        return Report(self.run(f"{command.replace('TIME', self.exposed_at)} --json {options}").stdout)
 
     def restore(self, name: str) -> Path:
         self.type("keystead backup now")
@@ -222,8 +222,13 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     report = host.read_report()
     rotate = rotate.replace("SINCE", report.rotate_since)
     assert report.list_commands("kms-keys") == [rotate]
-    for summary in ("3 rotated, 0 skipped", "0 rotated, 3 skipped"):
-        printed = host.type(f'eval "$(keystead env)" && {rotate} 2>&1 || echo "status $?"')
+    (with_directory,) = host.read_report(f"--data {host.data}").list_commands("kms-keys")
+    runs = {
+        f'eval "$(keystead env)" && {rotate}': "3 rotated, 0 skipped",
+        f"cd / && {with_directory}": "0 rotated, 3 skipped",
+    }
+    for command, summary in runs.items():
+        printed = host.type(f'{command} 2>&1 || echo "status $?"')
         assert all(words in printed for words in (summary, "seal: keys of the type HMAC_256", "status 6")), printed
 
     checked = host.type(*(command.replace("TIME", host.exposed_at) for command in read_step("10.")))
@@ -243,7 +248,8 @@ def test_the_advice_alone_replaces_all_secrets_of_two_regions_without_an_outage(
             request = f"keystead domain request --data {data} --sign-with {data}/operator/operator_key"
             host.type(f"{request} change-parameters --retirement 1s")
         host.type(
-            'eval "$(keystead env)" && keystead key create payroll',
+            "keystead key create payroll",
+            "keystead key create invoices --region eu-west-1",
             "keystead backup setup --to backups --recovery-key recovery.key",
         )
         host.stop()
@@ -276,8 +282,6 @@ def follow_advice(host: Host, step: dict, operator_key: str) -> None:
     for command in (line.replace("OPERATOR_KEY", operator_key).replace("NAME", "cy") for line in step["commands"]):
         if "module add" in command:
             add_module(host, command)
-        elif "key rotate" in command:
-            host.type(f'eval "$(keystead env)" && {command}')
         else:
             host.type(f"{command} --yes" if "shred finish" in command else command)
     if "then stop Keystead" in advice:

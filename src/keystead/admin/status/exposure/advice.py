@@ -30,7 +30,7 @@ def advise(secret: Secret, survey: Survey, since: str | None) -> Advice:
     if secret.kind is Kind.DOMAIN_KEY:
         return _advise_domain_key(survey.select_directory(secret.region), has_new_key=since is not None)
     if secret.kind in {Kind.KMS_KEYS, Kind.UNROTATABLE_KEYS}:
-        return _advise_kms_keys(secret, since)
+        return _advise_kms_keys(secret, survey, since)
     if secret.id in survey.hosts and get_layout().name is LayoutName.SYSTEMD:
         return _advise_new_host(survey.hosts[secret.id], survey.data)
     advisers = {
@@ -188,8 +188,10 @@ def _advise_access_key(secret: Secret, survey: Survey) -> Advice:
     return Advice(f"revoke all of these; only then create new ones, with {creating}", commands)
 
 
-def _advise_kms_keys(secret: Secret, since: str | None) -> Advice:
-    rotate = format_remote_command("key", "rotate", "--all", "--unless-rotated-since", since or "TIME")
+def _advise_kms_keys(secret: Secret, survey: Survey, since: str | None) -> Advice:
+    rotate = format_command("key", "rotate", "--all", "--unless-rotated-since", since or "TIME")
+    if len(survey.directories) > 1:
+        rotate += f" --region {secret.region}"
     if not secret.is_replaceable:
         return Advice(
             "follow what this command says of each; a key that gets a successor stays listed until it is destroyed, "
