@@ -121,9 +121,15 @@ def confirm(question: str) -> bool | None:
     """Ask the user to type yes; return None if standard input is not a terminal."""
     if not sys.stdin.isatty():
         return None
-    sys.stderr.write(f"{escape_unprintable(question)}{CONFIRMATION_PROMPT}")
-    sys.stderr.flush()
-    return sys.stdin.readline().strip() == "yes"
+    while True:
+        sys.stderr.write(f"{escape_unprintable(question)}{CONFIRMATION_PROMPT}")
+        sys.stderr.flush()
+        answer = sys.stdin.readline().strip()
+        if answer == "yes":
+            return True
+        # Ask again after a hasty y, because callers report a no as a finding, such as fingerprints that differ.
+        if answer.lower() not in {"y", "yes"}:
+            return False
 
 
 def try_print_message(line: str, *details: str) -> None:

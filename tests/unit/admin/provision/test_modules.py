@@ -1,7 +1,9 @@
 """A module is added only after a person confirmed its fingerprint."""
 
+import io
 import re
 import shlex
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -36,6 +38,15 @@ def test_a_wrong_fingerprint_is_rejected(said: str | None, monkeypatch: pytest.M
     monkeypatch.setattr("sys.stdin.isatty", lambda: False)
     with pytest.raises(OperatorError, match="fingerprint"):
         _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, said, "module-3.log")
+
+
+@pytest.mark.parametrize(("typed", "is_confirmed"), [("y\nyes\n", True), ("YES\nyes\n", True), ("y\n", False)])
+def test_a_hasty_answer_is_neither_a_mismatch_nor_a_confirmation(typed, is_confirmed, monkeypatch):
+    keyboard = io.StringIO(typed)
+    monkeypatch.setattr(keyboard, "isatty", lambda: True)
+    monkeypatch.setattr("sys.stdin", keyboard)
+    with nullcontext() if is_confirmed else pytest.raises(OperatorError, match="fingerprint"):
+        _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, None, "module-3.log")
 
 
 def test_the_request_for_a_module_is_written_to_the_working_directory(
