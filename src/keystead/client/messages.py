@@ -188,7 +188,8 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
                 advice = f"run this command with --region {key.region}"
             return NotFoundError(
                 f"cannot decrypt the data key, which names {arn}: that key does not exist in {self._client.region} "
-                f"at {self._client.endpoint}, its account denies you access, or the input is damaged",
+                f"at {self._client.endpoint} or lacks the input's key version, its account denies you access, "
+                "or the input is damaged",
                 advice,
             )
         return error
