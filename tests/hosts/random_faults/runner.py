@@ -137,7 +137,8 @@ class Runner:
             complaints += [warning for warning in new_warnings if "/former-data" not in warning]
             return complaints + ([] if status["healthy"] else ["keys cannot be used"])
 
-        if not _poll(lambda: not list_complaints(), SERVICE_TIMEOUT_SECONDS):
+        # A warning about work that is retried each minute lasts for two minutes after its last failure.
+        if not _poll(lambda: not list_complaints(), RECOVERY_TIMEOUT_SECONDS):
             self._report.add_failure(f"keystead status on {host.name} says: {list_complaints()}")
 
 

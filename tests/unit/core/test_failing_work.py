@@ -14,6 +14,8 @@ from keystead.core.failing_work import FailingWork
         ("certificate_not_followed", [*range(50), *range(100, 150)], 150, None),
         ("history_not_pruned", [0, 61], 120, 120),
         ("domain_key_usage_not_stored", range(0, 70, 5), 70, 70),
+        ("domain_key_usage_not_stored", [0, 5, 60, 65], 70, None),
+        ("domain_key_usage_not_stored", range(0, 70, 5), 100, None),
         ("notice_dropped", [0], 900, None),
         ("notice_dropped", [0, 600], 900, 900),
         ("sweep_failed", [0], 3000, None),
