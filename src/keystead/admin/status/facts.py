@@ -12,7 +12,7 @@ import msgspec
 from keystead.admin.backup.common import stored_objects
 from keystead.admin.backup.common.advice import BackupCommand, choose_backup_command, suggest_proved_backup
 from keystead.admin.backup.restore.start_advice import has_waiting_restore
-from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status, job_status
+from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.common.clone_checks import find_machine_warning
 from keystead.admin.common.differing_hosts import compare_with_hosts
@@ -34,7 +34,6 @@ from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, lis
 from keystead.backup.state import copy_mark
 from keystead.backup.state.drill_facts import DrillFacts, read_drill_facts
 from keystead.core import emergency_mode, metrics
-from keystead.core.backup.job_directories import JobDirectory
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.backup.ways_back import has_dependable_way
 from keystead.core.common_metrics import AUDIT_TRAIL_BREAKS_METRIC, Sample
@@ -70,7 +69,6 @@ from keystead.persistence.history import lost_changes, rolled_back_keys
 from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.persistence.keys.kmip_index import PendingObject, list_objects_pending_deletion
 from keystead.persistence.keys.rewrapping import list_domain_keys_used_by_metadata
-from keystead.persistence.stores.drill_log import read_job_directories
 from keystead.persistence.stores.stream_reports import read_stream_reports
 from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
 from keystead.transport.monitoring import read_reports_from_processes
@@ -170,7 +168,6 @@ class DatabaseFacts(msgspec.Struct, frozen=True, kw_only=True):
     backup_warnings: list[Finding] = []
     version_dates: Mapping[int, int] = {}
     drills: DrillFacts | None = None
-    job_directories: list[JobDirectory] = []
     stream_reports: list[StreamReport] | None = None
     kmip_deletions: list[PendingObject] = []
     replication_findings: list[Finding] = []
@@ -472,10 +469,8 @@ async def _read_database(repository: str, data: Path, backup_command: BackupComm
         state, _ = _read_domain_state()  # after the keys, so that it has a domain key that was just added
         dates = {version: date for version, date in await database.fetch(SELECT_VERSION_DATES)}  # noqa: C416 - rows are not typed as pairs
         drills = None
-        job_directories = []
         with suppress(RepositoryError):  # an older schema lacks the table
             drills = await read_drill_facts(Path.cwd(), database)
-            job_directories = await read_job_directories(database)
         if state is not None:
             key_problems += next_steps.find_unreadable_keys(used, state)
             last_backup, backup_warnings = await full_status.check_last_backup(
@@ -493,7 +488,6 @@ async def _read_database(repository: str, data: Path, backup_command: BackupComm
             backup_warnings=backup_warnings,
             version_dates=dates,
             drills=drills,
-            job_directories=job_directories,
             stream_reports=await read_stream_reports(database),
             kmip_deletions=kmip_deletions,
             replication_findings=await _check_replication(repository, database),
@@ -539,7 +533,6 @@ async def _read_backups(
         problems=[
             *continuous_status.find_continuous_backup_problems(continuous, directory, command),
             *problems,
-            *job_status.find_job_problems(database.job_directories, directory),
             *stored_objects.find_target_problems(directory),
             *coverage.find_region_problems(directory, regions, has_automatic_backups=automatic is not None),
             *(coverage.find_key_store_problems(directory) if continuous else ()),

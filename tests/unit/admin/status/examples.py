@@ -25,7 +25,6 @@ from keystead.admin.backup.status import (
     coverage,
     drill_status,
     full_status,
-    job_status,
     target_status,
 )
 from keystead.admin.cluster.kubectl import Cluster, Pod
@@ -57,7 +56,6 @@ from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.comparison import Comparison, Directory, Relation, Verdict
 from keystead.core.backup.drills import DrillLog
-from keystead.core.backup.job_directories import JobDirectory
 from keystead.core.backup.last_backups import KeptBackup
 from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.stream_reports import StreamReport
@@ -335,8 +333,6 @@ def neglect_backups() -> Iterator[Finding]:
     for domain_keys in ({b"dropped"}, set()):
         with supply(full_status, read_last_backup=(NOW, domain_keys), read_last_backup_content=content):
             yield from asyncio.run(full_status.check_last_backup(None, state, command))[1]
-    directory = JobDirectory("DIRECTORY", later_files=("FILE",), was_replaced=True)
-    yield from job_status.find_job_problems([directory], DATA)
     with supply(coverage, find_keys_on_host=["FILE"]):
         yield from coverage.find_recovery_key_warnings(DATA)
     (DATA / "coordinator").mkdir()
