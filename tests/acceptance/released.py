@@ -21,11 +21,14 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
+from keystead.backup.state.clones import MACHINES_FILE
+from keystead.backup.state.origin import identify_origin
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.released_requests import read_element, replay
 from tests.acceptance.service import Service, run_keystead_command, send_raw_request
 
 FOLDER_PLACEHOLDER = "/RELEASE-FOLDER"
+MACHINE_PLACEHOLDER = "MACHINE-DIGEST"
 FILES_WITH_PLACEHOLDER = (
     "coordinator/continuous-backup.*",
     "coordinator/full-backups/catalog",
@@ -66,12 +69,16 @@ class ReleasedInstallation:
         with tarfile.open(archive) as packed:
             packed.extraction_filter = lambda member, _: member  # it is our own
             packed.extractall(folder)  # noqa: S202 - likewise
+        self.archive = archive
         self.release = archive.parent
         self.folder = folder
         self.data = folder / "data"
         for pattern in FILES_WITH_PLACEHOLDER:
             for file in folder.rglob(pattern):
                 file.write_bytes(file.read_bytes().replace(FOLDER_PLACEHOLDER.encode(), bytes(folder)))
+        for file in folder.glob(f"*/domain/{MACHINES_FILE}"):  # or the data would be a clone
+            machine = sha256(identify_origin(self.data).machine.encode()).hexdigest()
+            file.write_text(file.read_text().replace(MACHINE_PLACEHOLDER, machine))
         then = json.loads((folder / "expected.json").read_text().replace(FOLDER_PLACEHOLDER, str(folder)))
         self.then: dict[str, Any] = convert_first_release_record(then) if "regions" in then else then
         for backup in then.get("opened_backups", []):

@@ -10,7 +10,7 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 MIN_SUPPORTED_FORMAT_LEVEL: Final = 1
 """The formats of version 0.1.0, which predates format levels."""
-MAX_SUPPORTED_FORMAT_LEVEL: Final = 11
+MAX_SUPPORTED_FORMAT_LEVEL: Final = 12
 """The newest level that this version reads."""
 VERSION_BY_LEVEL: Final = {
     1: "0.1.0",
@@ -24,6 +24,7 @@ VERSION_BY_LEVEL: Final = {
     9: "0.9.0",
     10: "0.10.0",
     11: "0.11.0",
+    12: "0.12.0",
 }
 """The Keystead version that introduced each format level."""
 _FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {
@@ -37,6 +38,7 @@ _FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {
     9: "0018",
     10: "0019",
     11: "0020",
+    12: "0021",
 }
 """The first database schema revision of each format level above the oldest."""
 

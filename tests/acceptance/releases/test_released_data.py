@@ -54,7 +54,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 RELEASES = REPOSITORY / "tests" / "releases"
 LAST_ARCHIVE = find_last_release_file("*/installation.tar.xz")
-SINGLE_HOST_ARCHIVES = ("installation", "dropped", "unfinished", "finished", "development")
+SINGLE_HOST_ARCHIVES = ("installation", "dropped", "unfinished", "finished", "development", "unencrypted")
 JOURNAL_ARCHIVE = RELEASES / "4" / "installation.tar.xz"
 TARGET_ARCHIVE = RELEASES / "5" / "installation.tar.xz"
 TOMBSTONE_ARCHIVE = RELEASES / "6" / "installation.tar.xz"
@@ -63,6 +63,7 @@ BOUNDED_ARCHIVE = RELEASES / "8" / "installation.tar.xz"
 SALTED_ARCHIVE = RELEASES / "9" / "installation.tar.xz"
 DRILLED_ARCHIVE = RELEASES / "10" / "installation.tar.xz"
 STATEMENT_ARCHIVE = RELEASES / "10" / "finished.tar.xz"
+RENAMED_TARGET_ARCHIVE = RELEASES / "11" / "installation.tar.xz"
 RECOVERY_ARCHIVES = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
 
@@ -141,7 +142,8 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
     """With keys, users, domain documents, shredded and suspended keys, and audit trails."""
     if ON_POSTGRESQL:
         released.omit_objects()  # the installation is moved there, and its objects are not
-    is_main_archive = bool(released.then["backups"] or released.then.get("restores"))
+    has_backups = bool(released.then["backups"] or released.then.get("restores"))
+    is_main_archive = has_backups and released.archive.name == "installation.tar.xz"
     if is_main_archive:  # start it as make up does; its backups are started without --dev
         released.then["options"] = ["--dev", *(option for option in released.then["options"] if option != "--identity")]
     assert_audit_trails_are_intact(released)
@@ -199,12 +201,18 @@ def test_a_released_continuous_backup_is_restored(released: ReleasedInstallation
         pytest.param(CLOCK_ARCHIVE, "newest", id="7-newest", marks=pytest.mark.soak),
         pytest.param(BOUNDED_ARCHIVE, "newest", id="8-newest"),
         pytest.param(SALTED_ARCHIVE, "newest", id="9-newest"),
-        pytest.param(DRILLED_ARCHIVE, "newest", id="10-newest", marks=pytest.mark.essential),
+        pytest.param(DRILLED_ARCHIVE, "newest", id="10-newest"),
+        pytest.param(RENAMED_TARGET_ARCHIVE, "newest", id="11-newest", marks=pytest.mark.essential),
+        pytest.param(RELEASES / "11" / "unencrypted.tar.xz", "unencrypted", id="11-unencrypted"),
+        pytest.param(RELEASES / "11" / "unencrypted.tar.xz", "changes", id="11-changes"),
+        pytest.param(RELEASES / "11" / "unfinished.tar.xz", "unencrypted", id="11-level-9", marks=pytest.mark.soak),
+        pytest.param(RELEASES / "11" / "finished.tar.xz", "job", id="11-job"),
+        pytest.param(RELEASES / "11" / "finished.tar.xz", "set-aside", id="11-set-aside", marks=pytest.mark.soak),
         pytest.param(RELEASES / "9" / "database.tar.xz", "job", id="9-job", marks=pytest.mark.soak),
     ],
     indirect=["released"],
 )
-def test_a_released_encrypted_backup_is_restored(released: ReleasedInstallation, source: str) -> None:
+def test_a_released_backup_of_any_kind_is_restored(released: ReleasedInstallation, source: str) -> None:
     shutil.rmtree(released.data)
     released.then |= released.then["restores"][source]
     for backup in released.then.get("without", []):
@@ -433,6 +441,27 @@ def test_a_released_receipt_and_the_drills_of_a_job_are_kept(released):
         run_successfully("shred", "verify", receipts / f"{released.then['key_ids']['erased']}.receipt", data)
         drills = json.loads(run_successfully("backup", "drill", "--record", *secret["names"], data, "--json"))
     assert drills["interval_days"] == released.then["drills"]["interval_days"]
+
+
+@parametrize_archives(RENAMED_TARGET_ARCHIVE)
+@only_sqlite("the target belongs to the installation on SQLite")
+def test_a_released_host_knows_its_backups_in_a_renamed_target(released):
+    data = f"--data={released.data}"
+    with run_service(released):
+        listing = run_successfully("backup", "list", "--json", data)
+        run_successfully("backup", "drill", f"--recovery-key={released.folder / 'recovery.key'}", data)
+    assert [name for name in released.then["listed_backups"] if name not in listing] == []
+
+
+@parametrize_archives(RENAMED_TARGET_ARCHIVE)
+def test_released_erasure_statements_verify_with_only_the_domain_id(released):
+    statements = released.then["statements"]
+    for name, values in statements["files"].items():
+        file = str(released.folder / "statements" / name)
+        ended = run_keystead_command("shred", "verify", file, "--domain", statements["domain"], "--json")
+        assert ended.returncode == (ExitStatus.WAITING if "SHRED_PENDING" in values else ExitStatus.DONE)
+        report = str(json.loads(ended.stdout))
+        assert [value for value in values if value not in report] == []
 
 
 def assert_held_key_is_revived(released: ReleasedInstallation, service: Service, held: Mapping[str, Any]) -> None:

@@ -31,10 +31,11 @@ from keystead.errors import NeedsHigherLevel, NotReady
         ("0018", 9),
         ("0019", 10),
         ("0020", 11),
+        ("0021", 12),
     ],
 )
 def test_the_oldest_usable_revision_has_the_level(revision: str, level: int) -> None:
-    """The last revisions that versions 0.1.0 to 0.10.0 know are 0006, 0008, 0009, 0011, and 0014 to 0019."""
+    """The last revisions that versions 0.1.0 to 0.11.0 know are 0006, 0008, 0009, 0011, and 0014 to 0020."""
     assert get_level_of_schema_revision(revision) == level
 
 

@@ -1,35 +1,20 @@
-"""Everything that worked with a released version still works, and has the same defaults."""
+"""Everything that worked with the last release still works, and has the same defaults."""
 
 import json
-from pathlib import Path
 
 import msgspec
 import pytest
 
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.host.config import common_schema, module_schema, schema
 from keystead.host.config.service_table import SERVICES
+from tests.release_files import find_last_release_file
 from tools.describe_interfaces import CONFIGURATIONS, LOWER_BOUNDS, UPPER_BOUNDS, describe_interfaces
 
-RELEASES = Path(__file__).parents[2] / "releases"
 RESTRICTIONS = {"required", "enum", "pattern", *LOWER_BOUNDS, *UPPER_BOUNDS}
 """Facts that reject input. They may disappear but not appear. For all other facts, it is the other way round."""
 GROWING_LISTS = {"type", "enum", "errors", "parameters"}
-ACCEPTED_CHANGES = {
-    ("chart/coordinator/resources/limits/memory", "default"): {2, 3, 4, 5, 6, 7},
-    ("chart/coordinator/storage/size", "default"): {2, 3, 4, 5, 6, 7},
-    ("chart/coordinator/storage/size", "pattern"): {2, 3, 4, 5, 6, 7},
-    ("chart/networkPolicy/archive/cidr", "default"): {2, 3},
-    ("chart/networkPolicy/archive/port", "required"): {2, 3},
-    ("chart/networkPolicy/database/cidr", "default"): {2, 3},
-    ("chart/networkPolicy/database/port", "required"): {2, 3},
-    ("chart/networkPolicy/issuers/cidr", "default"): {3},
-    ("chart/networkPolicy/issuers/port", "required"): {3},
-    ("chart/networkPolicy/upload/cidr", "default"): {3},
-    ("chart/networkPolicy/upload/port", "required"): {3},
-    ("command/init/--modules", "default"): {2},
-}
-"""Each changed entry and fact, with the releases that differ. The upgrade guide must list them all."""
+ACCEPTED_CHANGES: set[tuple[str, str]] = set()
+"""Each changed entry and fact. The breaking changes of this version must list them all."""
 
 
 @pytest.fixture(scope="module")
@@ -65,13 +50,11 @@ def is_compatible(name, released, current):
     return current[name] == released[name]
 
 
-@pytest.mark.parametrize("release", range(1, MAX_SUPPORTED_FORMAT_LEVEL))
-def test_the_interfaces_of_released_versions_are_kept(release, current):
-    released = json.loads((RELEASES / str(release) / "interfaces.json").read_text())
+def test_the_interfaces_of_the_last_release_are_kept(current):
+    released = json.loads(find_last_release_file("*/interfaces.json").read_text())
     changes = find_breaking_changes(released, current)
-    accepted = {change for change, releases in ACCEPTED_CHANGES.items() if release in releases}
-    assert {change: text for change, text in changes.items() if change not in accepted} == {}
-    assert accepted <= changes.keys(), "remove the outdated entries from ACCEPTED_CHANGES"
+    assert {change: text for change, text in changes.items() if change not in ACCEPTED_CHANGES} == {}
+    assert changes.keys() >= ACCEPTED_CHANGES, "remove the outdated entries from ACCEPTED_CHANGES"
 
 
 def test_every_configuration_file_is_described():

@@ -161,12 +161,12 @@ def test_earlier_versions_use_the_database_until_the_upgrade_is_finished(
     assert undo_upgrade(path)  # for version 0.5.0
     upgrade(path)
     assert asyncio.run(level(6)) == 6
-    for next_level in (7, 8, 9, 10, 11):
+    for next_level in (7, 8, 9, 10, 11, 12):
         assert undo_upgrade(path)  # for the version of the level before
         upgrade(path)
         assert asyncio.run(level(next_level)) == next_level
     assert not undo_upgrade(path)
-    assert asyncio.run(level(2)) == 11
+    assert asyncio.run(level(2)) == 12
 
 
 def test_an_upgrade_that_fails_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
