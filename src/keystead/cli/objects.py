@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from keystead.cli.files import ForceOption
 from keystead.cli.ignored_options import list_given_options
 from keystead.cli.options import DataOption, JsonOption
 from keystead.errors import UsageError
@@ -54,6 +55,7 @@ def decrypt(
     ],
     region: Annotated[str, typer.Option(help="Signing region for requests to the store.")] = "us-east-1",
     version_id: Annotated[str, typer.Option(help="Version of the object. Default: the newest.")] = "",
+    force: ForceOption = False,
     as_json: JsonOption = False,
 ) -> None:
     """Download and decrypt an object without the storage service. You need permission to decrypt with its KMS key."""
@@ -64,7 +66,7 @@ def decrypt(
 
     signer = load_request_signer(credentials, region)
     raise typer.Exit(
-        decrypt_object(parse_object_url(source, version_id), target, object_store, signer, as_json=as_json)
+        decrypt_object(parse_object_url(source, version_id), target, object_store, signer, force=force, as_json=as_json)
     )
 
 

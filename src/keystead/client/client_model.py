@@ -14,6 +14,7 @@ import msgspec
 from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS, LOOKUP_EVENTS_OPERATION
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, Shape
 from keystead.errors import OperatorError
+from keystead.host.output_file import PUBLIC_FILE_MODE, create_output_file
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.preview import Preview, announce_preview
 
@@ -87,7 +88,8 @@ def write_model(directory: Path, *, as_json: bool) -> int:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         for name, content in contents.items():
-            path.with_name(name).write_bytes(msgspec.json.format(msgspec.json.encode(content)) + b"\n")
+            with create_output_file(path.with_name(name), overwrite=True, advice="", mode=PUBLIC_FILE_MODE) as file:
+                file.write(msgspec.json.format(msgspec.json.encode(content)) + b"\n")
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}", "choose another --directory") from None
     if as_json:

@@ -12,11 +12,11 @@ from keystead.client import aws_files, profile_file
 from keystead.client.connection import create_client
 from keystead.client.kms_client import CallerIdentity, KmsClient, build_credentials
 from keystead.client.login.http_requests import require_secure_url
-from keystead.client.output_file import create_output_file
 from keystead.client.profile_overrides import warn_of_installed_access_key, warn_of_overrides
 from keystead.client.streams import read_file
 from keystead.core.text import decode_text
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.output_file import create_output_file
 from keystead.host.terminal import ExitStatus, print_json, print_message
 
 _DIRECTORY_MODE: Final = 0o700

@@ -26,7 +26,6 @@ from keystead.client.key_reports import (
     warn_of_recent_use,
     warn_of_related_keys,
 )
-from keystead.client.output_file import create_output_file, require_unused_path
 from keystead.client.state_advice import suggest_explanation
 from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
@@ -34,6 +33,7 @@ from keystead.core.keys import specs
 from keystead.core.text import decode_text, is_utf16
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.output_file import create_output_file, require_unused_path
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
 from keystead.primitives.digest import sha256

@@ -16,11 +16,11 @@ from keystead.client.connection import create_client, explain_service_errors
 from keystead.client.file_headers import FileSearch, print_skipped
 from keystead.client.isolated_profile import create_isolated_client
 from keystead.client.kms_client import KmsClient
-from keystead.client.output_file import create_output_file
 from keystead.client.profile import suggest_new_login
 from keystead.host import terminal
 from keystead.host.access_lists import copy_access_list
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.output_file import create_output_file
 
 
 class Changes(msgspec.Struct, frozen=True, kw_only=True):

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from keystead import errors
-from keystead.client.output_file import BINARY_FLAG, create_output_file
+from keystead.host.output_file import BINARY_FLAG, create_output_file
 from keystead.host.small_files import MAX_FILE_BYTES, read_small_file
 
 STANDARD_STREAM_ARGUMENT: Final = "-"

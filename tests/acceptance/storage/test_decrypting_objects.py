@@ -29,14 +29,16 @@ def client(storage: Service) -> Any:
     return found
 
 
-def decrypt(storage: Service, target: Path, key: str, **changed: str) -> subprocess.CompletedProcess[str]:
+def decrypt(
+    storage: Service, target: Path, key: str, *options: str, **changed: str
+) -> subprocess.CompletedProcess[str]:
     """Run the command in an environment that does not name the storage service."""
     configuration = tomllib.loads((storage.data / "run" / "storage.toml").read_text())
     credentials = storage.data / OBJECT_STORE_READER_CREDENTIALS_FILE
     environment = {name: value for name, value in storage.environment.items() if name != "AWS_ENDPOINT_URL_S3"}
     where = ("--object-store", configuration["object_store"], "--credentials", str(credentials))
     return subprocess.run(
-        [*get_keystead_command(), "objects", "decrypt", f"s3://{BUCKET}/{key}", str(target), *where],
+        [*get_keystead_command(), "objects", "decrypt", f"s3://{BUCKET}/{key}", str(target), *where, *options],
         capture_output=True,
         text=True,
         check=False,
@@ -64,9 +66,11 @@ def test_objects_decrypt_with_only_the_customers_permission(storage: Service, cl
         Metadata={"team": "red"},
     )
     for key, content in (("folder/whole.bin", whole), ("parts", first + second)):
-        ended = decrypt(storage, tmp_path / "opened", key)
+        ended = decrypt(storage, tmp_path / "opened", key, "--force")
         assert ended.returncode == 0, ended.stderr
         assert (tmp_path / "opened").read_bytes() == content
+    assert "add --force" in decrypt(storage, tmp_path / "opened", "folder/whole.bin").stderr
+    assert (tmp_path / "opened").read_bytes() == first + second
 
 
 def test_the_read_only_access_key_changes_nothing(storage: Service, client: Any) -> None:

@@ -11,10 +11,10 @@ from keystead.admin.cluster.endpoints import Server, read_servers
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Line, Message, Pipe
 from keystead.admin.domain.files import read_document
-from keystead.client.output_file import create_output_file
 from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError
 from keystead.host import service_names, terminal
+from keystead.host.output_file import create_output_file
 
 _PRIVATE_KEY_MARKERS: Final = (b"PRIVATE KEY", b"AGE-SECRET-KEY-")
 _LOOKUP_PREFIXES: Final = ("Describe", "List", "GetKeyPolicy", "SearchKeys")

@@ -11,7 +11,6 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from keystead.client.output_file import PRIVATE_FILE_MODE, PUBLIC_FILE_MODE, create_output_file
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, ChangeRequest, OperatorSignature
 from keystead.core.domain.state import derive_operator_id
@@ -21,6 +20,7 @@ from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError
 from keystead.host import safe_paths
 from keystead.host.advice import format_command
+from keystead.host.output_file import PRIVATE_FILE_MODE, PUBLIC_FILE_MODE, create_output_file
 from keystead.host.small_files import read_small_file
 from keystead.primitives.openssh import armor, dearmor, read_signer_public_key
 

@@ -8,7 +8,7 @@ import msgspec
 
 from keystead import errors
 from keystead.admin.domain import documents, files, shred_receipts
-from keystead.client.output_file import PUBLIC_FILE_MODE, create_output_file
+from keystead.host.output_file import PUBLIC_FILE_MODE, create_output_file
 from keystead.persistence.domain.domain_directory import DomainDirectory
 
 _MAX_BATCH_BYTES: Final = 16 * 1024 * 1024

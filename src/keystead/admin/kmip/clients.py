@@ -25,6 +25,7 @@ from keystead.host.advice import get_layout
 from keystead.host.data_directory import locate_repository
 from keystead.host.layout import LayoutName
 from keystead.host.safe_paths import sync_with_parent
+from keystead.host.stop_signals import postpone_signals
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import create_table, format_command
@@ -96,6 +97,7 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
         contents[BUNDLE_FILE] = authority + chain
     # The files come first, because root acts as the service's user while the store is locked.
     with (
+        postpone_signals(),  # or Ctrl-C would delete the key of a certificate that has just been registered
         _write_files(options.output, contents) as paths,
         lock_identity_store(data, "kmip-renew" if is_renewal else "kmip-add-client") as credentials,
     ):

@@ -5,13 +5,11 @@ Besides the ciphertext, the caller needs permission to decrypt with the object's
 
 import asyncio
 import os
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
-from tempfile import NamedTemporaryFile
-from typing import IO, Any, Final
+from typing import Any, BinaryIO, Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -25,6 +23,7 @@ from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE
 from keystead.core.protocols.sigv4 import canonical
 from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError, UsageError
+from keystead.host.output_file import create_output_file
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.formatting import format_command
@@ -58,7 +57,7 @@ def parse_object_url(url: str, version: str) -> ObjectName:
     return ObjectName(bucket, key, version)
 
 
-def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, as_json: bool) -> int:
+def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, force: bool, as_json: bool) -> int:
     """Write an object's plaintext to a file, once all of it is verified; raises OperatorError."""
     if target.is_symlink() or (target.exists() and not target.is_file()):  # it would be replaced, not written to
         raise UsageError(
@@ -66,7 +65,8 @@ def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, 
             "choose a regular file: the output cannot be streamed, because all of it must be verified first",
         )
     try:
-        size = asyncio.run(_decrypt_to_file(name, target, url, signer))
+        with create_output_file(target, overwrite=force, advice="choose another file, or add --force") as output:
+            size = asyncio.run(_decrypt_to_file(name, output, url, signer))
     except ServiceError as error:
         kind = NotFoundError if error.code in {"NoSuchKey", "NoSuchBucket", "NoSuchVersion"} else OperatorError
         raise kind(
@@ -78,7 +78,7 @@ def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, 
     return ExitStatus.DONE
 
 
-async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Signer) -> int:
+async def _decrypt_to_file(name: ObjectName, output: BinaryIO, url: str, signer: Signer) -> int:
     store, clock = ObjectStore(url, signer, HostClock()), HostClock()
     await store.start()
     try:
@@ -88,7 +88,7 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
         )
         stored_object = await reader.find(name, {})
         stored_object.response.close()
-        with _decrypt_data_key_with_fallback(stored_object) as key, _write_atomically(target) as output:
+        with _decrypt_data_key_with_fallback(stored_object) as key:
             async for piece in reader.read_plaintext(stored_object, key, 0, stored_object.size):
                 output.write(piece)
         return stored_object.size
@@ -102,22 +102,6 @@ async def _get_format_level_that_prevents_writes() -> int:
     Updates to an object's metadata are written only at higher format levels.
     """
     return 0
-
-
-@contextmanager
-def _write_atomically(target: Path) -> Iterator[IO[bytes]]:
-    """Yield a private temporary file, and rename it to ``target`` only if the block succeeds."""
-    try:
-        with NamedTemporaryFile(dir=target.parent, prefix=f"{target.name}.", delete=False) as output:
-            temporary_path = Path(output.name)
-            try:
-                yield output.file
-                output.close()
-                temporary_path.replace(target)
-            finally:
-                temporary_path.unlink(missing_ok=True)
-    except OSError as error:
-        raise OperatorError(f"cannot write {target}: {error.strerror}", "choose another file") from None
 
 
 def _decrypt_data_key_with_fallback(stored_object: StoredObject) -> Secret:

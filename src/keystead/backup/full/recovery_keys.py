@@ -15,7 +15,8 @@ from keystead.core.key_text import (
 )
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host.arguments import parse_time
-from keystead.host.safe_paths import read_regular_file, write_new_file
+from keystead.host.output_file import create_output_file
+from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_user import act_as_owner
 from keystead.host.small_files import read_small_file
 from keystead.host.system import HostClock, HostDisk
@@ -155,10 +156,8 @@ def load_or_create_recovery_key(path: Path, *backed_up_directories: Path) -> age
 
 def write_secret_file(path: Path, content: bytes) -> None:
     """Durably write a new file that only this user can read; raises OperatorError if the name is taken."""
-    try:
-        write_new_file(path, content)
-    except OSError as error:
-        raise OperatorError(f"cannot create {path}: {error.strerror}", "choose another file") from None
+    with create_output_file(path, overwrite=False, advice="choose another file") as file:
+        file.write(content)
 
 
 def read_writer_keys(path: Path) -> WriterKeys:

@@ -3,10 +3,7 @@
 import fcntl
 import os
 import shutil
-import signal
 import subprocess
-import sys
-import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -16,11 +13,11 @@ from typing import Final, NamedTuple
 from keystead.errors import OperatorError
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.safe_paths import resolve_private_directory
+from keystead.host.stop_signals import exit_on_signals
 
 SHARED_MEMORY_DIRECTORY: Final = Path("/dev/shm")  # noqa: S108 - only unpredictable names are created there
 MEMORY_DIRECTORY_VARIABLE: Final = "KEYSTEAD_MEMORY_DIRECTORY"
 SCRATCH_PREFIX: Final = ".keystead-scratch-"
-STOP_SIGNALS: Final = (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM)
 _REMOVAL_SCRIPT: Final = 'read -r _; rm -rf -- "$0"'
 
 
@@ -76,7 +73,7 @@ def create_temporary_directory(parent: Path) -> Iterator[Path]:
 @contextmanager
 def create_work_directory(parent: Path, prefix: str) -> Iterator[Path]:
     """Yield a private directory in ``parent`` that is removed afterwards, even after a signal."""
-    with _exit_on_signals(), TemporaryDirectory(prefix=prefix, dir=parent) as name, _remove_after_kill(name):
+    with exit_on_signals(), TemporaryDirectory(prefix=prefix, dir=parent) as name, _remove_after_kill(name):
         yield Path(name)
 
 
@@ -104,16 +101,3 @@ def _lock(directory: Path, *, wait: bool = False) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
-
-
-@contextmanager
-def _exit_on_signals() -> Iterator[None]:
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    with ExitStack() as stack:
-        for stop in STOP_SIGNALS:
-            if signal.getsignal(stop) is not signal.SIG_IGN:  # as under nohup
-                previous = signal.signal(stop, lambda number, _: sys.exit(128 + number))
-                stack.callback(signal.signal, stop, previous)
-        yield

@@ -15,7 +15,6 @@ from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.key_lookup import KeyLookup
 from keystead.client.access.principal_names import find_principal
 from keystead.client.access.store import AccessStore, Change, Outcome
-from keystead.client.output_file import create_output_file
 from keystead.client.profile import LOOPBACK_HOSTS
 from keystead.client.profile_file import Profile, format_profile_file, parse_profile_file
 from keystead.client.profile_overrides import format_switch_command, warn_of_installed_access_key
@@ -27,6 +26,7 @@ from keystead.core.key_text import normalize_key
 from keystead.host.advice import get_layout
 from keystead.host.clock import HostClock
 from keystead.host.layout import LayoutName
+from keystead.host.output_file import create_output_file
 from keystead.host.volumes import is_mounted_under_own_name
 from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command

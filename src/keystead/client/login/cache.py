@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead.client.login.directory_lock import lock_private_directory
-from keystead.client.output_file import create_output_file
+from keystead.host.output_file import create_output_file
 from keystead.host.terminal import print_to_terminal
 from keystead.primitives.digest import sha256
 

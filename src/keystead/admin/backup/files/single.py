@@ -19,11 +19,11 @@ from keystead.admin.backup.status import automatic_status, coverage
 from keystead.backup.full import create, recovery_keys
 from keystead.backup.full.scratch import Scratch, create_scratch, get_memory_directory
 from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
-from keystead.client.output_file import require_unused_path
 from keystead.core.backup.catalog import Proof
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError, UsageError
 from keystead.host import volumes
 from keystead.host.open_directories import open_directory
+from keystead.host.output_file import require_unused_path
 from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives.process_hardening import disable_memory_dumps
 

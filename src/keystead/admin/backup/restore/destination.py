@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.audit.restore_point import record_restore_point
-from keystead.backup.full.scratch import SCRATCH_PREFIX, STOP_SIGNALS, Scratch, create_temporary_directory
+from keystead.backup.full.scratch import SCRATCH_PREFIX, Scratch, create_temporary_directory
 from keystead.backup.state import copy_mark
 from keystead.backup.state.restored_version import record_restored_version
 from keystead.core import journal
@@ -23,6 +23,7 @@ from keystead.host.data_directory import (
 )
 from keystead.host.directory_stamp import write_stamp
 from keystead.host.safe_paths import sync_with_parent, write_new_file
+from keystead.host.stop_signals import STOP_SIGNALS
 from keystead.host.system import HostClock
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.engines.sqlite import merge_wal

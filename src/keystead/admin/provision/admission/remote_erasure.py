@@ -21,9 +21,9 @@ from keystead.admin.provision.admission import steps
 from keystead.admin.provision.admission.erasure_calls import RemoteCall, RemoteResult, continue_for_remote_operator
 from keystead.admin.provision.admission.remote_domain import RemoteDomain
 from keystead.admin.provision.admission.remote_host import RemoteHost
-from keystead.client.output_file import PUBLIC_FILE_MODE, create_output_file
 from keystead.core.domain.change_preview import format_short_id
 from keystead.errors import ForbiddenError, Refusal
+from keystead.host.output_file import PUBLIC_FILE_MODE, create_output_file
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.identifiers import DomainKeyId, is_key_id
 from keystead.output.result import Dialog, Result

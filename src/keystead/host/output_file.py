@@ -1,0 +1,156 @@
+"""Writes every file that a command outputs. It appears under its name only when it is complete and durable."""
+
+import errno
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from keystead.errors import ForbiddenError, OperatorError
+from keystead.host.stop_signals import exit_on_signals, postpone_signals
+from keystead.primitives.randomness import SystemRandomness
+
+BINARY_FLAG: Final[int] = getattr(os, "O_BINARY", 0)
+"""Without it, Windows changes line ends, and stops reading at the byte 0x1A."""
+PRIVATE_FILE_MODE: Final = 0o600
+PUBLIC_FILE_MODE: Final = 0o644
+_OPEN_FILES_DIRECTORY: Final = Path("/proc/self/fd")
+_TEMPORARY_NAME_BYTES: Final = 8
+_ATTRIBUTES_NOT_KEPT: Final = ("system.", "security.capability", "security.evm", "security.ima")
+"""Access lists would override the mode that the caller asks for, and the others vouch for the old content."""
+
+
+def require_unused_path(path: Path, advice: str) -> None:
+    """Raise ForbiddenError if the path exists, even as a broken link."""
+    if os.path.lexists(path):
+        raise ForbiddenError(f"{path} already exists", advice)
+
+
+@contextmanager
+def create_output_file(
+    path: Path, *, overwrite: bool, advice: str, mode: int = PRIVATE_FILE_MODE
+) -> Iterator[BinaryIO]:
+    """Yield a temporary file with the permissions ``mode``, and move it to ``path`` if the ``with`` block succeeds.
+
+    On Windows, the file has the permissions of its directory instead.
+
+    If the block fails or a signal stops it, nothing remains and an existing file is unchanged. A replaced file keeps
+    its extended attributes, and one that changes meanwhile is not replaced. Raises OperatorError. If ``path`` exists
+    and ``overwrite`` is false, the error shows ``advice`` to the user as its hint.
+    """
+    if not overwrite:
+        require_unused_path(path, advice)
+    elif path.exists() and not path.is_file():
+        raise ForbiddenError(f"{path} is not a regular file", "name a file to write")
+    try:
+        replaced = path.stat() if overwrite and path.exists() else None
+        with exit_on_signals(), _reserve_temporary_name(path) as temporary:
+            with open(_open_temporary_file(temporary, mode), "wb") as file:
+                _copy_extended_attributes(path, file.fileno())
+                yield file
+                file.flush()
+                _sync_to_disk(file.fileno())
+                if not temporary.exists():
+                    # Python calls linkat(2), which follows the /proc link, only if it gets a directory descriptor. The
+                    # descriptor itself is ignored, because the path is absolute.
+                    os.link(_OPEN_FILES_DIRECTORY / str(file.fileno()), temporary, src_dir_fd=file.fileno())
+            if replaced is not None:
+                require_unchanged(str(path), replaced, path.stat())
+            _move_into_place(temporary, path, overwrite=overwrite)
+    except FileExistsError:
+        raise ForbiddenError(f"{path} already exists", advice) from None
+    except OSError as error:
+        raise OperatorError(
+            f"cannot write {path}: {error.strerror}", "check the directory, its permissions and the free space"
+        ) from None
+
+
+def require_unchanged(name: str, before: os.stat_result, now: os.stat_result) -> None:
+    """Raise ForbiddenError if a file was written or replaced between two looks at it."""
+    if _get_version(before) != _get_version(now):
+        raise ForbiddenError(
+            f"another program has changed {name} meanwhile, and it stays as it is",
+            "discard any output, and repeat the command when that program has finished",
+        )
+
+
+def _get_version(status: os.stat_result) -> tuple[int, ...]:
+    # Programs such as rsync set the time of modification back, but none can set that of the last change.
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+@contextmanager
+def _reserve_temporary_name(path: Path) -> Iterator[Path]:
+    temporary = path.with_name(f".keystead-{SystemRandomness().generate_bytes(_TEMPORARY_NAME_BYTES).hex()}.tmp")
+    try:
+        yield temporary
+    finally:
+        with postpone_signals():
+            if os.path.lexists(temporary):
+                temporary.unlink()
+
+
+def _move_into_place(temporary: Path, path: Path, *, overwrite: bool) -> None:
+    with postpone_signals():
+        if not overwrite:
+            # Fails if the file has appeared meanwhile. Unlike a hard link, this works on every file system.
+            path.touch(PRIVATE_FILE_MODE, exist_ok=False)
+        temporary.replace(path)
+        _sync_directory(path.parent)
+
+
+def _copy_extended_attributes(source: Path, target: int) -> None:
+    if sys.platform == "linux":  # elsewhere, Python cannot read them
+        present = _read_extended_attributes(target)
+        for name, value in _read_extended_attributes(source).items():
+            if present.get(name) != value:  # setting an SELinux label needs a permission, even if it stays the same
+                os.setxattr(target, name, value)
+
+
+def _read_extended_attributes(file: Path | int) -> dict[str, bytes]:
+    if sys.platform == "linux":
+        try:
+            names = [name for name in os.listxattr(file) if not name.startswith(_ATTRIBUTES_NOT_KEPT)]
+            return {name: os.getxattr(file, name) for name in names}
+        except OSError as error:
+            if error.errno not in {errno.ENOENT, errno.ENOTSUP}:
+                raise
+    return {}
+
+
+def _open_temporary_file(temporary: Path, mode: int) -> int:
+    """Open an unnamed file (``O_TMPFILE``), which vanishes even if this process is killed.
+
+    Only Linux has such files, and not on NFS or FAT. Elsewhere, create the file ``temporary`` instead.
+    """
+    unnamed = getattr(os, "O_TMPFILE", None)
+    if unnamed and _OPEN_FILES_DIRECTORY.is_dir():
+        with suppress(OSError):
+            return os.open(temporary.parent, unnamed | os.O_WRONLY, mode)
+    return os.open(temporary, os.O_CREAT | os.O_EXCL | os.O_WRONLY | BINARY_FLAG, mode)
+
+
+def _sync_directory(directory: Path) -> None:
+    if sys.platform != "win32":  # Windows cannot open a directory like a file
+        try:
+            descriptor = os.open(directory, os.O_RDONLY)
+            try:
+                _sync_to_disk(descriptor)
+            finally:
+                os.close(descriptor)
+        except OSError as error:
+            if error.errno not in {errno.EACCES, errno.EINVAL}:
+                raise
+            os.sync()  # the user may not read the directory, or its file system cannot sync one by itself
+
+
+def _sync_to_disk(descriptor: int) -> None:
+    os.fsync(descriptor)
+    if sys.platform == "darwin":
+        import fcntl  # noqa: PLC0415 - Windows has none
+
+        # On macOS, fsync leaves the data in the drive's cache, and the file may be the only copy of a suspended key.
+        with suppress(OSError):  # network file systems do not support this
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
