@@ -59,13 +59,16 @@ class ProductionHost:
         return f"{self._reached_at}:{self.link_port}"
 
     def provision(self, command: str, *arguments: str) -> dict[str, Any]:
-        """Make its files, and return what the command reported."""
+        """Make its files, and return what the command reported, with the secret from the file that it names."""
         password = self.root / "password"
         password.write_text(PASSWORD)
         host = ["--root", str(self.root), "--no-strict", "--port", str(self.port)]
         if command == "join" or "--database" in arguments:
             host += ["--database-password-file", str(password)]
-        return run_json_command(command, *arguments, *host)
+        report = run_json_command(command, *arguments, *host)
+        if report.get("credentials"):
+            report["secret_access_key"] = Path(report["credentials"]).read_text().split()[-1]
+        return report
 
     def start(self, days: int = 0) -> None:
         """Start the services that are not running, with their clocks ``days`` ahead."""

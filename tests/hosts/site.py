@@ -21,6 +21,7 @@ from tests.certificates import create_localhost_certificate
 from tests.hosts import pages
 from tests.hosts.machines import Disk, Ext4Disk, Machine, can_lock_memory
 from tests.postgresql import find_program_directory
+from tests.secret_search import read_tar, recognize_secrets, require_no_stray_secrets
 
 DNS_SUFFIX = "example"
 """The machine ``db`` is ``db.example`` to all others."""
@@ -60,6 +61,8 @@ class Site:
         """The machines whose front ends clients use."""
         self.typed: list[str] = []
         """What the operator has typed so far."""
+        self.printed: dict[str, str] = {}
+        """The last output of each typed command."""
         self.credentials: dict[str, str] = {}
         """The arguments for boto3, from the output of ``keystead init``."""
         self.certificate, self.certificate_key = create_localhost_certificate(folder, DNSName(f"db.{DNS_SUFFIX}"))
@@ -124,15 +127,27 @@ class Site:
         if not can_lock_memory():
             command = _INIT_OR_JOIN.sub(r"\g<0> --no-strict", command)
         self.typed.append(command)
-        printed = machine.run(command)
-        shown = dict(re.findall(r"^  (region|access key|secret key) +(\S+)$", printed, re.MULTILINE))
-        if "secret key" in shown:
-            self.credentials = {
-                "region_name": shown["region"],
-                "aws_access_key_id": shown["access key"],
-                "aws_secret_access_key": shown["secret key"],
-            }
+        printed = self.printed[command] = machine.run(command)
+        shown = dict(re.findall(r"^  (region|access key|secret key) +(?:in )?(\S+)$", printed, re.MULTILINE))
+        if "secret key" in shown:  # 0.11 and earlier print it
+            key = {"aws_access_key_id": shown["access key"], "aws_secret_access_key": shown["secret key"]}
+            self.credentials = {"region_name": shown["region"], **key}
+        elif "access key" in shown:
+            key = dict(re.findall(r"(\w+) = (\S+)", machine.read(shown["access key"]).decode()))
+            self.credentials = {"region_name": shown["region"], **key}
         return printed
+
+    def search_for_secrets(self, machine: Machine, *guarded: str) -> None:
+        """Fail if a secret is in an output, the journal, ``/etc/keystead``, or a file of root's that is not guarded."""
+        machine.run(
+            "tar --create --file /run/secrets -C /var/lib/keystead $(cd /var/lib/keystead && echo */*_key */root-*)"
+        )
+        own = read_tar(machine.read("/run/secrets"))
+        known = recognize_secrets(own.values()) | {own[name] for name in own if "/root-slot" in name}
+        known.add(self.credentials["aws_secret_access_key"].encode())
+        files = read_tar(machine.read_archive("-C", "/root", ".", "-C", "/", "etc/keystead"))
+        outputs = self.printed | {"journal": machine.run("journalctl --no-pager")}
+        require_no_stray_secrets(files, outputs, guarded=guarded, known=known, is_checkout=False)
 
     def format_database_url(self, user: str = "keystead") -> str:
         """Return the URL of the database for one of its users."""

@@ -48,6 +48,7 @@ def test_the_everyday_jobs_work_through_sudo_before_and_after_the_host_grows(sit
     site.share_directories("/mnt/backup", "/mnt/archive")
     host = own_database.create_machine(site, "keys")
     site.type_section(host, "production.md", "3. Set up the host")
+    site.search_for_secrets(host, "operator_key", "recovery.key", "credentials")
     host.prepend("/etc/keystead/coordinator.toml", "rotation_settle = 1")
     host.run("systemctl restart keystead-coordinator")
     operator = log_in(host)

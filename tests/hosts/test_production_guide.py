@@ -42,7 +42,10 @@ def test_the_guide_leads_from_nothing_to_a_restored_and_upgraded_host(site: Site
     host.run(pages.substitute(removing, {"DIGEST": digest}))
     assert not list_missing(host.run(checking))
 
-    site.type_section(host, PAGE, "5. Give an application a key")
+    on_host, on_application_machine = pages.read_blocks(PAGE, "5. Give an application a key")
+    site.type_command(host, on_host)
+    site.search_for_secrets(host, "recovery.key")
+    host.run(f"mv /run/payroll-app.profile .\n{on_application_machine}")
     assert host.run("cat salaries.decrypted") == "salaries"
     site.type_section(host, PAGE, "6. Rehearse a restore")
 

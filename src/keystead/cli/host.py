@@ -610,7 +610,7 @@ def init(  # noqa: PLR0913, options of a command
         typer.Option(
             metavar="FILE",
             help="Write the root user's access key to this file, as an AWS credentials file.",
-            show_default="print it",
+            show_default="credentials, beside the operator's key",
         ),
     ] = None,
     start: StartOption = False,

@@ -36,10 +36,13 @@ def write_stamp(data: Path) -> None:
             file.write(f"{os.geteuid()} {status.st_ino} {int(status.st_ctime)}\n")
 
 
-def hide_from_git(data: Path) -> None:
-    """Keep ``git add`` from staging the directory's secrets. An existing ignore file is left as it is."""
-    with suppress(OSError), (data / GIT_IGNORE_FILE).open("x") as file:
-        file.write("*\n")
+def hide_from_git(directory: Path, name: str = "") -> None:
+    """Keep ``git add`` from staging a directory of secrets, or only the secret file ``name`` in it.
+
+    An existing ignore file is left as it is.
+    """
+    with suppress(OSError), (directory / GIT_IGNORE_FILE).open("x") as file:
+        file.write(f"/{name}\n" if name else "*\n")
 
 
 def require_stamp(data: Path) -> None:

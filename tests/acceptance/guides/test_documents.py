@@ -148,7 +148,7 @@ esac
 """Answers as a cluster does."""
 
 
-def test_transcripts_about_tokens_print_what_they_show(folder: Path) -> None:
+def test_transcripts_about_tokens_print_what_they_show(folder: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     """With stand-ins for a cluster and for GitHub. Then a build job assumes the role that the page makes for it."""
     now, github, page = int(time.time()), "token.actions.githubusercontent.com", "docs/how-to/web-identity.md"
     (folder / "bin").mkdir()
@@ -162,7 +162,7 @@ def test_transcripts_about_tokens_print_what_they_show(folder: Path) -> None:
         claims = {"iss": issuer, "aud": ["https://keys.example.com"], "sub": subject, "iat": now, "exp": now + 3600}
         (folder / name).write_text(make_signed_token(claims))
     declared = re.findall(r"^    keystead up (.*)$", (REPOSITORY / page).read_text(), re.MULTILINE)[0].split()
-    certificate = create_localhost_certificate(folder, x509.DNSName(github))
+    certificate = create_localhost_certificate(tmp_path_factory.mktemp("provider"), x509.DNSName(github))
     with ExitStack() as stack:
         provider = stack.enter_context(closing(IdentityProvider(certificate)))
         provider.url = f"https://{github}"

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.acceptance.service import DEFAULT_QUOTAS, REPOSITORY, Service, running_keystead
 from tests.forking.programs import get_keystead_directory, start_aws_cli
+from tests.secret_search import read_installation_secrets, read_tree, require_no_stray_secrets
 
 BLOCK = re.compile(r"^```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
 PROMPT = "$ "
@@ -24,6 +25,14 @@ VARYING_VALUE = re.compile(
     """,
     re.VERBOSE,
 )
+GUARDED_FILES = (
+    *("*.profile", ".aws/credentials", ".aws/cli/cache/*", "signer.json"),  # credentials
+    *("*.key", "ada", "ben", "owner.pem"),  # recovery keys and private keys
+    "keystead.backup",
+)
+"""Beside data directories, the files that the guides tell their readers to guard."""
+PRINTS_A_SECRET = re.compile(r"keystead (env|principal (key|session))\b(?![^(]*\))|aws (iam create-access-key|sts )")
+"""The commands whose job that is, unless their output is captured."""
 COMMAND_SEPARATOR = "--- next command ---"
 START_COMMAND = re.compile(r"(?:`|^\$ |^ {4})(?:\.venv/bin/)?((?:make|keystead) up\b[^`#\n]*)", re.MULTILINE)
 
@@ -78,7 +87,20 @@ def run_transcript(transcript: list[tuple[str, list[str]]], folder: Path) -> lis
     for (command, shown), found in zip(transcript, printed, strict=True):
         relocated = [line.replace(str(folder.resolve()), EXAMPLE_FOLDER) for line in found]
         assert not shown or is_shown(relocated, shown), "\n".join([command, *relocated])
+    search_for_secrets(folder, {command: "\n".join(found) for command, found in zip(commands, printed, strict=True)})
     return printed
+
+
+def search_for_secrets(folder: Path, output_by_command: dict[str, str]) -> None:
+    """Fail if a guide has left a secret in an output, in a log, or anywhere in its folder, which is also the home."""
+    files = read_tree(folder)
+    known = set()
+    for data in (path.parent for path in folder.glob("*/authentication") if (path / "credentials.sealed").exists()):
+        known |= read_installation_secrets(data)
+    outputs = {command: text for command, text in output_by_command.items() if not PRINTS_A_SECRET.search(command)}
+    outputs |= {name: files[name] for name in files if "/logs/" in name}
+    data_directories = [f"{name.partition('/')[0]}/*" for name in files if name.endswith("/installation.toml")]
+    require_no_stray_secrets(files, outputs, guarded=[*GUARDED_FILES, *data_directories], known=known)
 
 
 def _shows_terminal(shown: list[str]) -> bool:

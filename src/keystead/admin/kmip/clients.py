@@ -23,6 +23,7 @@ from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS, KMIP_POLIC
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, RepositoryError, UsageError
 from keystead.host.advice import get_layout
 from keystead.host.data_directory import locate_repository
+from keystead.host.directory_stamp import hide_from_git
 from keystead.host.layout import LayoutName
 from keystead.host.safe_paths import sync_with_parent
 from keystead.host.stop_signals import postpone_signals
@@ -275,6 +276,8 @@ def _write_files(directory: Path | None, contents: Mapping[str, bytes]) -> Itera
                 (files.write_secret if name == KEY_FILE else files.write_output)(directory / name, content)
                 written[name] = directory / name
         yield written
+        if KEY_FILE in written:
+            hide_from_git(written[KEY_FILE].parent, KEY_FILE)
     except BaseException:
         for path in written.values():
             with suppress(OSError):

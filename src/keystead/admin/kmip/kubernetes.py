@@ -18,6 +18,7 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io
 from keystead.host.config.service_table import TlsServerSettings
+from keystead.host.directory_stamp import hide_from_git
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorKey
@@ -80,6 +81,7 @@ def add_to_kubernetes(source: Path, output: Path, tls_names: Sequence[str], *, a
         if path.exists():
             raise ForbiddenError(f"{path} already exists", "choose a new directory with --output")
     content = msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": items})
+    hide_from_git(output, _OBJECTS_FILE)
     files.write_secret(objects_file, msgspec.json.format(content))
     for name, path in key_files.items():
         files.write_output(path, _format_public_key(name, keys[name]))

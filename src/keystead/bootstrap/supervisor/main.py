@@ -405,13 +405,11 @@ async def _start_region(plan: StartupPlan, location: RegionDirectory, supervisor
 
 
 def format_ready_banner(plan: StartupPlan, credentials: endpoint.RootCredentials | None, seconds: float) -> str:
-    """Return the message that is printed once Keystead is ready to serve requests."""
-    if credentials is not None and credentials == endpoint.read_chosen_credentials():  # the log may be a CI job's
-        credentials = replace(credentials, secret_access_key=f"as in {endpoint.CHOSEN_ACCESS_KEY_VARIABLE}")
+    """Return the message that is printed once Keystead is ready. It has no secret, because it often goes to a log."""
     access_key = (
-        f"  access key   not kept here: {endpoint.suggest_new_access_key(Path(plan.data))}"
+        f"not kept here: {endpoint.suggest_new_access_key(Path(plan.data))}"
         if credentials is None
-        else f"  access key   {credentials.access_key_id}\n  secret key   {credentials.secret_access_key}"
+        else f"{credentials.access_key_id}, whose secret {format_command('env', data=Path(plan.data))} prints"
     )
     further = f"\n  storage      {plan.storage_endpoint}" if plan.storage_endpoint else ""
     further += f"\n  identity     {plan.identity_service_url}" if plan.identity_service_url else ""
@@ -435,7 +433,7 @@ keystead is ready ({seconds:.1f} s)
   endpoint     {plan.endpoint}{further}
   region       {", ".join(plan.regions)}
   account      {plan.account_id}
-{access_key}
+  access key   {access_key}
   data         {plan.data}{warning}
   isolation:   {endpoint.SHARED_USER_ISOLATION}
 

@@ -28,14 +28,13 @@ PLAN = StartupPlan(
 
 
 def test_the_banner_shows_client_settings_and_service_isolation() -> None:
-    """It has endpoint, regions, account, credentials and isolation."""
+    """It has endpoint, regions, account, access key ID and isolation, but no secret."""
     told = format_ready_banner(PLAN, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25)
     assert dict(re.findall(r"^  ([a-z: ]+?)  +(.+)$", told, re.MULTILINE)) == {
         "endpoint": "http://127.0.0.1:7600",
         "region": "eu-west-1, us-east-1",
         "account": "123456789012",
-        "access key": "AKIAEXAMPLE",
-        "secret key": "a secret",
+        "access key": "AKIAEXAMPLE, whose secret keystead env --data /data prints",
         "data": "/data",
         "isolation:": "one user (development)",
     }

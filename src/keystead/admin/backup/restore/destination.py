@@ -21,7 +21,7 @@ from keystead.host.data_directory import (
     REGIONS_DIRECTORY,
     SQLITE_FILE,
 )
-from keystead.host.directory_stamp import write_stamp
+from keystead.host.directory_stamp import hide_from_git, write_stamp
 from keystead.host.safe_paths import sync_with_parent, write_new_file
 from keystead.host.stop_signals import STOP_SIGNALS
 from keystead.host.system import HostClock
@@ -48,6 +48,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             restored = work / "data"
             restored.mkdir(mode=0o700)
             yield restored
+            hide_from_git(restored)
             record_restore_point(restored)
             for region in [restored, *restored.glob(f"{REGIONS_DIRECTORY}/*")]:
                 record_restored_version(region)

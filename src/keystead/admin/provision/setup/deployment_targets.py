@@ -24,6 +24,7 @@ from keystead.host.certificate_store import publish_trust
 from keystead.host.config import production, toml_io
 from keystead.host.config.service_table import SERVICES, select_tls_servers
 from keystead.host.data_directory import Installation
+from keystead.host.directory_stamp import hide_from_git
 from keystead.host.listener import format_url
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.system import HostClock, HostDisk
@@ -320,6 +321,7 @@ class KubernetesTarget(DeploymentTarget):
         objects = kubernetes.build_objects(incoming, settings, installation, certificates)
         objects["items"] += backup_objects
         content = msgspec.json.format(msgspec.json.encode(objects))
+        hide_from_git(options.root, KUBERNETES_OBJECTS_FILE)
         HostDisk(options.root).write(KUBERNETES_OBJECTS_FILE, content)
         HostDisk(options.state_directory).write(
             str(data_directory.INSTALLATION_FILE), toml_io.dump(installation).encode()

@@ -9,7 +9,7 @@ import msgspec
 from keystead.admin.common import clone_checks
 from keystead.admin.domain import files, signing
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision.setup import inherit, lost_hosts, production_host, take_over
+from keystead.admin.provision.setup import inherit, lost_hosts, production_host, root_key, take_over
 from keystead.admin.provision.setup.certificate_choice import announce_new_certificates
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.existing_services import keep_existing_services
@@ -46,9 +46,8 @@ class InitReport(msgspec.Struct, frozen=True):
     operator_keys: list[str]
     """The key files of all operators, if the domain is created with several people who approve its changes."""
     access_key_id: str | None
-    """None if the key was written to ``credentials``, or if restored production data does not contain it."""
-    secret_access_key: str | None
     credentials: str | None
+    """The file with the root user's new access key; None for restored production data, which keeps its keys."""
     next: list[str]
     """Commands that the operator runs next to start Keystead."""
 
@@ -64,6 +63,7 @@ def initialize_host(
     keys = [key.absolute() for key in operator_keys]
     credentials = None if credentials is None else credentials.absolute()
     operators = _index_key_files_by_operator(keys, options)
+    directory_for_secrets = keys[0].parent if keys else Path.cwd()
     for path in (*keys, *options.recovery_keys, *([] if credentials is None else [credentials])):
         state = options.state_directory
         if path.is_relative_to(state) or path.resolve().is_relative_to(state.resolve()):
@@ -86,8 +86,9 @@ def initialize_host(
                 _move_operator_key(incoming.path, keys[0])
             _record_operator_keys(options.state_directory, keys)
             root_user = endpoint.read_credentials(incoming.path)
-            if root_user is not None and credentials is not None:
-                _write_credentials(credentials, root_user)
+            if root_user is not None:
+                credentials = credentials or root_key.choose_file(directory_for_secrets, root_user)
+                _ensure_secret(credentials, root_key.format_credentials_file(root_user))
             _print_report(_build_report(host, keys, root_user, credentials), has_pods=has_pods, as_json=as_json)
             production_host.remove_staging_directory(incoming)
             report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
@@ -124,10 +125,14 @@ def _install_host(
         production_host.check_database(options)
         production_host.prepare_staging_directory(incoming, options)
         _create_domain(incoming, options, operators)
+        root_key.mark_as_new(incoming.path)
         return production_host.install_host(incoming, options)
     clone_checks.require_movable(incoming.path)
     if len(operators) > 1:
         _check_operators_are_in_domain(operators, installation.domain, incoming.path, options.state_directory)
+    if root_key.is_from_trial(incoming.path):
+        with production_host.reach_staged_database(incoming, options) as database:
+            root_key.replace_trial_keys(incoming.path, database)
     if DEPLOYMENT_TARGETS[options.layout].has_pods:
         return production_host.install_host(incoming, options)
     return _install_existing_data(incoming, options, read_settings_file(incoming.path) or InstallationSettings())
@@ -217,7 +222,6 @@ def _build_report(
     root_user: endpoint.RootCredentials | None,
     credentials: Path | None,
 ) -> InitReport:
-    shown = root_user if credentials is None else None
     return InitReport(
         domain=host.installation.domain,
         region=host.installation.region,
@@ -227,9 +231,8 @@ def _build_report(
         data=str(host.state),
         operator_key=str(operator_keys[0]) if operator_keys else "",
         operator_keys=list(map(str, operator_keys)),
-        access_key_id=None if shown is None else shown.access_key_id,
-        secret_access_key=None if shown is None else shown.secret_access_key,
-        credentials=None if root_user is None or credentials is None else str(credentials),
+        access_key_id=None if root_user is None else root_user.access_key_id,
+        credentials=None if root_user is None else str(credentials),
         next=host.next_commands,
     )
 
@@ -273,18 +276,6 @@ def _record_operator_keys(state: Path, keys: Sequence[Path]) -> None:
     write_setup_record(state, msgspec.structs.replace(read_setup_record(state), operator_keys=tuple(map(str, keys))))
 
 
-def _write_credentials(path: Path, credentials: endpoint.RootCredentials) -> None:
-    """Write the root user's access key to ``path`` as an AWS credentials file.
-
-    Raises OperatorError if ``path`` already exists with different content.
-    """
-    text = (
-        f"[default]\naws_access_key_id = {credentials.access_key_id}\n"
-        f"aws_secret_access_key = {credentials.secret_access_key}\n"
-    )
-    _ensure_secret(path, text.encode())
-
-
 def _print_report(report: InitReport, *, has_pods: bool, as_json: bool) -> None:
     if as_json:
         print_json(report)
@@ -301,7 +292,7 @@ def _print_report(report: InitReport, *, has_pods: bool, as_json: bool) -> None:
         f"  data            {report.data}",
         f"  operator's key  {', '.join(keys) or 'where you keep it'}",
         *(f"  obsolete key    {key}, which no current operator has" for key in obsolete),
-        *_format_access_key_lines(report),
+        f"  access key      {f'in {report.credentials}' if report.credentials else 'as before'}",
     )
     if len(keys) == 1:
         print_message("the operator's key governs the domain: move it to a safe place on another host")
@@ -313,18 +304,8 @@ def _print_report(report: InitReport, *, has_pods: bool, as_json: bool) -> None:
         print_message(
             f"{format_command('status')} shows how to test a copy and delete the key here, and what else the host lacks"
         )
-    if report.secret_access_key is not None:
-        print_message("the secret key is not shown again")
     for line in report.next:
         print_message(f"next: {line}")
-
-
-def _format_access_key_lines(report: InitReport) -> tuple[str, ...]:
-    if report.credentials is not None:
-        return (f"  access key      in {report.credentials}",)
-    if report.secret_access_key is None:
-        return ("  access key      as before: this data does not have it in clear",)
-    return f"  access key      {report.access_key_id}", f"  secret key      {report.secret_access_key}"
 
 
 def _report_that_host_is_already_set_up(

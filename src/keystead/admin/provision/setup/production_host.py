@@ -151,12 +151,7 @@ def check_database(options: HostOptions, domain: str | None = None) -> None:
         return
     if options.has_own_database:  # it does not exist yet, or admits this host only after a quorum approves it
         return
-    with TemporaryDirectory() as directory:
-        if options.database_password is not None:
-            HostDisk(Path(directory)).write(production.PASSWORD_FILE, build_pgpass_content(options.database_password))
-        url = production.add_credentials_to_url(
-            options.database, Path(directory) if options.database_password else None
-        )
+    with _lend_password(options.database, options.database_password) as url:
         try:
             asyncio.run(
                 preflight.require_usable_database(url, None if domain is None else DomainId(bytes.fromhex(domain)))
@@ -165,6 +160,26 @@ def check_database(options: HostOptions, domain: str | None = None) -> None:
             raise OperatorError(
                 f"cannot use the database: {error}", "check its address, and run the command again"
             ) from None
+
+
+@contextmanager
+def reach_staged_database(incoming: DataDirectory, options: HostOptions) -> Iterator[str]:
+    """Yield the URL of the PostgreSQL database that the staged data uses; empty if there is none within reach."""
+    installation = incoming.read_installation()
+    if installation is None or installation.repository is None or DEPLOYMENT_TARGETS[options.layout].has_pods:
+        yield ""
+        return
+    with _lend_password(installation.repository, _use_adopted_database(incoming, options).database_password) as url:
+        yield url
+
+
+@contextmanager
+def _lend_password(database: str, password: Path | None) -> Iterator[str]:
+    """Yield a URL of the database that logs in with the password in a file, if one is given."""
+    with TemporaryDirectory() as directory:
+        if password is not None:
+            HostDisk(Path(directory)).write(production.PASSWORD_FILE, build_pgpass_content(password))
+        yield production.add_credentials_to_url(database, Path(directory) if password else None)
 
 
 def start_services(options: HostOptions, *, wait: bool = False) -> None:

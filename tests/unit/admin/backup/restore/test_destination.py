@@ -60,7 +60,8 @@ def test_a_directory_that_cannot_be_replaced_is_filled(site):
     inode = Path("volume").stat().st_ino
     site.restore_host("new").set_up()
     assert (Path("new").stat().st_ino, Path("new").stat().st_mode & 0o777) == (inode, 0o700)
-    assert not [*Path("volume").glob(".*"), *Path().rglob("*unfinished")]
+    assert [*Path("volume").glob(".*"), *Path().rglob("*unfinished")] == [Path("volume/.gitignore")]
+    assert Path("volume/.gitignore").read_text() == "*\n"
     site.restore("--data", "new", status=ExitStatus.REFUSED)
     assert restore_marker.find_work_directory(Path("/proc")) == Path("/proc")
 

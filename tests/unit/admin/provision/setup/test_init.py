@@ -13,6 +13,7 @@ import msgspec
 import pytest
 from asyncpg import connect_utils
 
+from keystead.admin.iam.principals import create_access_key, read_identity_store
 from keystead.admin.provision.setup.deployment_targets import (
     DEPLOYMENT_TARGETS,
     ContainerTarget,
@@ -55,21 +56,23 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import RootCredentials, reject_production_data_directory, write_credentials
 from keystead.host.listener import ReloadableCertificate
 from keystead.host.service_names import read_module_list, write_hsm_configuration, write_module_list
-from keystead.identifiers import DomainId
+from keystead.identifiers import AccountId, DomainId
 from keystead.persistence.engines import preflight, sqlite
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from tests.certificates import create_localhost_certificate
+from tests.simulators.identity_trail import initialize_authentication
 from tests.simulators.parties import make_domain_member, make_person
 
 pytestmark = pytest.mark.slow
 
+ACCOUNT = AccountId("123456789012")
 INSTALLATION_RECORD = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
 FILE_MODES = {
     "module-1/module.sealed": 0o600,
     "module-1/audit/1.log": 0o600,
     "module-4/module.sealed": 0o600,
     "coordinator/operator_key": 0o600,
-    "authentication/credentials.sealed": 0o600,
+    "authentication/last-use": 0o600,
     "cryptography/operator_key": 0o600,
     "domain/genesis": 0o644,
 }
@@ -90,7 +93,7 @@ def root(tmp_path: Path) -> Path:
         (directory.path / name).parent.mkdir(parents=True, exist_ok=True)
         (directory.path / name).write_text(name)
     write_module_list(directory.path, ["module-1", "module-4"])
-    write_credentials(directory.path, RootCredentials("AKIAEXAMPLE", "a secret"))
+    write_credentials(directory.path, RootCredentials(*initialize_authentication(directory.path, ACCOUNT)))
     directory.complete_initialization(INSTALLATION_RECORD)
     return tmp_path / "root"
 
@@ -168,7 +171,37 @@ def test_each_service_gets_its_own_files(root: Path, capsys: pytest.CaptureFixtu
     assert (root.parent / "operator_key").read_text() == "operator/operator_key"
     assert read_file_mode(root.parent / "operator_key") == 0o600
     report = json.loads(capsys.readouterr().out)
-    assert (report["access_key_id"], report["secret_access_key"]) == ("AKIAEXAMPLE", "a secret")
+    assert report["credentials"] == str(root.parent / "credentials")
+
+
+def read_root_keys(data: Path) -> dict[str, str]:
+    return {key.id: key.secret.decode() for key in read_identity_store(data).identities[0].keys}
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+def test_production_gets_a_new_root_key_in_a_private_file(root: Path, capsys, *, as_json: bool) -> None:
+    """Also the trial's earlier key ends, which its credentials file no longer has. No secret is printed."""
+    state = root / "var" / "lib" / "keystead"
+    create_access_key(state / INSTALL_STAGING_DIRECTORY, "root", as_json=True)
+    trial_keys = read_root_keys(state / INSTALL_STAGING_DIRECTORY)
+    capsys.readouterr()
+    assert run_init(root, as_json=as_json) == 0
+    ((key_id, secret),) = read_root_keys(state).items()
+    assert key_id not in trial_keys
+    file = root.parent / "credentials"
+    assert file.read_text() == f"[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {secret}\n"
+    assert read_file_mode(file) == 0o600
+    shown = capsys.readouterr()
+    assert secret not in shown.out + shown.err
+    assert all(old_id in shown.err for old_id in trial_keys)
+
+
+def test_the_credentials_of_an_earlier_installation_stay(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (root.parent / "credentials").write_text("earlier")
+    assert run_init(root) == 0
+    report = json.loads(capsys.readouterr().out)
+    assert report["access_key_id"] in Path(report["credentials"]).read_text()
+    assert (root.parent / "credentials").read_text() == "earlier"
 
 
 def test_the_configuration_names_what_was_moved(root: Path) -> None:
@@ -197,15 +230,16 @@ def test_the_state_directory_serves_operators_commands(root: Path) -> None:
 
 
 def test_a_second_run_changes_nothing(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The access key is not shown again, and another region is refused."""
+    """The access key stays, and another region is refused."""
     run_init(root)
+    keys = read_root_keys(root / "var/lib/keystead")
     edited = root / "etc" / "keystead" / "module-1.toml"
     edited.write_text("edited")
     capsys.readouterr()
     assert run_init(root, as_json=False) == 0
     shown = capsys.readouterr()
     assert "no key and no setting was changed" in shown.err
-    assert "a secret" not in shown.out + shown.err
+    assert read_root_keys(root / "var/lib/keystead") == keys
     assert edited.read_text() == "edited"
     with pytest.raises(ForbiddenError, match="region eu-central-1"):
         run_init(root, region="us-east-1")
@@ -228,12 +262,14 @@ def test_an_interrupted_command_is_continued(root: Path) -> None:
 
 def test_credentials_go_to_the_file_that_was_named(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """AWS clients read it, and nothing else has the secret."""
-    target = root.parent / "credentials"
+    target = root.parent / "root.credentials"
     run_init(root, as_json=False, credentials=target)
-    assert "aws_secret_access_key = a secret\n" in target.read_text()
+    (secret,) = read_root_keys(root / "var/lib/keystead").values()
+    assert f"aws_secret_access_key = {secret}\n" in target.read_text()
     assert read_file_mode(target) == 0o600
     shown = capsys.readouterr()
-    assert "a secret" not in shown.out + shown.err
+    assert secret not in shown.out + shown.err
+    assert not (root.parent / "credentials").exists()
 
 
 @pytest.mark.parametrize("place", ["etc/keystead/coordinator.toml", "var/lib/keystead/module-1/module.sealed"])
