@@ -9,25 +9,18 @@ from keystead.core.backup.inventory import Omissions, RestoredKeys
 from keystead.core.domain import lineage
 from keystead.core.domain.state import DomainState
 from keystead.core.identities import history
-from keystead.core.identities.revocations import Revocations
+from keystead.core.identities.store import IdentityStore
 
 
 class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """What decides about access to keys, apart from their own records. It has no secrets."""
+    """What decides about access to keys, apart from their own records."""
 
     domain_digests: Sequence[bytes] = ()
     """One for each stored version of the domain, oldest first."""
     domain_state: DomainState | None = None
     users: Mapping[str, tuple[str, bytes]] = {}
     """The name and digest of each user, role, managed policy and issuer, by its ID in the history."""
-    credentials: Mapping[str, Mapping[str, str]] = {}
-    """The name of each active access key and certificate, by its ID, by the ID of its user."""
-    users_history: history.History | None = None
-    revocations: Revocations = ()
-    session_key_generations: Sequence[int] = ()
-    """The generations of the keys whose sessions are accepted."""
-    retired_session_key_generations: Sequence[int] = ()
-    """Those among them whose root and MFA sessions are revoked."""
+    identity_store: IdentityStore | None = None
     key_stores_digest: bytes = b""
     key_stores_generation: int = 0
     unread: Sequence[str] = ()
@@ -80,22 +73,9 @@ def describe_unread_settings(result: HostSettings, other: HostSettings, place: s
 
 
 def list_lost_revocations(result: HostSettings, other: HostSettings) -> list[str]:
-    """Name who has access in the result, although ``other`` has ended it. Changed policies are not interpreted."""
-    names = []
-    for entry in _find_changed_users(result, other) & result.users.keys():
-        name, _ = result.users[entry]
-        if entry not in other.users:
-            names.append(f"the removal of {name}")
-            continue
-        remaining = other.credentials.get(entry, {})
-        for credential_id, credential in result.credentials.get(entry, {}).items():
-            if credential_id not in remaining:
-                names.append(f"the revocation of {credential} of {name}")
-    own_generations = result.session_key_generations
-    if own_generations and max(own_generations) < min(other.session_key_generations, default=0):
-        names.append("the revocation of all sessions")  # which drops their keys, and stores no entry
-    elif own_generations and max(own_generations) in other.retired_session_key_generations:
-        names.append("the revocation of root and MFA sessions")
+    """Name whom the result has, although ``other`` has removed them. Changed policies are not interpreted."""
+    removed = _find_changed_users(result, other) - other.users.keys()
+    names = [f"the removal of {result.users[entry][0]}" for entry in removed]
     if result.domain_state and other.domain_state:
         names += _list_removed_parties(result.domain_state, other.domain_state)
     return sorted(names)
@@ -112,23 +92,24 @@ def _list_removed_parties(own: DomainState, other: DomainState) -> list[str]:
 def _list_other_users(result: HostSettings, other: HostSettings) -> list[str]:
     entries = {**result.users, **other.users}
     names = sorted(f"a change of {entries[entry][0]}" for entry in _find_changed_users(result, other))
-    if _may_have_later_users(result, other) and not set(other.revocations) <= set(result.revocations):
-        names.append("a revocation of sessions")
+    if other.identity_store is not None and _may_have_later_users(result, other.identity_store):
+        own = result.identity_store or IdentityStore()
+        if not set(other.identity_store.ended) <= set(own.ended):
+            names.append("a revocation of sessions")
     return names
 
 
-def _may_have_later_users(result: HostSettings, other: HostSettings) -> bool:
-    own = result.users_history
-    theirs = other.users_history or history.History()
-    return bool(other.users) and (own is None or not history.is_superset_of_history(own, theirs))
+def _may_have_later_users(result: HostSettings, other: IdentityStore) -> bool:
+    own = (result.identity_store or IdentityStore()).history
+    return own is None or not history.is_superset_of_history(own, other.history or history.History())
 
 
 def _find_changed_users(result: HostSettings, other: HostSettings) -> set[str]:
     """Return the IDs of the entries of which ``other`` has a change that the result lacks."""
-    if not _may_have_later_users(result, other):
+    if other.identity_store is None or not _may_have_later_users(result, other.identity_store):
         return set()
-    own = result.users_history
-    theirs = other.users_history or history.History()
+    own = (result.identity_store or IdentityStore()).history
+    theirs = other.identity_store.history or history.History()
     entries = {**result.users, **other.users}
     different = {entry for entry in entries if result.users.get(entry) != other.users.get(entry)}
     changed = history.find_fields_changed_since_fork(theirs, own or history.History())

@@ -21,7 +21,8 @@ from keystead.admin.backup.restore.replay import (
     convert_target_errors,
     read_starting_point,
 )
-from keystead.admin.backup.restore.report import describe_lost_revocations
+from keystead.admin.backup.restore.report import describe_revocations
+from keystead.admin.backup.restore.revoked_access import KnownUsers, remove_revoked_access
 from keystead.admin.backup.restore.start_advice import advise_start
 from keystead.admin.backup.restore.summaries import (
     BackupSummary,
@@ -111,11 +112,13 @@ def replay_changes_and_find_losses(
         memory.add_database(summary.manifest.domain, copy / SQLITE_FILE)
     known = []
     later: dict[str, HostSettings] = {}
+    users = KnownUsers()
+    users.add_backup(copy)
     if source is not None:
         directory = _list_stream(copy, source)
         summary = apply_changes(copy, summary, source, directory, dialog)
         _require_readable_replay(summary, source, directory)
-        known += _read_stream(copy, source, directory, dialog)
+        known += _read_stream(copy, source, directory, dialog, users)
         if source.until is not None or (summary.changes and summary.changes.stopped_by):
             later[source.target] = _read_last_settings(copy, source, directory)
     versions = [] if against is None else find_lost_versions(summary.restored_manifest, against)
@@ -133,6 +136,8 @@ def replay_changes_and_find_losses(
         lost += [change for change in changes if change != histories.DOMAIN_CHANGE or not versions]
         lost += histories.describe_unread_settings(own, settings, place)
         revocations.update(histories.list_lost_revocations(own, settings))
+    stores = [*(settings.identity_store for settings in later.values()), *users.open_stores()]
+    summary = replace(summary, still_revoked=tuple(remove_revoked_access(copy, stores)))
     database, *reported = contents.read_database(copy / SQLITE_FILE, summary.manifest.taken)
     known += reported
     omissions = RestoredKeys(database, known + replaced[1:]).find_omissions([database, *known, *replaced])
@@ -156,11 +161,12 @@ def _require_readable_replay(summary: BackupSummary, source: ReplayOptions, dire
 
 
 def _read_stream(
-    copy: Path, source: ReplayOptions, directory: DirectorySnapshot, dialog: Dialog | None
+    copy: Path, source: ReplayOptions, directory: DirectorySnapshot, dialog: Dialog | None, users: KnownUsers
 ) -> list[Inventory]:
     store = SegmentStore(directory, read_starting_point(copy).stream_key)
     with convert_target_errors(source):
-        return [entry for _, entry in summarize_entries(contents.read_segments(store, dialog))]
+        entries = contents.read_segments(store, dialog, on_read=users.add_segment)
+        return [entry for _, entry in summarize_entries(entries)]
 
 
 def _read_last_settings(copy: Path, source: ReplayOptions, directory: DirectorySnapshot) -> HostSettings:
@@ -187,6 +193,7 @@ def restore_to_directory(
             return replay_changes_and_find_losses(restored, summary, against, source, dialog)
         if against is not None:
             find_lost_versions(summary.manifest, against)
+            remove_revoked_access(restored, [contents.read_installation_settings(against).identity_store])
         return summary
 
 
@@ -346,7 +353,7 @@ def _advise_setup() -> str:
 
 
 def _describe_restore(summary: BackupSummary, data: Path) -> Result:
-    problems = describe_lost_revocations(summary.lost_revocations)
+    problems = describe_revocations(summary.lost_revocations, summary.still_revoked)
     if needs := ways.describe_needed_secrets(summary.ways_back):
         steps = []
         if has_way(summary.ways_back, WayKind.ROOT_SECRET_FILES):

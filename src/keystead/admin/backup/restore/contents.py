@@ -17,11 +17,10 @@ from keystead.backup.target.targets import SegmentStore, StoredSegment
 from keystead.core import journal
 from keystead.core.backup.histories import UNREAD_SETTINGS, HostSettings
 from keystead.core.backup.inventory import Inventory, MaterialIds, build_token, summarize_entries, summarize_entry
-from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT
+from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT, Segment
 from keystead.core.current_records import to_fingerprint
 from keystead.core.domain.domain_token import decode_body
 from keystead.core.identities.entry_fields import index_entries
-from keystead.core.identities.principals import Identity
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostClock, HostDisk
@@ -108,7 +107,10 @@ def read_material_ids(data: Path | None, domain: str) -> MaterialIds:
 
 
 def read_segments(
-    store: SegmentStore, dialog: Dialog | None, on_unread: Callable[[int], object] = lambda _: None
+    store: SegmentStore,
+    dialog: Dialog | None,
+    on_unread: Callable[[int], object] = lambda _: None,
+    on_read: Callable[[Segment], object] = lambda _: None,
 ) -> Iterator[tuple[int, journal.JournalEntry]]:
     """Yield each journal entry of a stream with its segment's number; raises OSError, PeerUnavailable."""
     numbers = store.list_numbers(0)
@@ -119,6 +121,7 @@ def read_segments(
         if stored is None:
             on_unread(number)
         else:
+            on_read(stored.segment)
             yield from ((number, entry) for entry in stored.segment.entries)
 
 
@@ -137,12 +140,7 @@ def read_settings(data: Path) -> HostSettings:
                 entry_id: (getattr(entry, "arn", entry_id), sha256(msgspec.msgpack.encode(entry, order="sorted")))
                 for entry_id, entry in index_entries(store).items()
             }
-            settings = replace(settings, users=entries, users_history=store.history, revocations=store.ended)
-            credentials = {identity.unique_id: _name_credentials(identity) for identity in store.identities}
-            generations = [key.generation for key in store.session_keys]
-            settings = replace(settings, credentials=credentials, session_key_generations=generations)
-            retired = [key.generation for key in store.session_keys if key.retired_at]
-            settings = replace(settings, retired_session_key_generations=retired)
+            settings = replace(settings, users=entries, identity_store=store)
     with _note_refusal(unread, "custom key stores"):
         if registry := open_sealed_file(data, shared_store.KEY_STORE_REGISTRY_NAME):
             generation = registry.parse_generation_number(registry.ciphertext)
@@ -157,12 +155,6 @@ def _note_refusal(unread: list[str], part: str) -> Iterator[None]:
         yield
     except Refusal:
         unread.append(part)
-
-
-def _name_credentials(identity: Identity) -> dict[str, str]:
-    names = {key.id: f"the access key {key.id}" for key in identity.keys if key.active}
-    fingerprints = [certificate.fingerprint.hex() for certificate in identity.certificates]
-    return names | {fingerprint: f"the certificate {fingerprint}" for fingerprint in fingerprints}
 
 
 def read_installation_settings(data: Path) -> HostSettings:

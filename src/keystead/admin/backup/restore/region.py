@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from functools import cached_property, partial
-from itertools import groupby
+from itertools import chain, groupby
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -15,6 +15,7 @@ from keystead.admin.backup.common.survey import Stream, Survey, is_single_file
 from keystead.admin.backup.restore import contents, peers, replay_files, summaries
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.report import RestoreReport
+from keystead.admin.backup.restore.revoked_access import remove_revoked_access
 from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Unpacker
 from keystead.core.backup import histories, job_names
 from keystead.core.backup.catalog import Proof
@@ -47,7 +48,7 @@ class _Comparison(NamedTuple):
     left_out: list[str]
     """What an operator has given up."""
     revocations: list[str]
-    """Those changes of either kind that had ended somebody's access."""
+    """Those changes of either kind that had removed somebody."""
 
 
 class RegionRestore:
@@ -165,7 +166,8 @@ class RegionRestore:
             keys.identify_tokens([found.inventory for found in evidence], proof.material_ids, read)
         read = partial(contents.read_material_ids, self._options.installed.get(manifest.domain), manifest.domain)
         keys.identify_tokens(host.inventories, proof.material_ids, read)
-        missing, left_out, revocations = self._compare(result, keys, host)
+        later = list(self._read_later_settings(result))
+        missing, left_out, revocations = self._compare(result, keys, host, later)
         until = self._options.source.until
         is_chosen = self._is_named or until is not None
         closed = unreadable.find_closed_directories(self._survey, result.stream, included, is_chosen=is_chosen)
@@ -180,6 +182,12 @@ class RegionRestore:
         warnings = summaries.list_warnings(result.summary, ways_back)
         if stored_objects.is_own_storage(result.scratch.directory, self._options.source.s3):
             warnings.append(f"warning: {stored_objects.OWN_STORAGE_FINDING.format_line()}")
+        left_out += self._describe_ignored_directories(result, list(closed), included)
+        # After the comparisons, because a drill must notice a revocation that has not reached the target.
+        stores = chain(
+            (one.identity_store for one in (host.settings, *later)), self._unpacker.known_users.open_stores()
+        )
+        still_revoked = remove_revoked_access(result.scratch.directory, stores)
         return RestoreReport(
             backup=result.backup.path,
             taken=manifest.taken,
@@ -197,9 +205,10 @@ class RegionRestore:
             also_needs=ways.describe_needed_secrets(ways_back),
             ways_back=ways_back,
             gaps=gaps,
-            left_out=[*left_out, *self._describe_ignored_directories(result, list(closed), included)],
+            left_out=left_out,
             damaged=self._list_newer_damage(result),
             lost_revocations=revocations,
+            still_revoked=still_revoked,
             passing_backup=self._find_passing_backup(result),
             warnings=warnings,
         )
@@ -214,7 +223,9 @@ class RegionRestore:
         earlier = self._unpacker.find_passing_backup(result.stream, result.backup)
         return None if earlier is None else earlier.path
 
-    def _compare(self, result: Candidate, keys: RestoredKeys, host: HostKnowledge) -> _Comparison:
+    def _compare(
+        self, result: Candidate, keys: RestoredKeys, host: HostKnowledge, later_settings: Sequence[HostSettings]
+    ) -> _Comparison:
         """Return the names of all that the result lacks."""
         is_earlier = self._is_earlier_state(result)
         expected = [] if is_earlier else list(self._select_expected(result))
@@ -229,7 +240,7 @@ class RegionRestore:
             ]
             missing += settings
         missing += keys.find_omissions(expected).describe()
-        for later in self._read_later_settings(result):
+        for later in later_settings:
             changes = histories.list_missing_settings(own, later)
             settings += changes
             missing += [] if is_earlier else [name for name in changes if name not in missing]
@@ -371,10 +382,10 @@ def _find_rollback(result: Candidate, until: int | None) -> Iterator[str]:
     last = result.stream.last_segment
     if last is None or until is not None:
         return
-    chain = last.segment.chain
-    if chain.follows_rollback and result.stream.backups[0].number < chain.first_number:
+    newest = last.segment.chain
+    if newest.follows_rollback and result.stream.backups[0].number < newest.first_number:
         yield (
-            f"the host went back in time before {format_time(chain.time)}, which may have undone revocations. "
+            f"the host went back in time before {format_time(newest.time)}, which may have undone changes of access. "
             "To restore the state before that, give the time of the rollback with --until"
         )
 

@@ -38,7 +38,9 @@ class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
     damaged: list[str]
     """Newer full backups that could not be used."""
     lost_revocations: list[str] = []
-    """The users, access keys and operators among these omissions that have access again."""
+    """The removed users, roles, issuers and operators that are back."""
+    still_revoked: list[str] = []
+    """The credentials that were taken out of the result, because they were revoked later."""
     ways_back: Sequence[WayBack] = ()
     passing_backup: str | None = None
     """If the result has failed its test: the newest earlier backup that passes it."""
@@ -65,19 +67,26 @@ def describe_report(report: RestoreReport, now: int) -> Result:
         lines += _describe_region(region, now, has_users=region is report)
         if earlier := region.passing_backup:
             problems.append(Remark(f"{region.backup} fails its test, but an earlier one passes: --backup {earlier}"))
-    problems += describe_lost_revocations(report.lost_revocations)
+    problems += describe_revocations(report.lost_revocations, report.still_revoked)
     remarks = [Remark(f"left out: {omission}") for omission in report.left_out]
     remarks += map(Remark, report.warnings)
     return Result(report=report, headlines=problems, lines=lines, remarks=remarks)
 
 
-def describe_lost_revocations(revocations: Sequence[str]) -> list[Remark]:
-    """Name who has access again in the result of a restore."""
-    if not revocations:
-        return []
-    details = [f"lost: {revocation}" for revocation in revocations]
-    details.append("repeat these changes before clients connect; see docs/how-to/restore.md#repeat-lost-revocations")
-    return [Remark("warning: access that was ended works again in the result", details)]
+def describe_revocations(lost: Sequence[str], still_revoked: Sequence[str]) -> list[Remark]:
+    """Name who is back in the result of a restore, and the credentials that are not."""
+    remarks = []
+    if lost:
+        details = [f"lost: {revocation}" for revocation in lost]
+        details.append(
+            "repeat these changes before clients connect; see docs/how-to/restore.md#repeat-lost-revocations"
+        )
+        remarks.append(Remark("warning: the result has principals that were removed later", details))
+    if still_revoked:
+        details = [f"revoked: {name}" for name in still_revoked]
+        details.append("for new credentials, see docs/how-to/restore.md#repeat-lost-revocations")
+        remarks.append(Remark("credentials that were revoked later stay revoked in the result", details))
+    return remarks
 
 
 def _describe_region(report: RestoreReport, now: int, *, has_users: bool) -> Iterator[str]:

@@ -37,6 +37,7 @@ class BackupSummary(msgspec.Struct, frozen=True):
     changes: ReplayReport | None = None
     """What a continuous backup added. ``state`` and ``lost`` then describe the result."""
     lost_revocations: tuple[str, ...] = ()
+    still_revoked: tuple[str, ...] = ()
 
     @property
     def restored_manifest(self) -> Manifest:

@@ -11,6 +11,7 @@ from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import FoundBackup, Stream, build_target_error
 from keystead.admin.backup.restore import contents, summaries
 from keystead.admin.backup.restore.replay import convert_target_errors
+from keystead.admin.backup.restore.revoked_access import KnownUsers
 from keystead.admin.backup.restore.summaries import BackupSummary
 from keystead.backup.full import encrypted_file
 from keystead.backup.full.parts import open_parts
@@ -79,6 +80,7 @@ class Unpacker:
         """Why each backup that was tried in vain is unusable, by path."""
         self.unread_segments: dict[str, str] = {}
         """The same for the segments that ``read_entries`` has skipped."""
+        self.known_users = KnownUsers()
 
     def restore(self, stream: Stream, backups: Sequence[FoundBackup]) -> Candidate | None:
         """Unpack the first intact one of these backups, and apply the stream's later changes."""
@@ -156,7 +158,7 @@ class Unpacker:
         store = SegmentStore(stream.directory, stream.newest.start.stream_key)
         skipped: list[int] = []
         try:
-            yield from contents.read_segments(store, self.dialog, skipped.append)
+            yield from contents.read_segments(store, self.dialog, skipped.append, self.known_users.add_segment)
         except (OSError, PeerUnavailable) as error:
             raise build_target_error(self._source.target, error) from None
         for name in map(format_segment_name, skipped):
@@ -197,6 +199,7 @@ class Unpacker:
         except OperatorError as error:
             self.damaged[backup.path] = error.problem
             return None
+        self.known_users.add_backup(scratch.directory)
         return summary
 
 

@@ -333,31 +333,34 @@ def test_every_kind_of_restore_names_the_revocations_that_it_loses(site, host):
     lost = [
         f"the removal of {leaver.arn}",
         "the removal of the operator ben",
-        f"the revocation of the access key {root.keys[0].id} of {root.arn}",
     ]
-    assert site.restore("--against", host.data, status=REFUSED)["lost_revocations"] == lost
+    revoked = [f"the access key {root.keys[0].id} of {root.arn}", "the sessions that were ended"]
+    report = site.restore("--against", host.data, status=REFUSED)
+    assert (report["lost_revocations"], report["still_revoked"]) == (lost, revoked)
 
     host.ship()
     report = site.restore("--until", until)
-    assert (report["lost_revocations"], CHANGE_OF_ROOT in report["left_out"]) == (lost, True)
+    assert (report["lost_revocations"], report["still_revoked"]) == (lost, revoked)
+    assert CHANGE_OF_ROOT in report["left_out"]
     assert site.restore("--from", file)["lost_revocations"] == lost
     for options in (("--against", host.data), ("--changes-from", site.target, "--until", until)):
         site.run_command("restore", "plain.backup", "--data", "unused", "--dry-run", *options)
         assert re.findall("lost: (.*)", site.messages) == lost
+        assert re.findall("revoked: (.*)", site.messages) == revoked
     assert site.restore()["lost_revocations"] == []
 
     segment.unlink()
     assert site.restore("--accept-gap")["lost_revocations"] == lost
 
 
-def test_a_restore_says_that_it_undoes_the_revocation_of_all_sessions(site, host):
+def test_a_restore_repeats_the_revocation_of_all_sessions(site, host):
     users = host.open_users()
     users.save_new_version(rotate_session_key(users.current, bytes(32), host.clock.now()))
-    assert site.restore("--against", host.data)["lost_revocations"] == []
+    assert site.restore("--against", host.data)["still_revoked"] == []
     users.replace_keys([SealingKeyPurpose.SESSIONS], host.clock.now())
-    assert site.restore("--against", host.data)["lost_revocations"] == ["the revocation of root and MFA sessions"]
+    assert site.restore("--against", host.data)["still_revoked"] == ["root and MFA sessions"]
     users.replace_keys([SealingKeyPurpose.SESSIONS], host.clock.now(), revoke_sessions=True)
-    assert site.restore("--against", host.data)["lost_revocations"] == ["the revocation of all sessions"]
+    assert site.restore("--against", host.data)["still_revoked"] == ["all sessions"]
 
 
 def test_users_under_a_later_key_are_left_out_until_a_full_backup_shows_them(site, host):
@@ -370,7 +373,8 @@ def test_users_under_a_later_key_are_left_out_until_a_full_backup_shows_them(sit
         "any later change of users in the target, which cannot be read"
     ]
     host.back_up()
-    assert site.restore("--until", until)["left_out"] == [CHANGE_OF_ROOT]
+    report = site.restore("--until", until)
+    assert (report["left_out"], "the access key" in report["still_revoked"][-1]) == ([CHANGE_OF_ROOT], True)
 
 
 def test_a_drill_that_cannot_read_its_host_proves_no_completeness(site, host):
