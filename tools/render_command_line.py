@@ -24,6 +24,9 @@ Commands print their results to standard output, or JSON with `--json`. Errors g
 step to take, and set the exit status. Commands that run until they are stopped have no `--json`. Tables are not
 truncated when the output is not a terminal. Every command accepts `--help` or `-h`.
 
+A command asks before a step at which something is at stake. Without a terminal, the answer is no, and the exit
+status says so. A script answers with `--yes`, or with `--fingerprint` if the question is about one.
+
 Output can contain names, errors and other text from untrusted sources. Characters that are invisible or could control
 the terminal are escaped as in JSON: for example, ESC is printed as `\\u001b`.
 

@@ -84,7 +84,7 @@ DOMAIN = (
     Step("domain install tour.request.approved", "installed"),
     Step("domain history"),
     Step(f"{_SIGNED} change-parameters --retirement 1s"),
-    Step(f"{_SIGNED} add-operator ben ben.pub --permission govern"),
+    Step(f"{_SIGNED} --yes add-operator ben ben.pub --permission govern"),
     Step("domain request change-rules --constitutional '1 of (ben)'"),
     Step(f"{_SIGNED} remove-operator ben"),
     Step("domain request set-attributes module-1 place=here"),
@@ -118,7 +118,7 @@ ERASURE = (
 )
 RECOVERY = (
     Step(f"recovery make {_MEDIUM}"),
-    Step(f"{_SIGNED} add-module recovery file:recovery.identity --offline"),
+    Step(f"{_SIGNED} --yes add-module recovery file:recovery.identity --offline"),
     Step(f"recovery offer {_MEDIUM}"),
     Step(f"{_SIGNED} renew-holder file:recovery.offer"),
     Step(f"recovery attest {_MEDIUM}"),

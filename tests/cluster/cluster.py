@@ -19,6 +19,7 @@ from tests.cluster.images import Image
 from tests.cluster.networking import IPV4, IPV6, run_dns
 from tests.cluster.nodes import Nodes, run_nodes
 from tests.postgresql import USER, running_server
+from tests.questions import answer_questions
 
 MACHINE_ADDRESS = IPV4.machine
 """The address of the operator's machine in an IPv4 cluster."""
@@ -52,7 +53,7 @@ class Cluster:
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
         """Run shell commands until one fails."""
         return subprocess.run(
-            self.build_shell_command(*commands),
+            self.build_shell_command(*map(answer_questions, commands)),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

@@ -16,6 +16,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
 from tests.cluster.control_plane import find_program, run_background_process
 from tests.hosts.machines import CGROUP_PREFIX
+from tests.questions import answer_questions
 
 _CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 _DEBIAN_ARCHIVE = REPOSITORY / "build" / "containers" / "trixie.tar"
@@ -74,7 +75,7 @@ class Engine:
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
         """Run commands in one shell until one fails."""
-        shell = ["bash", "-euo", "pipefail", "-c", "\n".join(commands)]
+        shell = ["bash", "-euo", "pipefail", "-c", answer_questions("\n".join(commands))]
         streams = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
         return subprocess.run(shell, cwd=self._folder, env=self._environment, check=False, **streams)
 

@@ -25,6 +25,7 @@ import psutil
 from tests.acceptance.network import Namespace
 from tests.acceptance.probes import TIMEOUT_SECONDS, wait_until
 from tests.hosts.pages import substitute
+from tests.questions import answer_questions
 
 CGROUP_PREFIX = os.environ.get("KEYSTEAD_TEST_CGROUP_PREFIX", "keystead-test")
 """``.ci/contain`` sets it, to find the cgroups that a killed run has left."""
@@ -292,7 +293,7 @@ class Machine:
 
     def try_run(self, command: str, stdin: bytes = b"") -> subprocess.CompletedProcess[str]:
         """Run a bash script as root in ``/root``. The result's ``stdout`` also contains the standard error."""
-        result = self._run_in_container(f"exec 2>&1\n{command}", stdin)
+        result = self._run_in_container(f"exec 2>&1\n{answer_questions(command)}", stdin)
         return subprocess.CompletedProcess(command, result.returncode, (result.stdout + result.stderr).decode())
 
     def run(self, command: str, stdin: bytes = b"") -> str:

@@ -69,7 +69,8 @@ def set_up_hosts_with_old_release(site: Site, image: Disk) -> list[Machine]:
         for other in site.hosts.values():
             host.copy("/var/lib/keystead/application.json", other)
             other.run("keystead host accept application.json")
-        first.run("keystead domain request --data /var/lib/keystead --sign-with operator_key add-host application.json")
+        # With "=", the request gets no --yes, which that version lacks.
+        first.run("keystead domain request --data /var/lib/keystead --sign-with=operator_key add-host application.json")
         site.add_serving_host(host)
     site.configure_load_balancer()
     return hosts

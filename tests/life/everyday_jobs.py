@@ -99,7 +99,8 @@ def _revoke_access(operator: Operator, name: str) -> None:
 def _add_operator(operator: Operator, name: str) -> str:
     """Return the file with the new operator's key."""
     operator.run_shell(f"keystead operator keygen {name}.key")
-    operator.run(f"domain request --sign-with operator_key add-operator {name} {name}.key.pub --permission govern")
+    adding = f"add-operator {name} {name}.key.pub --permission govern"
+    operator.run(f"domain request --yes --sign-with operator_key {adding}")
     return f"{name}.key"
 
 

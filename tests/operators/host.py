@@ -34,6 +34,7 @@ from tests.acceptance.service import (
 from tests.forking.programs import get_keystead_command
 from tests.operators.features import Feature
 from tests.operators.site import REGIONS, Site
+from tests.questions import answer_questions
 
 _COORDINATOR_ADDRESS = format_monitoring_address("coordinator")
 _READING_COMMANDS = ("keystead status", "keystead backup drill")
@@ -214,8 +215,9 @@ class Host:
     def run(self, command: str, *, check: bool = True, variables=None) -> subprocess.CompletedProcess[str]:
         """Run a command line that begins with ``keystead``. Nothing but its options names the host."""
         began = time.monotonic()
+        agreed = answer_questions(command).replace("backup setup", "backup setup --yes")
         result = subprocess.run(
-            [*get_keystead_command(), *shlex.split(command)[1:]],
+            [*get_keystead_command(), *shlex.split(agreed)[1:]],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

@@ -52,6 +52,8 @@ from keystead.host.advice import (
     Selection,
     complete_commands,
     format_remote_command,
+    get_cluster_options,
+    remember_arguments,
     select_cluster,
     select_installation,
 )
@@ -461,9 +463,9 @@ def _point_out_misplaced_options(root: TyperGroup, arguments: list[str]) -> None
 def run_cli(arguments: list[str]) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
     cluster, arguments = split_cluster_options(arguments)
-    if not cluster:  # in a pod, the agent has selected it
-        return _run_command(arguments, cluster)
-    with select_cluster(tuple(word for option in cluster.items() for word in option)):
+    # In a pod, the agent has selected the cluster.
+    cluster_options = tuple(word for option in cluster.items() for word in option) or get_cluster_options()
+    with select_cluster(cluster_options), remember_arguments(arguments):
         return _run_command(arguments, cluster)
 
 

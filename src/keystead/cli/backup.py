@@ -141,6 +141,9 @@ def set_up(  # noqa: PLR0913 - one for each option
     keep_days: Annotated[
         int | None, typer.Option(min=0, max=36_500, help="Keep every backup for this many days.", show_default="14")
     ] = None,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="On a restored host, do not ask whether the original is permanently gone.")
+    ] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Set up automatic backups: encrypted full backups that are tested, and every change within seconds.
@@ -157,6 +160,7 @@ def set_up(  # noqa: PLR0913 - one for each option
         root_secrets=root_slots,
         keep=keep,
         keep_days=keep_days,
+        yes=yes,
     )
     if cluster := _get_cluster():
         from keystead.admin.backup.pods import recipients

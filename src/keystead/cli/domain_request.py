@@ -67,6 +67,7 @@ def store_common_options(  # noqa: PLR0913, options of a command
             "A mismatch is rejected. Can be repeated."
         ),
     ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="With --sign-with, compare no fingerprints.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Store the options that come before the subcommand."""
@@ -75,7 +76,7 @@ def store_common_options(  # noqa: PLR0913, options of a command
 
     context.obj = (
         DomainDocumentLocation(data=data, directory=domain_directory, domain=domain),
-        RequestOptions.from_arguments(output, expires, sign_with, fingerprint, as_json=as_json),
+        RequestOptions.from_arguments(output, expires, sign_with, fingerprint, yes=yes, as_json=as_json),
     )
 
 

@@ -71,7 +71,7 @@ def renew_certificates(
 def switch_certificates(
     hosts: HostsArgument = None,
     *,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask on a terminal.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask whether all clients have the new trust file.")] = False,
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
     root: RootOption = Path("/"),

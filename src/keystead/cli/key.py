@@ -307,7 +307,7 @@ def delete(
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
-    """Block a key, and schedule its deletion. If it was used recently, warns, and asks on a terminal."""
+    """Block a key, and schedule its deletion. If it was used recently, asks first."""
     from keystead.client.key_deletion import delete_key
 
     raise typer.Exit(delete_key(connection, key, days, confirmed=yes, as_json=as_json))

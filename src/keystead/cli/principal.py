@@ -72,15 +72,13 @@ def put(  # noqa: PLR0913, options of a command
     longest: Annotated[
         int, typer.Option(metavar="SECONDS", help="Maximum session duration for callers who assume the role.")
     ] = DEFAULT_SESSION_SECONDS,
-    yes: Annotated[
-        bool, typer.Option("--yes", help="Remove omitted settings without asking for confirmation.")
-    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Clear omitted settings without asking.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Create a user, role or root user, or replace all of its settings except its access keys.
 
-    Prints the settings that will be removed and, on a terminal, asks first. To change individual settings, use update.
+    Asks before it clears a setting that you omit. To change individual settings, use update.
     """
     from keystead.admin.iam.principals import PrincipalAttachments
     from keystead.admin.iam.update_principal import put_principal
@@ -302,6 +300,7 @@ def reinstate_principals(
         str | None,
         typer.Option(metavar="ID", help="The former unique ID.", show_default="from this host's audit trail"),
     ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before later changes are undone.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
@@ -316,4 +315,4 @@ def reinstate_principals(
     is_name = name.startswith(("arn:", "user/", "role/")) or "/" not in name
     if unique_id is not None or (is_name and not source.is_dir()):
         raise typer.Exit(reinstate_principal(data, name, unique_id, as_json=as_json))
-    raise typer.Exit(restore_identity_store(data, source, as_json=as_json))
+    raise typer.Exit(restore_identity_store(data, source, yes=yes, as_json=as_json))

@@ -58,7 +58,9 @@ def recover(
             help="Apply a destruction of this key (ID or ARN) that only the backup target has. Can be repeated.",
         ),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask on a terminal. This confirms no destruction.")] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Do not ask for confirmation. This confirms no destruction.")
+    ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:

@@ -34,7 +34,8 @@ from keystead.core.text import decode_text, is_utf16
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import create_output_file, require_unused_path
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.host.questions import require_yes
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
 from keystead.primitives.digest import sha256
 
@@ -231,7 +232,7 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
             with suppress(errors.ServiceError):  # a deleted key, for example, has no last use, but can be shredded
                 warn_of_recent_use(client, key, key_id)
         warning = f"Nobody can undo this, and {describe_loss_of_data(client, key_id)}."
-        _require_confirmation(f"Shred {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
+        require_yes(f"Shred {_format_key_description(client, key, key_id)}? {warning}", yes=confirmed)
         client.request("Keystead.ShredKey", KeyId=key_id)
     finish = format_command("shred", "finish")
     step = f"it is now known only as {key_id}; to make that final and get the receipt, run on the host: {finish}"
@@ -248,7 +249,7 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
     with connect(options) as client:
         key_id = resolve_key(client, key)
         warning = f"If you lose the private key for {file}, all data that is encrypted under the key is lost."
-        _require_confirmation(f"Suspend {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
+        require_yes(f"Suspend {_format_key_description(client, key, key_id)}? {warning}", yes=confirmed)
         # The permission is not checked in advance, because a policy can make it depend on the public key.
         try:
             client.request("Keystead.SuspendKey", KeyId=key_id, PublicKey=public_key)
@@ -270,7 +271,7 @@ def suspend_key_by_exporting_it(
         key_id = resolve_key(client, key)
         _require_permission(client, key, key_id, "suspend")
         warning = f"If you lose {file}, all data that is encrypted under the key is lost."
-        _require_confirmation(f"Suspend {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
+        require_yes(f"Suspend {_format_key_description(client, key, key_id)}? {warning}", yes=confirmed)
         with create_output_file(file, overwrite=False, advice=advice) as output:
             output.write(b64decode(client.request("Keystead.HandOverKey", KeyId=key_id)["SealedKey"]))
         # The service deletes its copy at this point, so the digest is taken from the file, which is durable by now.
@@ -382,13 +383,6 @@ def _build_permission_error(key: str, action: str, reason: str | None) -> errors
         f"kms:* does not include {permissions}; "
         f"unless a Deny applies, and if you may change the key's policy, run: {command}",
     )
-
-
-def _require_confirmation(question: str, *, confirmed: bool) -> None:
-    if not confirmed and not confirm(question):
-        raise errors.ForbiddenError(
-            "nothing was changed, because you did not confirm", "type yes on a terminal, or add --yes"
-        )
 
 
 def _format_key_description(client: "KmsClient", key: str, key_id: str) -> str:

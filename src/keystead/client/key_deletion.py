@@ -7,11 +7,11 @@ from keystead.client.key_names import ALIAS_PREFIX, expand_key_name, explain_hol
 from keystead.client.key_reports import describe_loss_of_data, format_timestamp, warn_of_recent_use
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.terminal import confirm
+from keystead.host.questions import require_yes
 
 
 def delete_key(options: ConnectionOptions, key: str, days: int, *, confirmed: bool, as_json: bool) -> int:
-    """Schedule the deletion of a key. If it may be in use, warn, and ask a user who is at a terminal."""
+    """Schedule the deletion of a key. If it may be in use, ask first."""
     with connect(options) as client:
         key_id = resolve_key(client, key)
         if is_key_held(client, key_id):  # a job that deletes all unused keys meets these too
@@ -20,8 +20,7 @@ def delete_key(options: ConnectionOptions, key: str, days: int, *, confirmed: bo
         may_be_in_use = warn_of_recent_use(client, key, key_id)
         loss = describe_loss_of_data(client, key_id)
         question = f"Requests with {key} will fail from now on. Delete it?"
-        if may_be_in_use and not confirmed and confirm(question) is False:
-            raise errors.ForbiddenError("nothing was changed, because you did not confirm", "type yes to delete")
+        require_yes(question, yes=confirmed or not may_be_in_use)
         response = client.request("ScheduleKeyDeletion", KeyId=key_id, PendingWindowInDays=days)
     date = response.get("DeletionDate")
     when = f"{days} days after its last replica" if date is None else f"on {format_timestamp(date)}"

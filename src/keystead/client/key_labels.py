@@ -17,7 +17,8 @@ from keystead.core.access.lockout import Labels, LockoutCheck, find_needed_label
 from keystead.core.operations.access.tags import ALLOWED_PUNCTUATION, is_valid_tag_character
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
+from keystead.host.questions import require_yes
+from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.result import Remark
 
 _LOCKOUT_ADVICE: Final = (
@@ -92,8 +93,7 @@ def change_labels(
         steps = list(plan(key))
         if risk := describe_risk(key, steps):
             print_message(*risk)
-            if not confirmed and not confirm("Change the key anyway?"):
-                raise errors.ForbiddenError("nothing was changed", "to accept that risk, add --yes")
+            require_yes("Change the key anyway?", yes=confirmed)
         _send_steps(client, steps)
     changed = steps[-1].key if steps else key
     if changes := list(describe_changes(key, changed)):

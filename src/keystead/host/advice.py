@@ -87,7 +87,18 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _SELECTION: Final[ContextVar[Selection]] = ContextVar("selection")
+_ARGUMENTS: Final[ContextVar[tuple[str, ...]]] = ContextVar("arguments", default=())
 _CLUSTER_OPTIONS: Final[ContextVar[tuple[str, ...]]] = ContextVar("cluster", default=())
+
+
+@contextmanager
+def remember_arguments(arguments: Sequence[str]) -> Iterator[None]:
+    """Keep the command line that a ``with`` block runs, for ``format_repetition``."""
+    token = _ARGUMENTS.set(tuple(arguments))
+    try:
+        yield
+    finally:
+        _ARGUMENTS.reset(token)
 
 
 @contextmanager
@@ -163,6 +174,16 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
     if is_outside_container or is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS, "init", "up")):
         return format_remote_command(*arguments)
     return f"{get_layout().format_program(words)} {shlex.join(map(str, arguments))}"
+
+
+def format_repetition(*options: object) -> str:
+    """Return the running command line with further options, quoted for a shell."""
+    words = _ARGUMENTS.get()
+    index = words.index("--") if "--" in words else len(words)
+    if words[: len(_COMMAND_WITH_LEADING_OPTIONS)] == _COMMAND_WITH_LEADING_OPTIONS:
+        index = len(_COMMAND_WITH_LEADING_OPTIONS)
+    arguments = [*words[:index], *map(str, options), *words[index:]]
+    return f"{get_layout().format_program(arguments)} {shlex.join(arguments)}"
 
 
 def format_remote_command(*words: object) -> str:

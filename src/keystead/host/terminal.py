@@ -112,15 +112,10 @@ def do_messages_reach_terminal(*, is_in_pod: bool) -> bool:
     return sys.stderr.isatty() or (is_in_pod and sys.stdin.isatty())
 
 
-def is_interactive() -> bool:
-    """Return whether a user is at a terminal, and no program captures the output."""
-    return sys.stdin.isatty() and sys.stdout.isatty() and sys.stderr.isatty()
-
-
-def confirm(question: str) -> bool | None:
-    """Ask the user to type yes; return None if standard input is not a terminal."""
+def confirm(question: str) -> bool:
+    """Ask the user to type yes. Without a terminal, the answer is no. Most callers want ``questions.require_yes``."""
     if not sys.stdin.isatty():
-        return None
+        return False
     while True:
         sys.stderr.write(f"{escape_unprintable(question)}{CONFIRMATION_PROMPT}")
         sys.stderr.flush()

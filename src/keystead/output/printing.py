@@ -19,8 +19,8 @@ class TerminalDialog:
         """Print a message."""
         terminal.print_message(text, *details)
 
-    def confirm(self, question: str) -> bool | None:
-        """Ask the user to type yes; return None if standard input is not a terminal."""
+    def confirm(self, question: str) -> bool:
+        """Ask the user to type yes. Without a terminal, the answer is no."""
         return terminal.confirm(question)
 
 

@@ -48,5 +48,5 @@ class Dialog(Protocol):
     def report_progress(self, text: str, *details: str) -> None:
         """Say what is happening, or what the user must know before the next step, which may fail."""
 
-    def confirm(self, question: str) -> bool | None:
-        """Ask the user to agree; return None if there is nobody to ask."""
+    def confirm(self, question: str) -> bool:
+        """Ask the user to agree. If there is nobody to ask, the answer is no."""

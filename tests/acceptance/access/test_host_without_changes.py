@@ -117,7 +117,7 @@ def test_it_serves_with_a_warning_when_the_other_host_is_lost(hosts):
     wait_until(lambda: is_ready(second))
     wait_for_code(second, leaver, "")
     assert "revocations may be missing" in check_status(second)
-    repaired = run(second, "principal", "reinstate", str(second.state))
+    repaired = run(second, "principal", "reinstate", "--yes", str(second.state))
     assert repaired.returncode == 0
     assert "discards the changes in the database that this host lacks (up to 2)" in repaired.stderr
     assert "not confirmed by host-a" in repaired.stderr

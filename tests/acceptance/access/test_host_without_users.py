@@ -36,7 +36,7 @@ def replace_host_before_handover(first, second, operator_key):
     first.processes["authentication"].terminate()
     first.processes["authentication"].wait()
     second.start()
-    request = ("domain", "request", "--sign-with", operator_key)
+    request = ("domain", "request", "--yes", "--sign-with", operator_key)
     added = run(first, *request, "add-host", joined["application"])
     assert added.returncode == 0, added.stderr
     wait_until(lambda: "this host has no users" in run(second, "status", "--check").stdout)
@@ -75,7 +75,7 @@ def test_it_is_not_healthy_until_the_whole_store_is_restored(hosts):
             assert refused.returncode != 0
             assert reason in refused.stderr
 
-        repaired = run(second, "principal", "reinstate", str(first.state))
+        repaired = run(second, "principal", "reinstate", "--yes", str(first.state))
         assert repaired.returncode == 0, repaired.stderr
         assert "all sessions have ended" in repaired.stderr
         assert "that the source lacks" in repaired.stderr

@@ -52,7 +52,7 @@ def register(service: Service, tmp_path: Path) -> Register:
         policy.write_text(make_policy(*statements))
         policies = ("--policy", str(policy)) if statements else ()
         tagged = [part for key, value in (tags or {}).items() for part in ("--tag", f"{key}={value}")]
-        return str(run_principal_command(service, "put", name, *policies, *tagged, "--json")["arn"])
+        return str(run_principal_command(service, "put", name, *policies, *tagged, "--yes", "--json")["arn"])
 
     return put
 

@@ -98,7 +98,7 @@ class Installation:
     def request(self, host, *change):
         def submit():
             done = run_keystead_command(
-                "domain", "request", "--data", str(host.state), "--sign-with", self.key, *change
+                "domain", "request", "--data", str(host.state), "--yes", "--sign-with", self.key, *change
             )
             # A coordinator that may rotate can be faster than the operator.
             assert done.returncode == 0 or "is already retired" in done.stderr, done.stderr

@@ -61,7 +61,7 @@ def read_report(data: Path) -> dict[str, Any]:
 def set_up(service: Service, *options: object) -> tuple[Path, Path]:
     target, key = service.data.parent / "target", service.data.parent / "recovery.key"
     target.mkdir(exist_ok=True)
-    run("backup", "setup", "--to", target, "--recovery-key", key, "--data", service.data, *options)
+    run("backup", "setup", "--to", target, "--recovery-key", key, "--data", service.data, "--yes", *options)
     return target, key
 
 
@@ -224,7 +224,7 @@ def test_a_restored_host_says_that_a_new_recovery_key_replaces_the_earlier_one(l
     with running_keystead(data):
         setup = ("backup", "setup", "--to", lost.target, "--recovery-key", tmp_path / "other.key", "--data", data)
         assert "already has a recovery key" in fail(ExitStatus.REFUSED, *setup)
-        messages = run_keystead_command(*map(str, setup), "--new-recovery-key").stderr
+        messages = run_keystead_command(*map(str, setup), "--new-recovery-key", "--yes").stderr
         (adding,) = re.findall(r"to add it: \S+ (.+)", messages)
         run(*shlex.split(adding.replace("FILE", str(lost.key))), "--yes")  # a terminal asks whether to trust it again
         run(*lost.drill(), "--data", data)
@@ -391,7 +391,7 @@ def test_with_a_recovery_member_the_root_secrets_stay_out(host: Service, tmp_pat
     (tmp_path / "passphrase").write_text("six words that dice have chosen")
     identity = tmp_path / "recovery.identity"
     run("recovery", "make", tmp_path / "medium", "--passphrase-file", tmp_path / "passphrase", "-o", identity, *data)
-    signed = ("domain", "request", *data, "--sign-with", host.data / "operator" / "operator_key")
+    signed = ("domain", "request", *data, "--yes", "--sign-with", host.data / "operator" / "operator_key")
     run(*signed, "add-module", "recovery", f"file:{identity}", "--offline")
     target, key = set_up(host)
     report = read_report(host.data)

@@ -202,7 +202,7 @@ def test_a_snapshot_of_the_only_host_is_noticed_and_its_keys_come_back_from_the_
         assert not report["healthy"]
         assert get_outcome(client.create_key) != "served"
         wait_until(lambda: get_outcome(client.encrypt, KeyId=disabled, Plaintext=b"x") != "served")
-        run("repository", "recover", "--data", data)
+        run("repository", "recover", "--yes", "--data", data)
         wait_until(lambda: get_outcome(client.encrypt, KeyId=disabled, Plaintext=b"x") == "DisabledException")
         require_decrypted(service, [ciphertext])
         wait_for_report(data, failing=False, host_rolled_back=True)
@@ -232,7 +232,7 @@ def test_the_original_keeps_the_keys_that_its_clone_has_destroyed(tmp_path: Path
     with running_keystead(data) as service:
         client = service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
         wait_until(lambda: get_outcome(client.describe_key, KeyId=shredded) != "served")
-        recovery = run_keystead_command("repository", "recover", "--yes", "--json", "--data", str(data))
+        recovery = run_keystead_command("repository", "recover", "--yes", "--yes", "--json", "--data", str(data))
         assert json.loads(recovery.stdout) == {"recovered": 2, "remaining": 2, "unconfirmed_keys": [shredded, deleted]}
         assert get_outcome(client.describe_key, KeyId=deleted) == "KMSInternalException"
         (advised,) = re.findall(r"keystead (repository accept-loss [^;]*)", recovery.stderr)

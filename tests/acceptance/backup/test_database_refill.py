@@ -42,7 +42,7 @@ def test_a_refilled_database_gets_the_changes_since_the_backup_from_the_survivin
 
     with running_keystead(data, environment={"KEYSTEAD_DATABASE": url}) as service:
         wait_until(lambda: "gone back in time" in str(read_status_json(data)["problems"]))
-        run_keystead_command("repository", "recover", "--data", str(data)).check_returncode()
+        run_keystead_command("repository", "recover", "--yes", "--data", str(data)).check_returncode()
         kms = service.create_client()
         wait_until(lambda: read_status_json(data)["healthy"])
         assert kms.decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"

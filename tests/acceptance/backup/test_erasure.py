@@ -350,7 +350,7 @@ def test_the_receipt_of_a_key_that_has_material_again_is_not_passed_over(host):
 
 def test_the_command_stops_for_a_backup_and_a_quorum_and_then_continues(host):
     host.run("operator keygen ada")
-    host.change("add-operator ada ada.pub --permission govern")
+    host.change("--yes add-operator ada ada.pub --permission govern")
     routine = " ".join(f"--rule '{kind}-domain-key=1 of (operator, coordinator)'" for kind in ("add", "retire"))
     host.change(f"--sign-with ada change-rules --constitutional '2 of (ada, operator)' {routine}")
     host.require_no_drop("--yes", ExitStatus.WAITING, "needs a new backup")
@@ -365,7 +365,7 @@ def test_the_command_stops_for_a_backup_and_a_quorum_and_then_continues(host):
 def test_the_default_key_of_a_removed_operator_is_refused_only_if_a_drop_is_due(host):
     host.set_up_backups()
     host.run("operator keygen ada")
-    host.change("add-operator ada ada.pub --permission govern")
+    host.change("--yes add-operator ada ada.pub --permission govern")
     routine = " ".join(f"--rule '{kind}-domain-key=1 of (ada, coordinator)'" for kind in ("add", "retire"))
     host.change(f"--sign-with ada change-rules --constitutional '1 of (ada)' {routine}")
     host.run("domain request --sign-with ada remove-operator operator")

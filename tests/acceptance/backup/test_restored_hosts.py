@@ -67,7 +67,15 @@ def test_one_new_host_takes_the_place_of_several(hosts: list[ProductionHost]) ->
         second.start()
         run_json_command("host", "accept", joined["application"], "--root", str(first.root))
         run_successfully(
-            "domain", "request", "--data", str(first.state), "--sign-with", key, "add-host", joined["application"]
+            "domain",
+            "request",
+            "--data",
+            str(first.state),
+            "--yes",
+            "--sign-with",
+            key,
+            "add-host",
+            joined["application"],
         )
         ciphertext = encrypt_with_new_key(second, report)
         run_json_command("backup", "--data", str(first.state), "--to", backup, "--with-root-slots")
@@ -79,7 +87,7 @@ def test_one_new_host_takes_the_place_of_several(hosts: list[ProductionHost]) ->
         new.start()
         assert decrypt_when_serving(new, report, ciphertext) == b"kept"
         left = ("host-a-module-1", "host-a-module-2")
-        run_successfully("domain", "request", "--data", str(new.state), "--sign-with", key, "recover", *left)
+        run_successfully("domain", "request", "--data", str(new.state), "--yes", "--sign-with", key, "recover", *left)
         encrypt_with_new_key(new, report)
 
 
@@ -94,7 +102,7 @@ def test_a_recovery_member_brings_a_host_back_to_production(hosts: list[Producti
     identity, request = str(tmp_path / "recovery.identity"), str(tmp_path / "recover.request")
     ciphertext = encrypt_with_new_key(lost, report)
     run_successfully("recovery", "make", *medium, "--data", str(lost.state), "--output", identity)
-    sign = ("domain", "request", "--data", str(lost.state), "--sign-with", key)
+    sign = ("domain", "request", "--data", str(lost.state), "--yes", "--sign-with", key)
     run_successfully(*sign, "add-module", "recovery", f"file:{identity}", "--offline")
     run_json_command("backup", "--data", str(lost.state), "--to", backup)
     lost.kill()

@@ -147,7 +147,7 @@ def test_hosts_with_a_storage_service_serve_the_same_objects(
     joined = second.provision("join", invitation, "--name", "host-b", "--address", second.address, *store)
     second.start()
     run_json_command("host", "accept", joined["application"], "--root", str(first.root))
-    request = ("domain", "request", "--data", str(first.state), "--sign-with", key)
+    request = ("domain", "request", "--data", str(first.state), "--yes", "--sign-with", key)
     assert run_keystead_command(*request, "add-host", joined["application"]).returncode == 0
     other = second.create_client(report, "s3")
     assert retry_until_success(lambda: other.get_object(Bucket="on-two-hosts", Key="kept"))["Body"].read() == b"content"
@@ -208,7 +208,7 @@ def test_a_joined_host_continues_when_the_first_one_is_lost(  # noqa: PLR0915 - 
     joined = second.provision("join", invitation, "--name", "host-b", "--address", second.address, *optional, *two)
     with allow_forked_services():
         second.start()
-    request = ("domain", "request", "--data", str(first.state), "--sign-with", key)
+    request = ("domain", "request", "--data", str(first.state), "--yes", "--sign-with", key)
     compared = ("--fingerprint", joined["host_fingerprint"])
     assert run_keystead_command(*request, *compared, "add-host", joined["application"]).returncode == 0
 

@@ -87,7 +87,7 @@ def test_changes_work_after_the_token_repository_was_lost(tmp_path: Path) -> Non
     with running_keystead(data) as service:
         assert service.create_client().list_keys()["Keys"] == []
         wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
-        assert run_keystead_command("repository", "recover", "--data", str(data)).returncode == 0
+        assert run_keystead_command("repository", "recover", "--yes", "--data", str(data)).returncode == 0
         assert decrypt(service, ciphertext) == b"before the loss"
         _, ciphertext = create_key_and_ciphertext(service)
         assert decrypt(service, ciphertext) == b"before the loss"

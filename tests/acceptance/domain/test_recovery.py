@@ -52,7 +52,7 @@ class Operator:
     def change(self, *words: object) -> None:
         """Request, sign and install a change."""
         key = self.data / "operator" / "operator_key"
-        self.run_successfully("domain", "request", "--data", self.data, "--sign-with", key, *words)
+        self.run_successfully("domain", "request", "--data", self.data, "--yes", "--sign-with", key, *words)
 
     def admit(self) -> None:
         """Create a recovery member and add it to the domain."""

@@ -64,7 +64,7 @@ def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_
                 kms.create_key()
             kms.disable_key(KeyId=untouched["KeyId"])
 
-            assert run_command(data, "recover") == {"recovered": 3, "remaining": 0, "unconfirmed_keys": []}
+            assert run_command(data, "recover", "--yes") == {"recovered": 3, "remaining": 0, "unconfirmed_keys": []}
             assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"payroll"
             assert kms.list_grants(KeyId=granted["KeyId"])["Grants"] == []
             assert not kms.describe_key(KeyId=untouched["KeyId"])["KeyMetadata"]["Enabled"]
@@ -108,7 +108,7 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
 
         (superseded,) = data.glob("coordinator/journal/*.superseded")
         # The use that the key has recorded since does not stand in the way.
-        assert run_command(data, "recover", "--from", str(superseded)) == {
+        assert run_command(data, "recover", "--yes", "--from", str(superseded)) == {
             "recovered": 1,
             "remaining": 0,
             "unconfirmed_keys": [],

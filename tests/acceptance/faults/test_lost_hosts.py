@@ -38,14 +38,14 @@ class ThreeHosts:
             named = ("--name", f"host-{host.root.name}", "--address", host.address, "--identity", "--modules", "1")
             joined = host.provision("join", invitation, *named)
             host.start()
-            request = ("domain", "request", "--data", str(first.state), "--sign-with", self.key)
+            request = ("domain", "request", "--data", str(first.state), "--yes", "--sign-with", self.key)
             assert_succeeded(run_keystead_command(*request, "add-host", joined["application"]))
             host.wait_for_authentication_service()
 
     def sign(self, printed: str) -> list[str]:
         """Return the arguments of the request at the end of a text, with the operator's key."""
         (line,) = re.findall("keystead domain request (.*)$", printed.strip())
-        return ["domain", "request", "--sign-with", self.key, *shlex.split(line)]
+        return ["domain", "request", "--yes", "--sign-with", self.key, *shlex.split(line)]
 
 
 def assert_succeeded(ended: subprocess.CompletedProcess[str]) -> None:

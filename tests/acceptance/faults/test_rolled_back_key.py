@@ -123,7 +123,7 @@ def test_every_command_shows_the_block_and_the_advised_commands_end_it(tmp_path,
         status = run("status")
         assert status.returncode == ExitStatus.UNREACHABLE
         assert "keys can be used, except for 1 that a rollback has blocked" in status.stdout
-        recovery = run("repository", "recover")
+        recovery = run("repository", "recover", "--yes")
         assert recovery.returncode == ExitStatus.FAILED
         assert "accept-loss" in recovery.stderr
 

@@ -175,7 +175,7 @@ class Installation:
             run_json_command("host", "accept", application, "--root", str(other.root))
         self.hosts[name] = host
         self.restart_ended_services()
-        request = ("domain", "request", "--data", str(first.state), "--sign-with", self._operator_key)
+        request = ("domain", "request", "--data", str(first.state), "--yes", "--sign-with", self._operator_key)
         done = run_keystead_command(*request, "add-host", application)
         assert done.returncode == 0, done.stderr
         host.wait_for_authentication_service()

@@ -41,7 +41,9 @@ class Operator:
                 start = self._run_last_release if self._old_program.exists() else running_keystead
                 self._running.enter_context(start(self.folder / command.removeprefix("keystead up --data ")))
             else:
-                agreed = re.sub("confirm-clock|accept-loss", r"\g<0> --yes", command)
+                agreed = re.sub(
+                    "confirm-clock|accept-loss|backup setup(?= --to backups .*restored)", r"\g<0> --yes", command
+                )
                 lines += run_in_one_shell([agreed], self.folder)[0]
         return "\n".join(lines)
 
@@ -134,7 +136,7 @@ def test_a_medium_recovers_the_keys_after_a_rehearsal_with_the_last_release(oper
 
     (operator.folder / "bin" / "keystead").unlink()
     operator.type(*preparing)
-    assert "or with --yes" in operator.type(f"! {finishing} 2>&1")
+    assert " --yes" in operator.type(f"! {finishing} 2>&1")
     operator.type(f"{finishing} --yes", "keystead up --data restored")
     operator.require_decrypted("restored")
 

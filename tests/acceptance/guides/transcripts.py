@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.acceptance.service import DEFAULT_QUOTAS, REPOSITORY, Service, running_keystead
 from tests.forking.programs import get_keystead_directory, start_aws_cli
+from tests.questions import answer_questions
 from tests.secret_search import read_installation_secrets, read_tree, require_no_stray_secrets
 
 BLOCK = re.compile(r"^```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
@@ -126,7 +127,7 @@ def run_in_one_shell(commands: list[str], folder: Path) -> list[list[str]]:
     path = ":".join([*map(str, directories), os.environ["PATH"]])
     environment = {"PATH": path, "HOME": str(folder), "AWS_PAGER": "", "LC_ALL": "C.UTF-8"}
     environment["AWS_EC2_METADATA_DISABLED"] = "true"
-    script = f"\necho '{COMMAND_SEPARATOR}'\n".join(commands)
+    script = f"\necho '{COMMAND_SEPARATOR}'\n".join(map(answer_questions, commands))
     ended = subprocess.run(
         ["bash", "-eu", "-c", script], capture_output=True, text=True, check=False, cwd=folder, env=environment
     )

@@ -101,7 +101,7 @@ def test_an_existing_domain_admits_the_service_with_the_printed_request(tmp_path
         (printed,) = [line for line in service.lines if "add-operator kmip" in line]
         assert any("KMIP service is not ready" in warning for warning in read_status_json(data)["warnings"])
         request = printed.partition("keystead domain request ")[2].partition(";")[0].split()
-        run_successfully("domain", "request", "--sign-with", data / "operator" / "operator_key", *request)
+        run_successfully("domain", "request", "--yes", "--sign-with", data / "operator" / "operator_key", *request)
         files = add_client(service, "nas", tmp_path / "nas")
         assert retry_until_success(lambda: store_secret(files)).items() <= read_all_objects(files).items()
 
@@ -134,7 +134,7 @@ def test_another_host_serves_the_objects_of_a_lost_host_and_a_backup_restores_th
         joined = second.provision("join", invitation, *named, *options[second])
         second.start()
         run_successfully(
-            "domain", "request", "--data", first.state, "--sign-with", key, "add-host", joined["application"]
+            "domain", "request", "--data", first.state, "--yes", "--sign-with", key, "add-host", joined["application"]
         )
         with on_first.authority.open("a") as trusted:
             trusted.write((second.root / "etc/keystead/kmip.pem").read_text())

@@ -191,7 +191,7 @@ def test_the_journal_brings_back_objects_that_the_database_has_lost(tmp_path):
     with running_keystead(data, *KMIP_OPTIONS) as service, KmipClient(refresh_port(files, service)) as client:
         wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
         assert get_failure(client, destroyed) == Reason.GENERAL_FAILURE
-        assert run_command(data, "recover")["remaining"] == 0
+        assert run_command(data, "recover", "--yes")["remaining"] == 0
         assert (client.locate(make_name_attribute("volume")), client.get(successor)) == ([successor], value)
         assert len(client.locate()) == 3
         assert set(pair) <= set(client.locate())

@@ -286,7 +286,7 @@ def test_a_new_host_takes_released_settings_and_finishes_their_certificate_renew
     report = json.loads(run_successfully("init", "--root", host.root, "--no-strict", "--json"))
     assert list(find_differences(released.then["host"]["report"], report)) == []
     assert_certificate_is_installed("before_switch")
-    run_successfully("host", "trust", "switch", "--root", host.root)
+    run_successfully("host", "trust", "switch", "--yes", "--root", host.root)
     assert_certificate_is_installed("after_switch")
 
 
@@ -401,7 +401,8 @@ def test_a_released_drill_counts_until_its_interval_ends(released, monkeypatch):
 def test_released_access_is_listed_and_a_released_member_joins_the_backups(released, monkeypatch):
     monkeypatch.setenv("KEYSTEAD_DATA", str(released.data))
     run = partial(run_keystead_command, cwd=released.folder)
-    add_member = ("domain", "request", "--sign-with=data/operator/operator_key", "add-module", "recovery", "--offline")
+    signed = ("domain", "request", "--yes", "--sign-with=data/operator/operator_key")
+    add_member = (*signed, "add-module", "recovery", "--offline")
     by_principal = partial(sorted, key=lambda access: access["principal"])
     with run_service(released):
         listed = json.loads(run_successfully("access", "list", "--json"))
@@ -497,7 +498,7 @@ def assert_lost_changes_are_recovered(released: ReleasedInstallation) -> None:
 
     with run_service(released) as service:
         retry_until_success(assert_loss_is_detected)
-        run_successfully("repository", "recover", "--data", released.data)
+        run_successfully("repository", "recover", "--yes", "--data", released.data)
         # Services cache records for a second.
         retry_until_success(lambda: assert_responses_are_unchanged(released, service, released.then["calls"]))
         assert_complete(released, service)

@@ -46,7 +46,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "host trust add": (("none", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host trust share": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host trust renew": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
-    "host trust switch": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host trust switch": (("--yes", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host trust retire": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host declare-encryption": (("", "--root", "nowhere"), ExitStatus.USAGE),
     "host remove-operator-key": (("none", "--copy-sha256", "0", "--root", "nowhere"), ExitStatus.NOT_FOUND),

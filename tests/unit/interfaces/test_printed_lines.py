@@ -5,7 +5,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 SOURCE = Path(__file__).parents[3] / "src" / "keystead"
-PRINT_FUNCTION_NAMES = {"print_lines", "print_message", "try_print_lines", "try_print_message", "confirm"}
+PRINT_FUNCTION_NAMES = {
+    "print_lines",
+    "print_message",
+    "try_print_lines",
+    "try_print_message",
+    "confirm",
+    "require_yes",
+}
 
 
 def find_string_literals(node: ast.AST) -> Iterator[str]:

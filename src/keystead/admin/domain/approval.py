@@ -18,8 +18,9 @@ from keystead.core.domain.fingerprints import FingerprintCheck
 from keystead.core.domain.state import derive_operator_id
 from keystead.errors import ForbiddenError, SignatureError, UsageError
 from keystead.host.advice import format_remote_command
+from keystead.host.questions import require_matching_fingerprints, require_yes
 from keystead.host.system import HostClock
-from keystead.host.terminal import confirm, print_message
+from keystead.host.terminal import print_message
 from keystead.output.plain_words import reword
 from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -77,7 +78,7 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
             *(f"{fingerprint}  {what}" for fingerprint, what in shown.items()),
         )
         if not self.fingerprints:
-            self.confirm("Do the fingerprints match?")
+            require_matching_fingerprints(shown, yes=self.yes)
         elif unknown := shown.keys() - {"".join(given.split()) for given in self.fingerprints}:
             raise ForbiddenError(
                 f"{host} has fingerprints that you did not expect: {', '.join(sorted(unknown))}",
@@ -86,11 +87,7 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
 
     def confirm(self, question: str) -> None:
         """Raise ForbiddenError unless the operator agrees."""
-        if not self.yes and not confirm(question):
-            raise ForbiddenError(
-                "you did not confirm this, so it was not signed",
-                "if it is right, repeat the command at a terminal, or with --yes",
-            )
+        require_yes(question, yes=self.yes, outcome="nothing was signed")
 
     def confirm_change(self, domain: DomainDirectory, change: DomainChange, question: str) -> None:
         """Show what a change does, and raise ForbiddenError unless the operator agrees."""

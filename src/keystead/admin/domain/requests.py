@@ -29,9 +29,10 @@ from keystead.errors import (
     UsageError,
 )
 from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.questions import require_matching_fingerprints
 from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_message
+from keystead.host.terminal import ExitStatus, choose_error_type, print_json, print_message
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.output.plain_words import explain_terms, reword
 from keystead.output.preview import Preview, announce_preview
@@ -56,6 +57,8 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Where to write the request if no output file is given."""
     fingerprints: tuple[str, ...] = ()
     """Fingerprints that the user has verified. If any are given, the change must have exactly these."""
+    yes: bool = False
+    """Whether to sign without a comparison of fingerprints."""
 
     @classmethod
     def from_arguments(
@@ -65,6 +68,7 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
         sign_with: Sequence[Path] | None,
         fingerprints: Sequence[str] | None = None,
         *,
+        yes: bool = False,
         as_json: bool,
     ) -> "RequestOptions":
         """Parse the options; raises UsageError."""
@@ -74,6 +78,7 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
             sign_with=tuple(sign_with or ()),
             as_json=as_json,
             fingerprints=tuple(fingerprints or ()),
+            yes=yes,
         )
 
 
@@ -214,7 +219,7 @@ def write_request(
         for warning in preview.warnings:
             print_message(reword(warning))
         if not options.fingerprints:
-            _confirm_fingerprints(preview)
+            _confirm_fingerprints(preview, yes=options.yes)
         return _sign_and_install(source, domain, encoded, options)
     report = build_request_report(domain.state, request, preview)
     name = f"{domain.state.version + 1}-{format_request_kind(request.kind)}{files.REQUEST_SUFFIX}"
@@ -266,18 +271,11 @@ def _require_fingerprints(preview: ChangePreview, fingerprints: Sequence[str]) -
         )
 
 
-def _confirm_fingerprints(preview: ChangePreview) -> None:
-    """Print the fingerprints, and ask the user to confirm each one; raises ForbiddenError.
-
-    Without a terminal, the change is signed without confirmation. Scripts should pass ``--fingerprint``.
-    """
+def _confirm_fingerprints(preview: ChangePreview, *, yes: bool) -> None:
+    """Print the fingerprints, and ask the user to confirm them; raises ForbiddenError."""
     for item in preview.comparisons:
         print_message(format_fingerprint_instruction(item))
-        if confirm("Do the fingerprints match?") is False:
-            raise ForbiddenError(
-                "the fingerprints do not match, so nothing was signed",
-                "the file may have been modified in transit: find out by whom, and copy it again",
-            )
+    require_matching_fingerprints([item.fingerprint for item in preview.comparisons], yes=yes)
 
 
 def format_fingerprint_instruction(item: FingerprintCheck) -> str:

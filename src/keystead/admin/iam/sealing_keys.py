@@ -21,9 +21,10 @@ from keystead.admin.iam.principals import (
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS, IdentityStore, SealingKeyPurpose
 from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY
+from keystead.host.questions import require_yes
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
@@ -75,13 +76,14 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
     return ExitStatus.DONE
 
 
-def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
+def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool) -> int:
     """Restore the identity store from the data directory ``source``, such as an unpacked backup.
 
     Raises OperatorError.
     """
     older = _read_source(source)
     _require_same_installation(data, source, older)  # the store's owner, as whom the rest runs, cannot read the source
+    _confirm_undoing(read_identity_store(data), older, yes=yes)
     database = find_shared_database(data)
     state = read_domain(DomainDocumentLocation(data=data)).state if database else None
     with (
@@ -101,14 +103,14 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
                     "another host is serving with newer users, and this would discard its changes and revocations",
                     "repair the link between the hosts, or run this command on that host",
                 )
-            _confirm_discarding(shared_generation - own_generation, has_users=bool(credentials.identities))
+            _confirm_discarding(shared_generation - own_generation, has_users=bool(credentials.identities), yes=yes)
         before = credentials.current
         credentials.restore_old_version(older, shared_generation, HostClock().now())
         after = credentials.current
         generation = credentials.file.generation
     if database:
         other_hosts.warn_of_hosts_without_change(data, database, trail.operator, generation)
-    undone = _describe_changes(before, replace(before, identities=after.identities, policies=after.policies))
+    undone = _list_undone_changes(before, after)
     kept = _describe_changes(replace(after, issuers=older.issuers), after)
     if not before.identities:
         print_message(
@@ -160,16 +162,26 @@ def _read_domain_id(data: Path) -> bytes:
     return read_domain(DomainDocumentLocation(data=data)).state.domain
 
 
-def _confirm_discarding(change_count: int, *, has_users: bool) -> None:
-    """Say that the database has changes that this host lacks, and ask on a terminal; raises ForbiddenError."""
+def _list_undone_changes(present: IdentityStore, older: IdentityStore) -> list[str]:
+    return _describe_changes(present, replace(present, identities=older.identities, policies=older.policies))
+
+
+def _confirm_undoing(present: IdentityStore, older: IdentityStore, *, yes: bool) -> None:
+    """Ask before principals lose later changes; raises ForbiddenError. Hold no lock, because revocations need it."""
+    if present.identities and not yes and (undone := _list_undone_changes(present, older)):
+        print_message("this undoes later changes of users, roles and access keys:", *undone)
+        require_yes("Undo them?", yes=yes)
+
+
+def _confirm_discarding(change_count: int, *, has_users: bool, yes: bool) -> None:
+    """Say that the database has changes that this host lacks, and ask; raises ForbiddenError."""
     changes = f"this host lacks (up to {change_count})" if has_users else "the source lacks, if there are any"
     print_message(
-        f"warning: this discards the changes in the database that {changes}",
+        f"this discards the changes in the database that {changes}",
         "users, access keys and sessions that they revoked stay valid, and those that they created are lost",
         "find them in the audit trail of the host that made them, and repeat them: docs/how-to/users-and-roles.md",
     )
-    if confirm("Discard them?") is False:
-        raise errors.ForbiddenError("nothing was changed", "start the host that has these changes, if it still exists")
+    require_yes("Discard them?", yes=yes, otherwise="to keep them, start the host that has them")
 
 
 def _describe_changes(before: IdentityStore, after: IdentityStore) -> list[str]:

@@ -28,7 +28,8 @@ from keystead.core.policy.document import PolicyKind
 from keystead.host import system
 from keystead.host.advice import format_command
 from keystead.host.arguments import parse_unique_pairs
-from keystead.host.terminal import confirm, is_interactive, print_message
+from keystead.host.questions import require_yes
+from keystead.host.terminal import print_message
 
 _VALUES_THAT_CLEAR_EACH_SETTING: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
     {
@@ -63,7 +64,7 @@ def put_principal(
 ) -> int:
     """Create a principal, or replace its settings, and print its ARN.
 
-    On a terminal, ask for confirmation before removing anything, unless ``confirmed`` is set.
+    Ask before clearing a setting that the command omits, unless ``confirmed`` is set.
     """
     options = PrincipalUpdate(
         policies=attachments.policies,
@@ -74,7 +75,6 @@ def put_principal(
         max_session_seconds=attachments.max_session_seconds,
     )
     apply_options = _prepare_update(options)
-    must_ask = not confirmed and is_interactive()
     accepted: list[str] = []
     while True:
         with lock_identity_store(data, "put") as credentials:
@@ -85,10 +85,10 @@ def put_principal(
             after = apply_options(Identity(arn, unique_id, created=system.HostClock().now()), credentials.current)
             changed = principals.put_identity(identities, after)
             before = next((identity for identity in identities if identity.arn == arn), after)
-            removed = list(list_removals(before, after))
-            if not must_ask or set(removed) <= set(accepted):
+            cleared = _list_cleared_settings(before, after)
+            if confirmed or set(cleared) <= set(accepted):
                 credentials.replace_identities(changed)
-                _print_removals(arn, [line for line in removed if line not in accepted])
+                _print_removals(arn, [line for line in list_removals(before, after) if line not in accepted])
                 _explain_remaining_sessions(before, after)
                 for remark in warn_of_similar_names(identities, after):
                     print_message(remark.text)
@@ -96,13 +96,18 @@ def put_principal(
                 return print_identity(principals.find_identity(changed, arn), as_json=as_json)
         # The lock is released while the user answers, so the next iteration checks again that nothing else would be
         # removed.
-        print_message(f"this removes from {arn}:", *removed)
-        if not confirm("Remove these?"):
-            raise errors.ForbiddenError(
-                "you did not confirm removing these settings, so the principal was not changed",
-                f"to change only some fields, use {format_command('principal', 'update', name)}",
-            )
-        accepted = removed
+        print_message(f"this removes from {arn}:", *cleared)
+        updating = format_command("principal", "update", name)
+        require_yes("Remove these?", yes=confirmed, otherwise=f"to change only some settings, use {updating}")
+        accepted = cleared
+
+
+def _list_cleared_settings(before: Identity, after: Identity) -> list[str]:
+    """Describe what ``put`` removes only because the command omits it, as opposed to what it replaces."""
+    given = [field for field in ("policies", "tags", "boundary", "trust", "default_key") if getattr(after, field)]
+    if after.longest != principals.DEFAULT_MAX_SESSION_SECONDS or before.longest > after.longest:
+        given.append("longest")  # the default counts as omitted only where it lifts a limit
+    return list(list_removals(before, replace(after, **{field: getattr(before, field) for field in given})))
 
 
 def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json: bool) -> int:

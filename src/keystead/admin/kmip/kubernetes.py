@@ -171,7 +171,7 @@ def _list_next_commands(namespace: str, objects_file: Path, key_files: Mapping[s
     option = f"--namespace {shlex.quote(namespace)}"
     request = (
         f"kubectl {option} exec --stdin keystead-coordinator-0 --container coordinator -- "
-        "keystead domain request --sign-with /dev/stdin add-operator"
+        "keystead domain request --sign-with /dev/stdin --yes add-operator"  # the keys were made here
     )
     return [
         f"kubectl {option} apply --server-side --filename {shlex.quote(str(objects_file))}",

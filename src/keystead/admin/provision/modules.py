@@ -214,11 +214,10 @@ def _get_log_path(name: str) -> Path:
 def _confirm_fingerprint(name: str, actual: str, expected: str | None, log: str) -> None:
     """Compare the fingerprint with ``expected``, or else ask the user to confirm it; raises OperatorError."""
     advice = f"compare it with the one in {log}, and run the same command again"
-    if expected is None and (confirmed := confirm(f"Is that the fingerprint in {log}?")) is not None:
-        expected = actual if confirmed else ""
     if expected is None:
-        raise errors.OperatorError("the fingerprint was not confirmed", f"{advice} with --fingerprint {actual}")
-    if "".join(expected.split()) != "".join(actual.split()):
+        if not confirm(f"Is that the fingerprint in {log}?"):
+            raise errors.OperatorError("the fingerprint was not confirmed", f"{advice} with --fingerprint {actual}")
+    elif "".join(expected.split()) != "".join(actual.split()):
         raise errors.ForbiddenError(
             f"the expected fingerprint does not match the one that {name} reports", f"{advice}, or remove the module"
         )

@@ -11,6 +11,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.errors import ForbiddenError
 from keystead.host import terminal
+from keystead.host.questions import require_yes
 from keystead.host.system import HostClock
 from keystead.output.formatting import format_command, format_time
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -58,11 +59,7 @@ def find_learned_version(recovery: OwnRecovery, domain: DomainDirectory) -> tupl
 def confirm_or_refuse(situation: str, question: str, *, yes: bool) -> None:
     """Explain a step that cannot be undone, and raise ForbiddenError unless the operator answers yes."""
     terminal.print_message(situation)
-    if not yes and not terminal.confirm(question):
-        raise ForbiddenError(
-            f"the medium is unchanged, because you did not confirm this: {question}",
-            "if the answer is yes, repeat the command at a terminal, or with --yes",
-        )
+    require_yes(question, yes=yes, outcome="the medium is unchanged")
 
 
 def _set_aside(

@@ -12,11 +12,12 @@ from keystead.core.clock_gaps import Gap
 from keystead.errors import ForbiddenError, OperatorError, RepositoryError, UnreachableError
 from keystead.host.advice import format_command, get_layout
 from keystead.host.data_directory import locate_repository, read_region_installations
+from keystead.host.questions import require_yes
 from keystead.host.retention_clock import CLOCK_HISTORY_FILE, RetentionClock
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
 from keystead.output.plain_words import reword
@@ -164,10 +165,7 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
             status = format_command("status", data=data)
             lines.append(f"no key waits for this confirmation; {status} lists those that are held until a date")
         print_message(f"this host's clock says {format_time(HostClock().now())}", *lines)
-        if not (
-            yes or confirm("Is the clock right, and may all keys, material and backups that are due be destroyed?")
-        ):
-            raise ForbiddenError("the clock was not confirmed, and nothing was changed", "to confirm it, add --yes")
+        require_yes("Is the clock right, and may all keys, material and backups that are due be destroyed?", yes=yes)
         for directory in regions:
             _confirm_for_retention(directory)
             asyncio.run(_confirm_for_keys(directory))

@@ -121,7 +121,7 @@ def build_unconfirmed_error(keys: Sequence[KeyId], data: Path, alternative: str 
     ``alternative`` is the advice for a recovery that stays incomplete even if every key is confirmed.
     """
     options = [word for key_id in keys for word in ("--confirm-destruction", key_id)]
-    step = alternative or f"run {format_command('repository', 'recover', *options, data=data)}"
+    step = alternative or f"run {format_command('repository', 'recover', '--yes', *options, data=data)}"
     return OperatorError(
         f"these keys stay blocked, and most changes stay stopped, until you decide on them: {', '.join(keys)}",
         "if a clone made these changes, stop it, and keep the keys as they are with "

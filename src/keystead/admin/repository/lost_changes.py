@@ -27,10 +27,11 @@ from keystead.host.data_directory import (
     find_shared_services_directory,
     locate_repository,
 )
+from keystead.host.questions import require_yes
 from keystead.host.service_names import AUTHENTICATION_SERVICE, COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId, key_id_from_arn
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.formatting import format_command, format_time
@@ -155,9 +156,7 @@ def recover_lost_changes(
     if plan.change_count:
         confirmed = _run_on_database(data, partial(_resolve_confirmed_keys, data, destroy, plan))
         _print_plan(plan)
-        # Without a terminal there is no answer, and scripts go on.
-        if not yes and confirm("Recover these changes?") is False:
-            raise ForbiddenError("the recovery was not confirmed, so nothing was changed", "type yes, or add --yes")
+        require_yes("Recover these changes?", yes=yes)
         witnessed = _run_on_database(data, partial(_list_changes_in_file, copy))
         _run_on_database(data, partial(review.inspect_changes, witnessed=witnessed))
         review.collect_confirmations(confirmed, may_ask=not yes)
@@ -295,11 +294,7 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
         "warning: this also accepts any loss that no host has reported yet. Only running hosts report losses, "
         "so start them first to see every affected key"
     )
-    if not yes and not confirm(question):
-        raise ForbiddenError(
-            "you must confirm that the lost changes will be discarded permanently",
-            "type yes on a terminal, or add --yes",
-        )
+    require_yes(question, yes=yes)
     _record_acceptance(data, report)
     epoch = _run_on_database(data, _accept_losses)
     if as_json:

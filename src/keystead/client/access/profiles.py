@@ -27,6 +27,7 @@ from keystead.host.advice import get_layout
 from keystead.host.clock import HostClock
 from keystead.host.layout import LayoutName
 from keystead.host.output_file import create_output_file
+from keystead.host.questions import require_yes
 from keystead.host.volumes import is_mounted_under_own_name
 from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command
@@ -72,15 +73,15 @@ def _warn_if_unreachable(lookup: KeyLookup) -> Iterator[Remark]:
 
 
 def retire_access_key(store: AccessStore, name: str, dialog: Dialog, *, confirmed: bool) -> Result:
-    """Delete the access key that a user's other one replaces. On a terminal, ask first if clients may fail."""
+    """Delete the access key that a user's other one replaces. Ask first if clients may fail."""
     user = _find_user(store.read_identities(name, "access keys"), name)
     old, new = _order_access_keys(user, name)
     usage = store.read_usage(user.keys)
     signs = _list_signs_of_use(old, new, usage)
     if signs:
         dialog.report_progress(f"warning: {old.id} may still be in use: {', and '.join(signs)}")
-    if signs and not confirmed and dialog.confirm(f"Delete {old.id}?") is False:
-        raise errors.ForbiddenError(f"{old.id} was not deleted", "repeat this once all clients use the new profile")
+        waiting = "otherwise, repeat this once all clients use the new profile"
+        require_yes(f"Delete {old.id}?", yes=confirmed, outcome=f"{old.id} was not deleted", otherwise=waiting)
 
     def keep_new_key(current: Identity) -> Identity:
         if current.keys != user.keys:

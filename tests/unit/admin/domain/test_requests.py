@@ -27,7 +27,7 @@ def sign_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.
     source = ("--domain-directory", str(tmp_path / "domain"), "--domain", parties.state.domain.hex())
 
     def sign(*change: str) -> str:
-        assert run_cli(["domain", "request", *source, "--sign-with", str(tmp_path / "ada"), *change]) == 0
+        assert run_cli(["domain", "request", *source, "--yes", "--sign-with", str(tmp_path / "ada"), *change]) == 0
         return capsys.readouterr().err
 
     return sign

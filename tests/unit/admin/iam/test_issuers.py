@@ -237,7 +237,7 @@ def test_reinstating_an_older_identity_store_lists_what_it_undoes(shell: Shell, 
     shell.run_principal("put", "user/alice")
     shutil.copytree(tmp_path / "authentication", tmp_path / "backup" / "authentication")
     shell.run_principal("remove", "user/alice")
-    status, _, told = shell.run_principal("reinstate", str(tmp_path / "backup"))
+    status, _, told = shell.run_principal("reinstate", str(tmp_path / "backup"), "--yes")
     assert (status, "user/alice" in told) == (ExitStatus.DONE, True), told
 
 

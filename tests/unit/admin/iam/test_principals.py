@@ -64,7 +64,7 @@ def test_a_policy_on_root_applies_to_the_account_until_a_put_omits_it(shell: She
     (limited,) = shell.run_for_json("list")
     text = '{"Statement":{"Effect":"Allow","Action":"kms:*","Resource":"*"}}'
     assert limited == before | {"policies": [text], "policy_names": ["policy-1"]}
-    shell.run_for_json("put", "root")
+    shell.run_for_json("put", "root", "--yes")
     assert shell.run_for_json("list") == [before]
 
 
@@ -73,7 +73,7 @@ def test_a_default_key_stays_until_the_next_put(shell: Shell) -> None:
     assert shell.run_for_json("put", "user/alice", "--default-key", "alias/general")["default_key"] == "alias/general"
     assert shell.run_for_exit_status("put", "user/alice", "--default-key", "no name") == ExitStatus.USAGE
     assert shell.run_for_json("list")[1]["default_key"] == "alias/general"
-    assert not shell.run_for_json("put", "user/alice")["default_key"]
+    assert not shell.run_for_json("put", "user/alice", "--yes")["default_key"]
 
 
 def test_put_rejects_invalid_identity_policies_and_principal_names(shell: Shell, tmp_path: Path) -> None:
@@ -227,7 +227,9 @@ def test_older_principals_can_be_reinstated(shell: Shell, data: Path, tmp_path_f
     copytree(data / "authentication", backup / "authentication")
     shell.run_for_json("remove", "user/ben")
     shell.run_for_json("replace-keys")
-    assert shell.run_for_json("reinstate", str(backup))["principals"] == 2
+    assert shell.run_for_exit_status("reinstate", str(backup)) == ExitStatus.REFUSED
+    assert len(shell.run_for_json("list")) == 1
+    assert shell.run_for_json("reinstate", str(backup), "--yes")["principals"] == 2
     assert shell.run_for_json("list")[1]["access_keys"] == [key]
     CredentialStore(HostDisk(other / "authentication"), SystemRandomness()).create_root_user(AccountId("999999999999"))
     assert shell.run_for_exit_status("reinstate", str(other)) == ExitStatus.REFUSED

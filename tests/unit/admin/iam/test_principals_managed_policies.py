@@ -92,6 +92,6 @@ def test_managed_policies_are_restored_with_older_principals(
     copytree(data / "authentication", backup / "authentication")
     credentials = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
     credentials.save_new_version(replace(credentials.current, identities=credentials.identities[:1], policies=()))
-    assert run_cli(["principal", "reinstate", str(backup), "--data", str(data)]) == ExitStatus.DONE
+    assert run_cli(["principal", "reinstate", str(backup), "--yes", "--data", str(data)]) == ExitStatus.DONE
     assert get_last_listed_principal(data, capsys)["managed_policies"] == [SIGN.arn]
     assert CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).current.policies == (SIGN, LIMIT)

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from keystead.admin.iam import update_principal
 from keystead.cli.app import run_cli
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import publish_data_format_level
+from tests.questions import find_repetition
 from tests.unit.admin.iam.principal_shell import ACCOUNT, Shell, data, shell  # noqa: F401, fixtures
 from tests.unit.services.authentication.web_identities import GITHUB, make_trust_policy
 
@@ -48,18 +48,28 @@ def type_at_terminal(monkeypatch: pytest.MonkeyPatch, answer: str) -> None:
     typed = io.StringIO(f"{answer}\n")
     typed.isatty = lambda: True
     monkeypatch.setattr("sys.stdin", typed)
-    monkeypatch.setattr(update_principal, "is_interactive", lambda: True)
 
 
-def test_put_in_a_script_removes_and_prints_what_it_removed(
-    shell_with_guardrail: Shell, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_put_in_a_script_clears_nothing_until_the_advised_command_is_run(shell_with_guardrail, capsys):
     (policy,) = read_principal(shell_with_guardrail, "root")["policies"]
-    assert shell_with_guardrail.run_for_exit_status("put", "root", "--default-key", "alias/general") == ExitStatus.DONE
-    printed = capsys.readouterr()
-    assert printed.out == f"arn:aws:iam::{ACCOUNT}:root\n"
-    assert f"service control policy policy-1: {policy}" in printed.err
+    status = shell_with_guardrail.run_for_exit_status("put", "root", "--default-key", "alias/general")
+    refusal = capsys.readouterr().err
+    assert (status, read_principal(shell_with_guardrail, "root")["policies"]) == (ExitStatus.REFUSED, [policy])
+    assert run_cli(find_repetition(refusal)) == ExitStatus.DONE
+    assert f"service control policy policy-1: {policy}" in capsys.readouterr().err
     assert read_principal(shell_with_guardrail, "root")["policies"] == []
+
+
+@pytest.mark.parametrize("omitted", [None, "--policy", "--boundary", "--tag", "--default-key"])
+def test_put_replaces_what_it_is_given_and_asks_only_about_the_rest(shell, tmp_path, omitted):
+    def put(statement, word, omitted=None):
+        file = write_policy(tmp_path / word, statement)
+        options = {"--policy": file, "--boundary": file, "--tag": f"{word}=1", "--default-key": word}
+        given = [f"{name}={value}" for name, value in options.items() if name != omitted]
+        return shell.run_for_exit_status("put", "user/ada", *given)
+
+    assert put(ALLOW_ALL_STATEMENT, "old") == ExitStatus.DONE
+    assert put(GUARDRAIL, "new", omitted) == (ExitStatus.REFUSED if omitted else ExitStatus.DONE)
 
 
 @pytest.mark.parametrize(
@@ -146,7 +156,7 @@ def test_check_lists_statements_whose_meaning_has_changed(shell: Shell, tmp_path
     assert ["realm_access.roles" in line for line in found["role/changed"]] == [True]
 
 
-@pytest.mark.parametrize("change", ["update role/pay --remove trust", "put role/pay"])
+@pytest.mark.parametrize("change", ["update role/pay --remove trust", "put role/pay --yes"])
 def test_ending_a_trust_says_how_to_revoke_its_sessions(shell: Shell, tmp_path: Path, capsys, change: str) -> None:
     statement = {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "sts:AssumeRole"}
     assert shell.run_for_exit_status("put", "role/pay", "--trust", write_policy(tmp_path / "trust", statement)) == 0

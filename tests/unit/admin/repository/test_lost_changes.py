@@ -86,7 +86,7 @@ def test_a_restore_is_advised_if_the_target_lacks_the_earliest_lost_changes(host
     with chdir(host.data):
         (problem,) = host.run(check_for_lost_changes(host.database, host.data))
     (advised,) = re.findall(r"keystead (restore [^;]*)", problem.next_step)
-    assert run_repository_command(host, "recover") == ExitStatus.FAILED
+    assert run_repository_command(host, "recover", "--yes") == ExitStatus.FAILED
     printed = capsys.readouterr().err
     assert advised in printed
     assert "take a full backup" not in printed
@@ -112,8 +112,9 @@ def test_nothing_changes_until_the_plan_is_confirmed_on_a_terminal(host, capsys,
     host.create("b")
     copy_repository(host.data, host.folder / "journal.sqlite")
     host.return_to_snapshot()
-    monkeypatch.setattr("sys.stdin", Terminal("no\nyes\n"))
     command = ("recover", "--from", host.folder / "journal.sqlite")
+    assert run_repository_command(host, *command) == ExitStatus.REFUSED  # without a terminal
+    monkeypatch.setattr("sys.stdin", Terminal("no\nyes\n"))
     assert run_repository_command(host, *command) == ExitStatus.REFUSED
     assert "keys to create: 1" in capsys.readouterr().err
     assert (list_keys(host.data), host.count_lost()) == ("a", 0)
@@ -152,9 +153,12 @@ def test_the_database_is_saved_first_and_the_copy_undoes_the_recovery(host, caps
     host.take_snapshot()
     host.ship_each("b")
     revert(host)
-    assert run_repository_command(host, "recover", "--save-in", host.folder / "no" / "parent") == ExitStatus.FAILED
+    assert (
+        run_repository_command(host, "recover", "--yes", "--save-in", host.folder / "no" / "parent")
+        == ExitStatus.FAILED
+    )
     assert list_keys(host.data) == "a"
-    assert run_repository_command(host, "recover") == ExitStatus.DONE
+    assert run_repository_command(host, "recover", "--yes") == ExitStatus.DONE
     assert list_keys(host.data) == "ab"
     host.ship()
     (saved,) = (host.data / "before-recovery").iterdir()
@@ -191,7 +195,7 @@ def test_only_uses_are_overwritten_and_the_result_can_be_restored(host, capsys, 
     change_key(b"used or changed", records_use=is_use)
     with pytest.raises(ChangesStopped):
         host.ship()
-    status = run_repository_command(host, "recover", "--confirm-destruction", "a")  # no module can check it
+    status = run_repository_command(host, "recover", "--yes", "--confirm-destruction", "a")  # no module can check it
     if is_use:
         printed = capsys.readouterr().err
         assert "restart the security modules" in printed
@@ -232,7 +236,7 @@ def test_a_destruction_from_the_target_blocks_its_key_until_it_is_confirmed(host
     destroy(host)
     host.ship_each("b")
     revert(host)
-    assert run_repository_command(host, "recover", "--confirm-destruction", "typo") == ExitStatus.NOT_FOUND
+    assert run_repository_command(host, "recover", "--yes", "--confirm-destruction", "typo") == ExitStatus.NOT_FOUND
     assert host.count_lost() == 2
     assert run_repository_command(host, "recover", "--yes", "--confirm-destruction", "b") == ExitStatus.FAILED
     assert (list_keys(host.data), host.count_lost()) == ("ab", 1)
@@ -263,7 +267,7 @@ def test_a_destruction_in_a_hosts_journal_needs_no_confirmation_although_the_tar
     host.ship()
     copy_repository(host.data, host.folder / "journal.sqlite")
     revert(host)
-    assert run_repository_command(host, "recover", "--from", host.folder / "journal.sqlite") == ExitStatus.DONE
+    assert run_repository_command(host, "recover", "--yes", "--from", host.folder / "journal.sqlite") == ExitStatus.DONE
     assert read_head(host, "a") == b"shredded"
 
 
@@ -283,7 +287,7 @@ def test_a_rewrap_serves_other_keys_at_once_and_the_blocked_key_after_its_confir
     store_change(host, "b", b"used", records_use=True)
     host.ship()
     revert(host)
-    assert run_repository_command(host, "recover") == ExitStatus.FAILED
+    assert run_repository_command(host, "recover", "--yes") == ExitStatus.FAILED
     assert read_head(host, "b") == b"used"
-    assert run_repository_command(host, "recover", "--confirm-destruction", "a") == ExitStatus.DONE
+    assert run_repository_command(host, "recover", "--yes", "--confirm-destruction", "a") == ExitStatus.DONE
     assert [read_head(host, key_id) for key_id in "ab"] == [b"rewrapped", b"used"]

@@ -19,6 +19,7 @@ from keystead.backup.target.locations import open_target
 from keystead.backup.target.targets import format_segment_name, parse_segment_number
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, PeerUnavailable
+from keystead.host.questions import require_yes
 from keystead.output.result import Dialog
 
 
@@ -85,9 +86,9 @@ def require_stopped_predecessors(
             )
         is_replacing = is_replacing or stream_id not in own_streams
     question = f"A restore from {settings.target} will then prefer this copy. Is the original permanently gone?"
-    if is_replacing and asks and dialog.confirm(question) is False:
-        raise ForbiddenError("backups were not set up", "for a rehearsal, choose another directory or prefix with --to")
     if is_replacing:
+        rehearsing = "for a rehearsal, choose another directory or prefix with --to"
+        require_yes(question, yes=not asks, outcome="backups were not set up", otherwise=rehearsing)
         dialog.report_progress(  # before the first upload, which the operator may still want to prevent
             f"this host takes the place of the original in {settings.target}",
             "if the original still runs, set this host up with another target",

@@ -56,8 +56,8 @@ class _RelayingDialog:
     def report_progress(self, text: str, *details: str) -> None:
         self._pipe.send(_Warning(text, details))
 
-    def confirm(self, question: str) -> bool | None:  # noqa: ARG002 - as in Dialog
-        return None
+    def confirm(self, question: str) -> bool:  # noqa: ARG002 - as in Dialog
+        return False
 
 
 class DrillRecord(Message, frozen=True):

@@ -166,7 +166,13 @@ def describe_idle_coordinator(data: Path) -> Result:
 
 
 def start_shipping(
-    data: Path, choices: BackupChoices, s3: S3Settings | None, builder: ResultBuilder, *, replaces_key: bool = False
+    data: Path,
+    choices: BackupChoices,
+    s3: S3Settings | None,
+    builder: ResultBuilder,
+    *,
+    replaces_key: bool = False,
+    yes: bool = False,
 ) -> TargetSwitch:
     """Give the coordinator a target, and wait for its first upload.
 
@@ -197,7 +203,7 @@ def start_shipping(
         _remove_state_files(data, state_files.NOTICE_FILES)
     settings = target_identity.recall_target(data, settings)
     is_new = former is None or is_copy or not target_identity.has_same_address(former, settings)
-    _prepare_target(data, settings, store, builder.dialog, is_new=is_new)
+    _prepare_target(data, settings, store, builder.dialog, is_new=is_new, yes=yes)
     remarks: list[Remark] = []
     if former is not None and not is_copy:
         settings, remarks = target_identity.identify_target(data, former, settings)
@@ -227,12 +233,16 @@ def build_settings(
     )
 
 
-def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, dialog: Dialog, *, is_new: bool) -> None:
+def _prepare_target(
+    data: Path, settings: BackupSettings, store: SegmentStore, dialog: Dialog, *, is_new: bool, yes: bool
+) -> None:
     """Create this host's directories in the target, and check that it can be read; raises OperatorError."""
     try:
         # A host that was restored while the target was unreachable has settings, but has not used them.
         if is_new or read_state_file(data, state_files.PROGRESS_FILE, BackupProgress) is None:
-            predecessors.require_stopped_predecessors(data, settings, dialog, asks=copy_mark.is_known_copy(data))
+            predecessors.require_stopped_predecessors(
+                data, settings, dialog, asks=not yes and copy_mark.is_known_copy(data)
+            )
         if settings.s3 is None:
             earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target_id}
             for name in {settings.place.stream_id, *earlier}:

@@ -72,6 +72,8 @@ class SetupOptions(msgspec.Struct, frozen=True, kw_only=True):
     root_secrets: bool | None = None
     keep: int | None = None
     keep_days: int | None = None
+    yes: bool = False
+    """Whether a copy may take the place of its original in the target without a question."""
 
     def list_words(self) -> list[str]:
         """Return the command that repeats this setup, from any directory."""
@@ -206,7 +208,8 @@ def _set_up_region(
     choices = notices.build_choices(options.target, keys, policy)
     is_removal_unfinished = newer is None and not set(policy.recipients) <= set(keys.fingerprints)
     replaces_key = has_ended or is_removal_unfinished
-    if not continuous.start_shipping(data, choices, target.s3, builder, replaces_key=replaces_key).is_shipping:
+    switch = continuous.start_shipping(data, choices, target.s3, builder, replaces_key=replaces_key, yes=options.yes)
+    if not switch.is_shipping:
         return None
     if has_units:
         continuous_units.enable_backup_writer()

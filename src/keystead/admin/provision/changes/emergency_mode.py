@@ -20,6 +20,7 @@ from keystead.host import service_names, terminal
 from keystead.host.builtin_database import PUBLIC_DIRECTORY, SOCKET_DIRECTORY
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.endpoint import fetch_component_health, read_endpoint_file
+from keystead.host.questions import require_yes
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
 from keystead.output.formatting import format_command, format_time, parse_duration
@@ -52,8 +53,7 @@ def turn_on(duration: str, *, yes: bool, as_json: bool) -> int:
             f"otherwise see what is wrong: {format_command('status')}",
         )
     terminal.print_message(_RISK)
-    if not yes and not terminal.confirm("Turn emergency mode on?"):
-        raise ForbiddenError("the risk was not accepted, so nothing was changed", "type yes, or add --yes")
+    require_yes("Turn emergency mode on?", yes=yes)
     expires = HostClock().now() + duration_ms
     _record_in_audit_trail("on", {"expires": format_time(expires)})
     HostDisk(PUBLIC_DIRECTORY, public=True).write(EMERGENCY_FILE, f"{expires}\n".encode())

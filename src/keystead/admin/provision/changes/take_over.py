@@ -4,11 +4,11 @@ from pathlib import Path
 
 from keystead.backup.full.create import require_installation
 from keystead.backup.state import clones, copy_mark
-from keystead.errors import ForbiddenError
 from keystead.host.data_directory import read_host_installations
+from keystead.host.questions import require_yes
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import HostDisk
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 
 def take_over_from_original(data: Path, *, yes: bool, as_json: bool) -> int:
@@ -36,5 +36,8 @@ def _ask(copies: list[Path], *, yes: bool) -> None:
     waiting = {work for directory in copies for work in copy_mark.list_waiting_work(directory)}
     if waiting:
         print_message("taking over allows the following, by which a remaining original loses keys:", *sorted(waiting))
-    if not (yes or confirm("Is the original permanently gone, so that this data takes its place?")):
-        raise ForbiddenError("nothing was taken over", "if the original is permanently gone, add --yes")
+    require_yes(
+        "Is the original permanently gone, so that this data takes its place?",
+        yes=yes,
+        outcome="nothing was taken over",
+    )

@@ -27,10 +27,11 @@ from keystead.host.advice import format_command
 from keystead.host.certificate_store import Trust
 from keystead.host.config import production
 from keystead.host.config.other_hosts import read_other_hosts
+from keystead.host.questions import require_yes
 from keystead.host.service_names import FRONT_END_SERVICE
 from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
+from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.primitives.certificates import describe_invalid_period
 from keystead.primitives.server_certificates import merge_certificates
 
@@ -79,8 +80,8 @@ class Targets(msgspec.Struct, frozen=True):
 def run_step(step: Step, targets: Targets, names: Sequence[str] = (), *, confirmed: bool = True, as_json: bool) -> int:
     """Run a step, and say what follows it; raises OperatorError."""
     check_tls_options(None, None, names, targets.root)
-    if not confirmed and confirm("Clients without the new trust file will fail. Do all have it?") is False:
-        raise ForbiddenError("nothing was changed", f"first {_DISTRIBUTION}")
+    question = "Clients without the new trust file will fail. Do all have it?"
+    require_yes(question, yes=confirmed, otherwise=f"otherwise, first {_DISTRIBUTION}")
     report = _run_everywhere(step, targets, names) if targets.destinations else _run_here(step, targets.root, names)
     if as_json:
         print_json(report)
@@ -166,6 +167,8 @@ def _check_hosts(step: Step, reports: Sequence[TrustReport]) -> None:
 
 
 def _ask_hosts(targets: Targets, *words: str, stdin: str = "") -> list[TrustReport]:
+    if words[0] == "switch":
+        words = (*words, "--yes")  # the operator has answered here
     reports = []
     for destination in targets.destinations:
         output = targets.ssh.run(destination, "host", "trust", *words, "--json", stdin=stdin.encode())

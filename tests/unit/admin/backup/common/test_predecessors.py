@@ -17,7 +17,6 @@ def test_a_copy_asks_before_it_backs_up_to_the_target_of_a_stopped_original(site
     copy = site.restore_host("copy")
     choices = notices.build_choices(str(site.target), host.keys, None)
     monkeypatch.setattr(continuous, "FIRST_SEGMENT_TIMEOUT_SECONDS", 0)
-    monkeypatch.setattr(TerminalDialog, "confirm", lambda *_: False)
     with pytest.raises(ForbiddenError, match="backups were not set up"):
         continuous.start_shipping(copy.data, choices, None, ResultBuilder(TerminalDialog()))
     assert list(site.target.iterdir()) == [host.stream]

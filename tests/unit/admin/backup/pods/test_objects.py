@@ -47,7 +47,7 @@ def test_root_secrets_stay_out_after_a_recovery(tmp_path, capfd):
     (tmp_path / "words").write_text("six words that dice have chosen")
     with running_keystead(tmp_path / "data"):
         run("recovery make medium --data data --passphrase-file words")
-        run(f"domain request --data data --sign-with {key} add-module recovery file:recovery.identity --offline")
+        run(f"domain request --data data --yes --sign-with {key} add-module recovery file:recovery.identity --offline")
         run("backup --data data --to file")
     run("restore file --data new")
     for module in tmp_path.glob("new/module-*"):  # as in a backup of pods

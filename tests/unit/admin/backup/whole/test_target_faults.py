@@ -17,7 +17,7 @@ from keystead.admin.backup.files.commands import restore_to_directory
 from keystead.admin.backup.settings import continuous
 from keystead.admin.backup.status import continuous_status
 from keystead.backup.shipping import gaps, service, shipper
-from keystead.backup.state import continuous_files, full_files, origin, state_files
+from keystead.backup.state import continuous_files, copy_mark, full_files, origin, state_files
 from keystead.backup.state.continuous_files import read_failure_reason, read_state_file, write_state_file
 from keystead.backup.target.locations import open_segment_store
 from keystead.backup.target.targets import DirectoryTarget
@@ -202,6 +202,8 @@ def test_a_copy_is_refused_the_target_once_the_original_has_gone_on(host, kind, 
         print_result(continuous.disable_continuous_backup(copy, TerminalDialog()))
     (host.stream / full_files.format_backup_name(1, 1)).touch()
     (host.folder / "own").mkdir()
+
+    copy_mark.take_over(copy)
 
     def switch_to(target):
         return run_cli(["backup", "continuous", "--data", str(copy), "--to", str(target)])

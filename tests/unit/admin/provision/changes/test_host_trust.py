@@ -16,6 +16,7 @@ from keystead.errors import ForbiddenError
 from keystead.host.certificate_store import read_certificates, read_chains, read_trust
 from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.terminal import ExitStatus
+from tests.questions import answer_questions
 from tests.unit.admin.provision.changes.tls_hosts import ALL, TlsHost
 
 
@@ -25,7 +26,8 @@ def host(request, tmp_path):
 
 
 def run_advised(capsys):
-    assert run_cli(shlex.split(re.findall("then: keystead (.*)", capsys.readouterr().err)[-1])) == 0
+    advised = re.findall("then: keystead (.*)", capsys.readouterr().err)[-1]
+    assert run_cli(shlex.split(answer_questions(advised))) == 0
 
 
 def test_certificates_are_replaced_with_an_overlap(host, capsys):
@@ -47,7 +49,7 @@ def test_certificates_are_replaced_with_an_overlap(host, capsys):
 def test_an_interrupted_switch_is_repeated(host):
     both = host.run("host trust renew").read()
     (host.state / "cryptography/tls.key").write_bytes(read_certificates(host.root).upcoming["cryptography"].key)
-    assert host.run("host trust switch").list_accepted(both) == ALL
+    assert host.run("host trust switch --yes").list_accepted(both) == ALL
 
 
 @pytest.mark.parametrize("command", ["trust retire", "endpoint --tls-name other.example", "trust add /dev/null"])

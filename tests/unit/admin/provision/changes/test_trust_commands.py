@@ -13,6 +13,7 @@ from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import RemoveHost
 from keystead.host.certificate_store import read_certificates, read_chains
 from keystead.host.terminal import ExitStatus
+from tests.questions import answer_questions
 from tests.unit.admin.provision.changes.tls_hosts import ALL, TlsHost
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -35,7 +36,7 @@ def hosts(tmp_path):
 
 
 def run_step(step, hosts):
-    return run_cli(["host", "trust", step, *(str(host.root) for host in hosts), *OPTIONS])
+    return run_cli([*answer_questions(f"host trust {step}").split(), *(str(host.root) for host in hosts), *OPTIONS])
 
 
 def test_hosts_with_their_own_certificates_get_one_trust_file(hosts):
@@ -56,7 +57,7 @@ def test_the_advised_commands_lock_a_removed_host_out(hosts, tmp_path, capsys):
     both = hosts[0].read()
     assert removed.list_accepted(both) == ALL
     while advised := re.search("then: keystead (.*)", capsys.readouterr().err):
-        assert run_cli(shlex.split(advised[1])) == 0
+        assert run_cli(shlex.split(answer_questions(advised[1]))) == 0
         assert all(host.list_accepted(both) == host.list_accepted(hosts[1].read()) == ALL for host in hosts)
     assert not removed.list_accepted(hosts[0].read() + hosts[1].read())
 

@@ -56,7 +56,7 @@ def test_an_overlap_continues_on_a_host_that_adopts_the_certificates(tmp_path):
     old = first.read()
     adopt_certificates(second.root, read_certificates(first.run("host trust renew").root))
     assert second.init().add_services().list_accepted(old) == ALL
-    assert not second.run("host trust switch").list_accepted(old)
+    assert not second.run("host trust switch --yes").list_accepted(old)
     assert second.list_accepted(first.read()) == ALL
 
 
