@@ -72,6 +72,14 @@ def has_valid_stamp(data: Path) -> bool:
     return (user, inode) == (os.geteuid(), status.st_ino) and existed_then
 
 
+def has_stamp_of_another_directory(data: Path) -> bool:
+    """Return whether the directory was copied since it was last started or restored."""
+    try:
+        return (data / _LOCK_FILE).lstat().st_size > 0 and not has_valid_stamp(data)
+    except OSError:
+        return False
+
+
 def _was_started_before_stamps(data: Path) -> bool:
     """Return whether the files are as ``keystead up`` of version 0.4 left them, with an empty lock file."""
     try:

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from keystead.admin.common import clone_checks
 from keystead.admin.database_options import check_database_url
-from keystead.backup.state import copy_mark
 from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import cores, directory_stamp, endpoint, service_names, terminal, traces
@@ -92,6 +91,7 @@ def run_all_services(options: UpOptions) -> int:
     endpoint.reject_production_data_directory(directory.path)
     for path in (directory.path, *(directory.path / REGIONS_DIRECTORY / region for region in options.regions)):
         require_no_unfinished_restore(path)
+    clone_checks.check_command("up", directory.path)  # before the stamp accepts a copy
     _check_chosen_access_key(directory, options)
     directory.prepare()
     if problem := traces.check_tracing_packages_installed(os.environ):
@@ -219,20 +219,6 @@ def _warn_about_unapplied_tls_names(data: Path, options: UpOptions) -> None:
             )
 
 
-def _check_for_original(data: Path, *, has_shared_database: bool) -> None:
-    """Warn if this data may share something with an original; raises UnreachableError for a clone's database."""
-    clone_checks.check_command("up", data)
-    if has_shared_database and copy_mark.is_known_copy(data):
-        reason = copy_mark.describe_copy(data)
-        print_message(
-            f"warning: {reason}. If the original uses the same database, whatever you change here changes its keys",
-            "for a test, stop this copy, and restore a backup instead",
-            copy_mark.advise_taking_over(),
-        )
-    elif warning := clone_checks.find_machine_warning(data):
-        print_message(f"warning: {warning.what}", warning.next_step)
-
-
 def _warn_about_unapplied_history_option(directory: DataDirectory, options: UpOptions) -> None:
     from keystead.admin.domain import documents  # noqa: PLC0415  # slow to import
 
@@ -274,8 +260,8 @@ def build_plan(
     directory.check_new_regions(regions)
     if installation is not None and options.has_bounded_history is not None:
         _warn_about_unapplied_history_option(directory, options)
-    if installation is not None:
-        _check_for_original(directory.path, has_shared_database=bool(installation.repository))
+    if installation is not None and (warning := clone_checks.find_machine_warning(directory.path)):
+        print_message(f"warning: {warning.what}", warning.next_step)
     _check_files(options)
     names = options.tls_names if options.tls_cert is None else read_certificate_names(options.tls_cert)
     warn_of_unreadable_ca_bundle(options.tls_cert)

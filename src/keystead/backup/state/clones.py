@@ -1,7 +1,8 @@
 """Keeps a clone of a host away from everything that it shares with the original (``spec/clones.md``).
 
-A *clone* is data that last ran on a machine with another ID. Unlike other copies (``copy_mark``), it may still have the
-original's settings for the database, the other hosts, the object store and the audit archive.
+A *clone* is data that last ran under a permanent machine ID that this machine does not have. Unlike other copies
+(``copy_mark``), it may still have the original's settings for the database, the other hosts, the object store and the
+audit archive.
 """
 
 from collections.abc import Set as AbstractSet
@@ -33,26 +34,25 @@ _SERVICES_WITH_OWN_RESOURCE: Final = (
     service_names.AUDIT_ARCHIVER_SERVICE,
 )
 _UNKNOWN_MACHINE: Final = ""
+_PERMANENT_ID_LINE: Final = "permanent"
+"""In ``MACHINES_FILE``, says that the data has run under a permanent ID, so that a machine without one is a clone."""
 
 
 def is_clone(data: Path) -> bool:
     """Return whether a region's data must use nothing that it may share with an original."""
-    known = _read_accepted_machines(data) - {_hash_machine(_UNKNOWN_MACHINE)}
-    if not known:
-        return False
-    present = identify_origin(data).machine
-    return present != _UNKNOWN_MACHINE and _hash_machine(present) not in known
+    return _is_foreign_machine(identify_origin(data).machine, _read_accepted_machines(data))
 
 
 def has_changed_machine(data: Path) -> bool:
     """Return whether a region is a clone, or would be one if its machine ID had not changed before the upgrade."""
-    machines = {_read_recorded_machine(data), identify_origin(data).machine} - {None, _UNKNOWN_MACHINE}
-    return len(machines) > 1 or is_clone(data)
+    return _read_recorded_machine(data) not in {None, _UNKNOWN_MACHINE, identify_origin(data).machine} or is_clone(data)
 
 
 def publish_machines(data: Path) -> None:
     """Let the services that cannot read the coordinator's record of its place tell a clone."""
-    accepted = _read_accepted_machines(data)
+    accepted, present = _read_accepted_machines(data), identify_origin(data).machine
+    if present != _UNKNOWN_MACHINE and not _is_foreign_machine(present, accepted):
+        accepted = {*accepted, _hash_machine(present), _PERMANENT_ID_LINE}
     if accepted != _read_published_machines(data):
         with suppress(OSError):  # a full disk must not keep the coordinator from starting
             HostDisk(data / DOMAIN_DIRECTORY, public=True).write(MACHINES_FILE, "\n".join(sorted(accepted)).encode())
@@ -84,6 +84,13 @@ def list_shared_resources(data: Path) -> list[str]:
     configurations = production.load_configurations(directory, _SERVICES_WITH_OWN_RESOURCE)
     names = map(name_shared_resource, configurations.values())
     return list(dict.fromkeys(filter(None, names)))
+
+
+def _is_foreign_machine(machine: str, accepted: AbstractSet[str]) -> bool:
+    if machine == _UNKNOWN_MACHINE:
+        return _PERMANENT_ID_LINE in accepted
+    known = accepted - {_hash_machine(_UNKNOWN_MACHINE), _PERMANENT_ID_LINE}
+    return bool(known) and _hash_machine(machine) not in known
 
 
 def _choose_accepted_machines(recorded: str, present: str, published: AbstractSet[str]) -> AbstractSet[str]:

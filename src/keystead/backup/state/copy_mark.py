@@ -77,6 +77,15 @@ def is_known_copy(data: Path) -> bool:
     return read_standing(data) is Standing.COPY
 
 
+def has_changed_directory(data: Path) -> bool:
+    """Return whether a region was copied or moved from another path. A restore has no earlier path."""
+    directory = data / service_names.COORDINATOR_SERVICE
+    with suppress(OSError, OperatorError, ValueError):
+        original = _read_place(directory)
+        return original is not None and original.directory != identify_origin(directory).directory
+    return False
+
+
 def describe_copy(data: Path) -> str:
     """Return why a known copy is one."""
     reasons = map(_describe_copied_directory, _list_service_directories(data))
@@ -157,6 +166,12 @@ def _record_place(directory: Path) -> None:
     HostDisk(directory).write(PLACE_FILE, msgspec.json.encode(identify_origin(directory)))
 
 
+def _read_place(directory: Path) -> Origin | None:
+    """Return where a service's directory is the original; None after a restore."""
+    original: Origin | None = msgspec.json.decode(HostDisk(directory).read(PLACE_FILE) or b"", type=Origin | None)
+    return original
+
+
 def _hash_place(directory: Path) -> bytes:
     # The documents are handed to outsiders, who need not learn the machine ID.
     return sha256(msgspec.json.encode(identify_origin(directory)))
@@ -166,8 +181,7 @@ def _describe_copied_directory(directory: Path) -> str:
     if not os.path.lexists(directory / PLACE_FILE):
         return ""
     try:
-        content = HostDisk(directory).read(PLACE_FILE) or b""
-        original: Origin | None = msgspec.json.decode(content, type=Origin | None)
+        original = _read_place(directory)
     except (OSError, OperatorError, ValueError):
         return f"this data may be a copy, because {directory / PLACE_FILE} cannot be read"
     if original is None:

@@ -25,10 +25,9 @@ class Origin(msgspec.Struct, frozen=True):
     machine: str
     """Empty if the machine has no permanent ID."""
 
-    def is_same_place(self, other: "Origin") -> bool:
-        """Whether both are the same directory, on the same machine as far as that is known."""
-        machines = {self.machine, other.machine} - {""}
-        return self.directory == other.directory and len(machines) <= 1
+    def is_same_place(self, present: "Origin") -> bool:
+        """Whether this recorded place is the present one. A machine that has lost its permanent ID is another."""
+        return self.directory == present.directory and self.machine in {"", present.machine}
 
     def describe_copy(self) -> str:
         """Return the problem to report in a copy of this directory."""

@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Callable
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from keystead.errors import UnreachableError
 from keystead.host.config import production, schema
 from keystead.host.config.toml_io import dump
 from keystead.host.data_directory import DataDirectory, Installation
+from keystead.host.directory_stamp import write_stamp
 from keystead.host.exit_status import ExitStatus
 
 POSTGRESQL = "postgresql://keystead@localhost/keystead"
@@ -58,8 +60,8 @@ def is_clone(data: Path) -> bool:
     return verdict
 
 
-@pytest.mark.parametrize(("machine", "verdict"), [("a", False), ("b", True), ("", False)])
-def test_data_is_a_clone_only_on_a_machine_with_another_known_id(data, set_machine, machine, verdict):
+@pytest.mark.parametrize(("machine", "verdict"), [("a", False), ("b", True), ("", True)])
+def test_data_is_a_clone_on_a_machine_with_another_id_or_none(data, set_machine, machine, verdict):
     start_coordinator(data)
     set_machine(machine)
     assert is_clone(data) == verdict
@@ -73,6 +75,62 @@ def test_data_that_first_ran_without_a_machine_id_is_no_clone(data, set_machine)
     set_machine("b")
     start_coordinator(data)
     assert not is_clone(data)
+    for machine in ("c", ""):
+        set_machine(machine)
+        assert is_clone(data)
+
+
+def test_a_take_over_lasts_where_the_id_changes_at_each_boot(data, set_machine, monkeypatch):
+    start_coordinator(data)
+    monkeypatch.setattr(origin, "TRANSIENT_MACHINE_ID_FILE", origin.MACHINE_ID_FILE)
+    set_machine("first boot")
+    assert is_clone(data)
+    assert copy_mark.is_known_copy(data)
+    assert run_cli(["take-over", "--yes", "--data", str(data)]) == 0
+    for machine in ("second boot", "third boot"):
+        set_machine(machine)
+        start_coordinator(data)
+        assert not is_clone(data)
+        assert not copy_mark.is_known_copy(data)
+
+
+def test_an_upgrade_keeps_a_host_serving_that_had_lost_its_permanent_id_before(data, set_machine):
+    (data / "run" / "audit.toml").write_text(dump(ARCHIVER))
+    (data / "domain" / clones.MACHINES_FILE).write_text(sha256(b"a").hexdigest())
+    set_machine("")
+    start_coordinator(data)
+    assert not is_clone(data)
+    assert "still writes to the audit archive" in clone_checks.find_machine_warning(data).what
+
+
+@pytest.mark.parametrize("command", ["up --port 0", "status", "principal remove user/ben"])
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_a_copied_directory_leaves_the_originals_database_alone_until_it_takes_over(data, capsys, command, is_restored):
+    record_database(data, POSTGRESQL)
+    start_coordinator(data)
+    if is_restored:
+        copy_mark.mark_as_restored(data)
+    write_stamp(data)
+    clone_checks.check_command(command, data)
+    copy = shutil.copytree(data, data.with_name("copy"))
+    for _attempt in range(2):
+        assert run_cli([*command.split(), "--data", str(copy)]) == ExitStatus.UNREACHABLE
+        refusal = capsys.readouterr().err
+        assert "does not use the original's database" in refusal
+    with pytest.raises(UnreachableError):
+        clone_checks.require_movable(copy)
+    assert run_cli([*refusal.rpartition("run: keystead ")[2].split(), "--yes"]) == 0
+    clone_checks.check_command(command, copy)
+
+
+def test_a_renamed_directory_keeps_its_database_and_fails_the_check_until_it_takes_over(data):
+    record_database(data, POSTGRESQL)
+    write_stamp(data)
+    renamed = data.rename(data.with_name("renamed"))
+    clone_checks.check_command("up", renamed)
+    assert "still writes to the database" in clone_checks.find_machine_warning(renamed).what
+    copy_mark.take_over(renamed)
+    assert clone_checks.find_machine_warning(renamed) is None
 
 
 def test_a_directory_that_was_moved_on_its_machine_is_no_clone(data):
@@ -88,8 +146,9 @@ def test_a_restore_serves_wherever_it_first_starts_but_its_clone_does_not(data, 
     start_coordinator(data)
     assert not is_clone(data)
     assert not clones.has_changed_machine(data)
-    set_machine("c")
-    assert is_clone(data)
+    for machine in ("c", ""):
+        set_machine(machine)
+        assert is_clone(data)
 
 
 def test_an_upgrade_on_another_machine_keeps_serving_and_warns_until_the_take_over(data, set_machine):

@@ -222,7 +222,7 @@ def test_a_directory_without_unnamed_files_works_too(tmp_path, monkeypatch):
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"small": b"1", "large": b"2"}
 
 
-def test_the_same_path_on_another_machine_is_a_copy_unless_its_id_is_transient(host, monkeypatch):
+def test_the_same_path_on_another_machine_is_a_copy_even_if_its_id_is_transient(host, monkeypatch):
     monkeypatch.setattr(origin, "MACHINE_ID_FILE", host.folder / "machine-id")
     origin.MACHINE_ID_FILE.write_text("first\n")
     host.settings = replace(host.settings, origin=origin.identify_origin(host.data))
@@ -232,7 +232,10 @@ def test_the_same_path_on_another_machine_is_a_copy_unless_its_id_is_transient(h
     with pytest.raises(ForbiddenError, match="on machine first"):
         host.ship()
     monkeypatch.setattr(origin, "TRANSIENT_MACHINE_ID_FILE", origin.MACHINE_ID_FILE)
-    assert origin.identify_origin(host.data).is_same_place(host.settings.origin)
+    host.stop()
+    host.start()
+    with pytest.raises(ForbiddenError, match="on machine first"):
+        host.ship()
 
 
 def test_a_command_that_sees_another_path_than_the_coordinator_leaves_the_backup_working(host, monkeypatch):
