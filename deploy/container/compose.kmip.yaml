@@ -4,8 +4,6 @@ services:
   init:
     environment:
       KEYSTEAD_KMIP: "true" # the same as --kmip
-    volumes:
-      - kmip:/var/lib/keystead/kmip
 
   kmip:
     image: keystead
@@ -38,6 +36,3 @@ services:
       - database-socket:/run/postgresql
       - kmip:/var/lib/keystead/kmip
       - domain:/var/lib/keystead/domain:ro
-
-volumes:
-  kmip:

@@ -9,16 +9,25 @@ x-program: &program
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  ulimits:
+    memlock: -1 # secrets stay out of swap
+    core: 0
 
 x-role: &role
   <<: *program
   restart: unless-stopped
-  ulimits:
-    memlock: -1 # secrets stay out of swap
-    core: 0
   depends_on:
     init:
       condition: service_completed_successfully
+
+# The host's directory in which the backup target and the audit archive are mounted, also after a container has started.
+x-mounts: &mounts
+  type: bind
+  source: ${KEYSTEAD_MOUNTS:-/mnt}
+  target: ${KEYSTEAD_MOUNTS:-/mnt}
+  bind:
+    create_host_path: true
+    propagation: ${KEYSTEAD_MOUNT_PROPAGATION:-rslave}
 
 x-health: &health
   interval: 10s # start_interval would save some checks, but needs Docker 25
@@ -26,35 +35,34 @@ x-health: &health
   start_period: 60s
 
 services:
-  # Creates the domain on the first start, and changes nothing on later ones. Operator commands also run in it:
-  #     docker compose run --rm init domain status
+  # Creates the domain on the first start, or installs restored data. The script "keystead" runs commands in it.
   init:
     <<: *program
     build:
       context: ../..
       dockerfile: deploy/container/Containerfile
-    networks: [commands]
+    networks: ["commands${KEYSTEAD_BUCKET_NETWORK:+-with-bucket}"]
     user: "0:0"
     # SETGID and SETUID let commands such as confirm-clock write a service's files as that service's user.
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SETGID, SETUID]
-    tmpfs: [/tmp]
-    command:
-      - init
-      - --layout=containers
-      - --region=${KEYSTEAD_REGION:-us-east-1}
-      - --operator-key=/operator/operator_key
-      - --credentials=/operator/credentials
-      - --database=postgresql://keystead@/keystead?host=/run/postgresql
-      - --host=0.0.0.0
-      - --tls-name=${KEYSTEAD_PUBLIC_NAME:-localhost}
-      - --tls-name=localhost
-      - --tls-name=keystead
-      - --tls-name=keystead-identity
-      - --identity
-      - --issuer-host=${KEYSTEAD_ISSUER_HOST:-token.actions.githubusercontent.com}
-      - --events
-      # Modules also start where the kernel has no memfd_secret. Leave this out in production.
-      - --no-strict
+    tmpfs: [/scratch] # not /tmp, where a file that an operator asks for would vanish with the container
+    command: [init]
+    environment:
+      TMPDIR: /scratch
+      KEYSTEAD_REGION: ${KEYSTEAD_REGION:-}
+      KEYSTEAD_PUBLIC_NAME: ${KEYSTEAD_PUBLIC_NAME:-}
+      KEYSTEAD_ISSUER_HOST: ${KEYSTEAD_ISSUER_HOST:-}
+      KEYSTEAD_STRICT: ${KEYSTEAD_STRICT:-}
+      # Backups record the following, and a restore adds them to .env.
+      KEYSTEAD_MOUNTS: ${KEYSTEAD_MOUNTS:-}
+      KEYSTEAD_BUCKET_NETWORK: ${KEYSTEAD_BUCKET_NETWORK:-}
+      KEYSTEAD_LISTEN_ADDRESS: ${KEYSTEAD_LISTEN_ADDRESS:-}
+      KEYSTEAD_PORT: ${KEYSTEAD_PORT:-}
+      KEYSTEAD_IDENTITY_PORT: ${KEYSTEAD_IDENTITY_PORT:-}
+      KEYSTEAD_KMIP_PORT: ${KEYSTEAD_KMIP_PORT:-}
+      KEYSTEAD_METRICS_PORT: ${KEYSTEAD_METRICS_PORT:-}
+      COMPOSE_FILE: ${COMPOSE_FILE:-}
+      COMPOSE_PROFILES: ${COMPOSE_PROFILES:-}
     depends_on:
       database:
         condition: service_healthy
@@ -71,7 +79,11 @@ services:
       - cryptography:/var/lib/keystead/cryptography
       - identity:/var/lib/keystead/identity
       - events:/var/lib/keystead/events
+      - kmip:/var/lib/keystead/kmip
+      - audit:/var/lib/keystead/audit
+      - backup-writer:/var/lib/keystead/backup-writer
       - domain:/var/lib/keystead/domain
+      - *mounts
 
   module-1:
     <<: *role
@@ -109,7 +121,7 @@ services:
 
   coordinator:
     <<: *role
-    network_mode: none
+    network_mode: ${KEYSTEAD_BUCKET_NETWORK:-none}
     user: "7602:7612"
     group_add: ["7611", "7619"]
     command: [serve, coordinator, --config, /etc/keystead/coordinator.toml]
@@ -120,8 +132,44 @@ services:
       - configuration:/etc/keystead:ro
       - sockets:/run/keystead
       - database-socket:/run/postgresql
+      - installation:/var/lib/keystead:ro # its empty mount points say which services have something to back up
       - coordinator:/var/lib/keystead/coordinator
       - domain:/var/lib/keystead/domain
+      - *mounts
+
+  # The backup writer. It encrypts the secrets of all services whenever the coordinator asks for a full backup.
+  backup:
+    <<: *role
+    network_mode: none
+    user: "0:0"
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
+    entrypoint: [python, -m, keystead.bootstrap.containers, backup]
+    volumes:
+      - configuration:/etc/keystead:ro
+      - installation:/var/lib/keystead:ro
+      - module-1:/var/lib/keystead/module-1:ro
+      - module-2:/var/lib/keystead/module-2:ro
+      - authentication:/var/lib/keystead/authentication:ro
+      - cryptography:/var/lib/keystead/cryptography:ro
+      - identity:/var/lib/keystead/identity:ro
+      - kmip:/var/lib/keystead/kmip:ro
+      - audit:/var/lib/keystead/audit:ro
+      - domain:/var/lib/keystead/domain:ro
+      - coordinator:/var/lib/keystead/coordinator
+      - backup-writer:/var/lib/keystead/backup-writer
+
+  # The archiver of audit trails. It waits until "keystead host add-service audit" has given it an archive.
+  audit:
+    <<: *role
+    network_mode: ${KEYSTEAD_BUCKET_NETWORK:-none}
+    user: "7608:7608"
+    group_add: ["7620"]
+    entrypoint: [python, -m, keystead.bootstrap.containers, audit]
+    volumes:
+      - configuration:/etc/keystead:ro
+      - sockets:/run/keystead
+      - audit:/var/lib/keystead/audit
+      - *mounts
 
   authentication:
     <<: *role
@@ -140,13 +188,14 @@ services:
       - authentication:/var/lib/keystead/authentication
       - domain:/var/lib/keystead/domain:ro
 
-  # The only service with network access, except for the identity service, the fetcher and the metrics exporter.
+  # The front end.
   cryptography:
     <<: *role
     networks:
       clients:
         aliases: [keystead]
       commands:
+      commands-with-bucket:
     ports: ["${KEYSTEAD_LISTEN_ADDRESS:-127.0.0.1}:${KEYSTEAD_PORT:-7600}:7600"]
     environment:
       KEYSTEAD_PORT_MAPPING: "${KEYSTEAD_PORT:-7600}:7600" # for the URL in profiles
@@ -222,8 +271,10 @@ services:
     profiles: [metrics]
     networks: [clients]
     ports: ["127.0.0.1:${KEYSTEAD_METRICS_PORT:-9464}:9464"]
+    environment:
+      KEYSTEAD_PROFILE_SERVICES: events fetcher identity # these are reported only if they were started
     user: "7609:7609"
-    group_add: ["7604", "7611", "7612", "7613", "7623", "7625", "7627", "7628"]
+    group_add: ["7604", "7608", "7611", "7612", "7613", "7623", "7625", "7627", "7628"]
     command: [serve, metrics, --config, /etc/keystead/metrics.toml]
     healthcheck:
       <<: *health
@@ -254,6 +305,7 @@ networks:
   clients:
   commands: # lets operator commands look up keys at the front end, and leads to no other computer
     internal: true
+  commands-with-bucket:
 
 volumes:
   operator:
@@ -267,6 +319,9 @@ volumes:
   cryptography:
   identity:
   events:
+  kmip:
+  audit:
+  backup-writer:
   domain:
   database:
   database-socket:

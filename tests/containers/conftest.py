@@ -1,6 +1,5 @@
 """An engine that can run the Compose files."""
 
-import resource
 import shutil
 from collections.abc import Iterator
 
@@ -9,9 +8,8 @@ import pytest
 from tests.acceptance.network import Namespace
 from tests.acceptance.service import REPOSITORY
 from tests.containers.engine import Engine
-from tests.containers.operating import CD_COMMAND, PAGE
+from tests.containers.operating import CD_COMMAND, PAGE, fit_memory_limit
 from tests.hosts import images, pages
-from tests.hosts.machines import can_lock_memory
 
 
 @pytest.fixture(scope="session")
@@ -20,10 +18,7 @@ def stopped_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]
     folder = tmp_path_factory.mktemp("docker")
     images.copy_checkout(folder / "checkout")
     shutil.copy(REPOSITORY / ".dockerignore", folder / "checkout")
-    if not can_lock_memory():
-        _, allowed = resource.getrlimit(resource.RLIMIT_MEMLOCK)
-        for compose in (folder / "checkout" / "deploy" / "container").glob("compose*.yaml"):
-            compose.write_text(pages.substitute(compose.read_text(), {"memlock: -1": f"memlock: {allowed}"}))
+    fit_memory_limit(folder / "checkout")
     made = Engine(folder)
     with made.running("--bridge=none", "--iptables=false", "--ip-forward=false"):
         made.make_base_images()
@@ -35,7 +30,7 @@ def stopped_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]
             "docker image inspect --format '{{.Size}}' keystead", "docker save keystead | gzip | wc --bytes"
         )
         print("bytes of the image, and compressed:", *sizes.split())  # noqa: T201 - for the page, shown with -s
-        made.type("docker tag keystead earlier && docker rmi keystead")
+        made.type("docker tag keystead earlier && docker rmi keystead", "touch built")
     yield made
     shutil.rmtree(folder / "data")
 
@@ -44,10 +39,12 @@ def stopped_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]
 def engine(stopped_engine: Engine) -> Iterator[Engine]:
     """Run the engine in a network that leads nowhere, and then remove the test's installation and its image."""
     with Namespace().enter(), stopped_engine.running():
+        stopped_engine.transcript.clear()
         yield stopped_engine
         stopped_engine.type(
             CD_COMMAND,
             "docker compose --file compose.yaml --file compose.kmip.yaml --profile '*' down --volumes --timeout 0",
             "docker rmi --force keystead",
-            "rm -rf ~/backups ~/.aws .aws .env saved-* *.profile",
+            "rm -rf ~/.aws ~/disks ../../../old",
+            "find . -mindepth 1 -maxdepth 1 -newer ../../../built -exec rm -r {} +",
         )

@@ -15,7 +15,7 @@ import psutil
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
 from tests.cluster.control_plane import find_program, run_background_process
-from tests.hosts.machines import CGROUP_PREFIX
+from tests.hosts.machines import CGROUP_PREFIX, can_lock_memory
 from tests.questions import answer_questions
 
 _CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
@@ -31,6 +31,9 @@ class Engine:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
+        self._entering: tuple[str, ...] = ()
+        self.transcript: list[str] = []
+        """What the commands have printed."""
         plugins = folder / "home" / ".docker" / "cli-plugins"
         plugins.mkdir(parents=True)
         (plugins / "docker-compose").symlink_to(find_program("docker-compose"))
@@ -41,21 +44,29 @@ class Engine:
             "DOCKER_HOST": f"unix://{folder}/socket",
             "DOCKER_BUILDKIT": "0",  # whose cache serves a build in another network
             "AWS_EC2_METADATA_DISABLED": "true",
+            **({} if can_lock_memory() else {"KEYSTEAD_STRICT": "false"}),
         }
 
     @contextmanager
     def running(self, *options: str) -> Iterator[None]:
-        """Run the engine in the network of this thread. Its containers and their mounts end with it."""
+        """Run the engine in the network of this thread. Its containers and their mounts end with it.
+
+        The engine and the shell share mounts of their own, in which ``/mnt`` is empty.
+        """
         places = (f"--data-root={self._folder}/data", f"--host={self._environment['DOCKER_HOST']}")
         engine = shlex.join(("dockerd", *places, f"--cgroup-parent={_CONTROL_GROUP}", *options))
         apart = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
-        script = f"mount -t tmpfs run /run && mount -t tmpfs none /etc/docker && mount --make-rshared / && {engine}"
+        hiding = " && ".join(f"mount -t tmpfs -o mode=755 none {path}" for path in ("/run", "/etc/docker", "/mnt"))
+        script = f"{hiding} && mount --make-rshared / && {engine}"
         with run_background_process(self._folder / "log", *apart, "sh", "-c", script):
             try:
                 wait_until(lambda: self.attempt("docker info").returncode == 0)
+                (daemon,) = [child for child in psutil.Process().children(recursive=True) if child.name() == "dockerd"]
+                self._entering = ("nsenter", f"--target={daemon.pid}", "--mount", "--pid", f"--wdns={self._folder}")
                 yield
             finally:
                 self.attempt("docker ps --all --quiet | xargs --no-run-if-empty docker rm --force")
+                self._entering = ()
         (self._folder / "socket").unlink()
         _remove_control_groups()
 
@@ -75,9 +86,11 @@ class Engine:
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
         """Run commands in one shell until one fails."""
-        shell = ["bash", "-euo", "pipefail", "-c", answer_questions("\n".join(commands))]
+        shell = [*self._entering, "bash", "-euo", "pipefail", "-c", answer_questions("\n".join(commands))]
         streams = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
-        return subprocess.run(shell, cwd=self._folder, env=self._environment, check=False, **streams)
+        ended = subprocess.run(shell, cwd=self._folder, env=self._environment, check=False, **streams)
+        self.transcript.append(ended.stdout + ended.stderr)
+        return ended
 
     def type(self, *commands: str) -> str:
         """Run commands and return their output; fail if one of them fails."""

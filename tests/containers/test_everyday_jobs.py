@@ -1,30 +1,31 @@
 """The everyday jobs under Compose, and what else happens to a host with Docker."""
 
-import json
 from functools import partial
 
 import pytest
 
 from tests.acceptance.network import Namespace
 from tests.containers.engine import Engine
-from tests.containers.operating import CD_COMMAND, PAGE, read_commands, start, type_section
+from tests.containers.operating import (
+    CD_COMMAND,
+    PAGE,
+    pass_check,
+    read_commands,
+    read_next_steps,
+    set_up_backups,
+    start,
+    type_section,
+)
 from tests.hosts import pages
 from tests.life.everyday_jobs import Operator, run_everyday_jobs, shorten_retirement
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
 HOST_ADDRESS = "10.77.0.1"
-INIT = "docker compose run --rm init"
-MOUNTED_INIT = 'docker compose run --rm --volume "$PWD:$PWD" --workdir "$PWD" --volume ~/backups:/backups init'
 USE_KEY_COMMAND = (
     "AWS_CONFIG_FILE=orders-app.profile aws --profile orders-app "
     "kms generate-data-key --key-id alias/orders --key-spec AES_256"
 )
-
-
-def list_findings(engine: Engine) -> list[str]:
-    report = json.loads(engine.attempt(CD_COMMAND, f"{INIT} status --json").stdout)
-    return [finding["code"] for finding in report["findings"]]
 
 
 def connect_other_computer(engine: Engine) -> Namespace:
@@ -49,27 +50,22 @@ def test_the_everyday_jobs_work_on_another_port_and_after_a_prune(engine: Engine
     reading = """docker compose exec module-1 python -c 'import os; os.stat("/held/operator")'"""
     assert "PermissionError" in engine.attempt(CD_COMMAND, reading).stderr
 
-    type_section(engine, PAGE, "Back up")
-    digest = engine.type(CD_COMMAND, "mv operator/operator_key .", "sha256sum operator_key").split()[0]
-    engine.type(CD_COMMAND, *(line.replace("DIGEST", digest) for line in read_commands("Pass the status check")))
-    operator = Operator(
-        partial(engine.attempt, CD_COMMAND),
-        keystead=MOUNTED_INIT,
-        backup=read_commands("Back up")[-1].partition(" init ")[2],
-        drill="backup drill --from /backups --recovery-key recovery.key",
-    )
+    set_up_backups(engine)
+    pass_check(engine)
+    # Without the script on the path, clients are those of the host.
+    shell = partial(engine.attempt, "cd checkout/deploy/container")
+    operator = Operator(shell, keystead="./keystead", drill="backup drill --recovery-key /dev/stdin < safe.key")
     shorten_retirement(operator)
     run_everyday_jobs(operator)
-    type_section(engine, PAGE, "Rehearse a restore")
 
-    engine.type(CD_COMMAND, "docker compose --profile identity up --detach --wait", f"{INIT} status --check")
+    engine.type(CD_COMMAND, "docker compose --profile identity up --detach --wait", "keystead status --check")
     operator.run("access grant viewer --job view")
     assert "https://localhost:17690" in operator.run_shell("cat viewer.profile")
     removing = pages.find_inline_code("identity-service.md", "In containers", "docker compose rm")
     engine.type(CD_COMMAND, removing)
-    assert "identity-service-failing" in list_findings(engine)
+    assert "identity-service-failing" in read_next_steps(engine)
     forgetting = pages.find_inline_code("identity-service.md", "In containers", "docker compose run")
-    engine.type(CD_COMMAND, forgetting, f"{INIT} status --check")
+    engine.type(CD_COMMAND, forgetting, "keystead status --check")
 
 
 def test_another_computer_is_served_also_after_a_restore_without_containers(engine: Engine) -> None:
@@ -78,19 +74,19 @@ def test_another_computer_is_served_also_after_a_restore_without_containers(engi
     with other.enter():
         assert "refused" in engine.attempt(f": < /dev/tcp/{HOST_ADDRESS}/7600").stderr
     serving = [line.replace("keys.example", HOST_ADDRESS) for line in read_commands("Serve other computers")]
-    shorthand, granting, importing, *using = read_commands("Give an application a key")
-    printed = engine.type(CD_COMMAND, "exec 2>&1", shorthand, granting, importing, *serving, *using)
+    granting, importing, *using = read_commands("Give an application a key")
+    printed = engine.type(CD_COMMAND, "exec 2>&1", granting, importing, *serving, *using)
     assert "next: docker compose restart cryptography\n" in printed
     assert "a path in this container" not in printed
     granting = "access grant other --key orders --output /operator/other.profile 2>&1"
-    assert "a path in this container" in engine.type(CD_COMMAND, f"{INIT} {granting}")
+    assert "a path in this container" in engine.type(CD_COMMAND, f"keystead {granting}")
     with other.enter():
         engine.type(CD_COMMAND, USE_KEY_COMMAND)
 
-    type_section(engine, PAGE, "Back up")
-    engine.type(CD_COMMAND, "docker compose down")
+    set_up_backups(engine)
+    engine.type(CD_COMMAND, "docker compose down", "rm .env")
     type_section(engine, PAGE, "Restore a backup")
     engine.type(CD_COMMAND, "ls saved-*/{operator/operator_key,keystead/module-1/pin,database/PG_VERSION}")
     with other.enter():
         engine.type(CD_COMMAND, USE_KEY_COMMAND)
-    assert f"https://{HOST_ADDRESS}:7600" in engine.type(CD_COMMAND, f"{INIT} host endpoint")
+    assert f"https://{HOST_ADDRESS}:7600" in engine.type(CD_COMMAND, "keystead host endpoint")

@@ -3,45 +3,48 @@
 import configparser
 import shutil
 from datetime import UTC, datetime
-from itertools import dropwhile
 from pathlib import Path
 
 import pytest
 
 from tests.acceptance.incident import KeptCopy, Report, read_step
 from tests.containers.engine import Engine
-from tests.containers.operating import CD_COMMAND, ENDPOINT, PAGE, encrypt, read_commands, start
+from tests.containers.operating import (
+    CD_COMMAND,
+    ENDPOINT,
+    PAGE,
+    encrypt,
+    read_commands,
+    read_last_steps_with_recovery_member,
+    set_up_backups,
+    start,
+)
 from tests.hosts import pages
 from tests.life.story import retry_slowly
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
-NEW_FILES = {"recovery.key": "new.key", "/backup.keys": "/new-backup.keys"}
 
 
 class Operator:
-    """A shell in ``deploy/container``, with the guide's shorthand."""
+    """A shell in ``deploy/container``, with its script on the path."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._preamble = (CD_COMMAND, read_commands("Give an application a key")[0])
         self.folder = Path(self.type("pwd").strip())
         self.time = ""
 
     def type(self, *commands: str) -> str:
-        return self._engine.type(*self._preamble, *commands)
+        return self._engine.type(CD_COMMAND, *commands)
 
     def type_with_new_files(self, *commands: str) -> None:
-        script = "\n".join(commands)
-        for old, new in NEW_FILES.items():
-            script = script.replace(old, new)
-        self.type(script)
+        self.type("\n".join(commands).replace("recovery.key", "new.key"))
 
     def back_up(self) -> None:
-        self.type_with_new_files(read_commands("Back up")[-1])
+        self.type("keystead backup now")
 
-    def read_report(self, keys: str = "new-backup.keys") -> Report:
-        command = f"keystead status --exposed-at {self.time} --backup-keys /operator/{keys} --json"
-        return Report(self._engine.attempt(*self._preamble, command).stdout)
+    def read_report(self) -> Report:
+        command = f"keystead status --exposed-at {self.time} --json"
+        return Report(self._engine.attempt(CD_COMMAND, command).stdout)
 
     def list_kinds(self) -> list[str]:
         return [step["secret"]["kind"] for step in retry_slowly(self.read_report).replaceable]
@@ -63,8 +66,7 @@ def replace_modules(operator: Operator) -> None:
     operator.type("echo six words that dice have chosen > passphrase")
     operator.type_with_new_files(*read_commands("Make a recovery member"))
     operator.type_with_new_files(*read_commands("Restore with a recovery member"))
-    finishing = dropwhile(lambda command: "confirm-clock" not in command, read_commands("Restore a backup"))
-    operator.type_with_new_files(*finishing)
+    operator.type_with_new_files(*read_last_steps_with_recovery_member())
 
 
 def test_a_restore_with_a_recovery_member_shuts_the_copy_out(engine: Engine, tmp_path: Path) -> None:
@@ -77,17 +79,17 @@ def test_a_restore_with_a_recovery_member_shuts_the_copy_out(engine: Engine, tmp
     encrypt(engine)
     key = f"$(aws kms list-keys {ENDPOINT} --query 'Keys[0].KeyId' --output text)"
     earlier = operator.encrypt(f"aws kms create-alias {ENDPOINT} --alias-name alias/payroll --target-key-id {key}")
-    operator.type(*read_commands("Back up"), 'cp -a "$HOME/backups" stolen-files')
+    set_up_backups(engine)
+    operator.type("cp -a /mnt/backup stolen-files")
     operator.type("keystead restore --from stolen-files --recovery-key recovery.key --data stolen")
     profiles = configparser.ConfigParser()
     profiles.read(operator.folder / "operator/credentials")
     stolen = {name: profiles["default"][name] for name in ("aws_access_key_id", "aws_secret_access_key")}
     operator.time = datetime.now(UTC).isoformat()
 
-    assert operator.read_report("backup.keys").kinds[0] == "recovery-key"
-    (revoke,) = operator.read_report("backup.keys").list_commands("access-key")
-    operator.type(revoke, read_step("3.")[-1])
-    operator.back_up()
+    assert operator.read_report().kinds[0] == "recovery-key"
+    (revoke,) = operator.read_report().list_commands("access-key")
+    operator.type(revoke, *read_step("3.")[:2])
     assert operator.list_kinds()[0] == "operator-key"
     operator.type(*read_step("4."), "cp cy operator_key")
     assert operator.list_kinds()[0] == "module"
@@ -104,7 +106,7 @@ def test_a_restore_with_a_recovery_member_shuts_the_copy_out(engine: Engine, tmp
     operator.type(*read_step("7."), "docker compose cp cryptography:/etc/keystead/trust.pem .")
     assert operator.list_kinds()[0] == "identity-store"
     operator.type(*operator.read_report().list_commands("identity-store"))
-    operator.type("docker compose exec authentication keystead principal key root > root.env")
+    operator.type("keystead principal key root > root.env")
     (rotate,) = operator.read_report().list_commands("kms-keys")
     operator.type("keystead access grant admin --job admin", "keystead access import admin.profile")
     operator.type(f"{rotate} --profile admin")
@@ -114,7 +116,7 @@ def test_a_restore_with_a_recovery_member_shuts_the_copy_out(engine: Engine, tmp
     operator.back_up()
     with pytest.raises(AssertionError, match="UnrecognizedClient"):
         operator.encrypt()
-    operator.type('cp -a "$HOME/backups" later-files')
+    operator.type("cp -a /mnt/backup later-files")
     operator.type("keystead restore --from later-files --recovery-key new.key --data later")
     for name in ("stolen", "later"):
         shutil.move(operator.folder / name, tmp_path)

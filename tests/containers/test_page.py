@@ -2,7 +2,6 @@
 
 import re
 import shlex
-from itertools import dropwhile
 from pathlib import Path
 
 import pytest
@@ -14,23 +13,30 @@ from tests import post_quantum
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import CREATE_CERTIFICATE_COMMAND, KmipClientFiles
 from tests.acceptance.probes import wait_until
-from tests.cluster.images import LAST_RELEASE
 from tests.containers.engine import Engine
 from tests.containers.operating import (
     CD_COMMAND,
-    DECRYPT_COMMAND,
     ENDPOINT,
     PAGE,
     decrypt,
     encrypt,
+    fit_memory_limit,
+    mount_disks,
     read_commands,
+    read_last_steps_with_recovery_member,
+    read_next_steps,
+    require_only_guarded_secrets,
+    set_up_backups,
     start,
     type_section,
 )
 from tests.hosts import pages
+from tests.hosts.machines import can_lock_memory
+from tests.release_files import find_last_release_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
+PASSPHRASE = "six words that dice have chosen"
 IMAGE_PYTHON = "docker run --rm --network none --entrypoint python keystead"
 CHECK_DATABASE_TLS_SCRIPT = """
 import ssl
@@ -69,9 +75,7 @@ def lose_new_key(engine: Engine) -> None:
     decrypt(engine)
     replacing = "-c 'DROP DATABASE keystead WITH (FORCE)' -c 'ALTER DATABASE snapshot RENAME TO keystead'"
     engine.type(CD_COMMAND, f"{psql} postgres {replacing}")
-    wait_until(
-        lambda: "gone back in time" in engine.attempt(CD_COMMAND, "docker compose run --rm init status 2>&1").stdout
-    )
+    wait_until(lambda: "gone back in time" in engine.attempt(CD_COMMAND, "keystead status 2>&1").stdout)
 
 
 def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
@@ -81,11 +85,7 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     old = decrypt(engine)
     check_tls(engine)
     check_client_commands(engine)
-    # The page copies the audit trail of module 1, which exists only once that module has served a request.
-    engine.type(CD_COMMAND, "docker compose stop module-2")
-    wait_until(lambda: engine.attempt(CD_COMMAND, exporting, f"{DECRYPT_COMMAND} {ENDPOINT}").returncode == 0)
-    engine.type(CD_COMMAND, "docker compose start module-2")
-    of_table = re.findall(r"\| `(docker compose .*?)` \|", pages.read_section(PAGE, "Containers"))
+    of_table = re.findall(r"\| `((?:docker compose|keystead) .*?)` \|", pages.read_section(PAGE, "Containers"))
     engine.type(CD_COMMAND, *of_table)
     engine.type("cd checkout", *pages.read_commands("identity-service.md", "In containers"))
     engine.type(CD_COMMAND, "docker compose --profile '*' up --detach --wait")
@@ -96,56 +96,81 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
 
     engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Upgrade"))
     assert decrypt(engine) == old
-    assert "proved" in type_section(engine, PAGE, "Back up")
+    assert "proved" in set_up_backups(engine)
     assert "the clock is confirmed" in type_section(engine, PAGE, "Restore a backup")
     lose_new_key(engine)
     assert "no changes are missing" in type_section(engine, "recover-lost-changes.md", "With Compose")
     assert decrypt(engine) == old
 
-    engine.type(CD_COMMAND, "echo six words that dice have chosen > passphrase", "cp operator/operator_key .")
+    engine.type(CD_COMMAND, f"echo {PASSPHRASE} > passphrase", "cp operator/operator_key .")
     type_section(engine, PAGE, "Make a recovery member")
     type_section(engine, PAGE, "Restore with a recovery member")
-    restoring = read_commands("Restore a backup")
-    engine.type(CD_COMMAND, *dropwhile(lambda command: "confirm-clock" not in command, restoring))
+    engine.type(CD_COMMAND, *read_last_steps_with_recovery_member())
     assert decrypt(engine) == old
-    engine.type(CD_COMMAND, "docker compose run --rm init audit verify")
-    assert "keys can be used" in engine.type(CD_COMMAND, "docker compose run --rm init status")
+    engine.type(CD_COMMAND, "keystead audit verify")
+    assert "keys can be used" in engine.type(CD_COMMAND, "keystead status")
+    require_only_guarded_secrets(engine, "operator_key", "passphrase", known=[PASSPHRASE.encode()])
     engine.type(CD_COMMAND, "docker compose stop module-1 module-2")
-    wait_until(
-        lambda: (
-            "keys cannot be used" in engine.attempt(CD_COMMAND, "docker compose run --rm --no-deps init status").stdout
-        )
-    )
+    wait_until(lambda: "keys cannot be used" in engine.attempt(CD_COMMAND, "keystead status").stdout)
 
 
-def test_the_last_release_returns_before_and_after_the_upgrade_is_finished(engine: Engine) -> None:
+def check_out_last_release(engine: Engine) -> str:
+    """Create the checkout ``old``, and return the path of its guide."""
+    files = find_last_release_file("*/compose.tar.xz")
+    engine.type("cp -a checkout old", "rm -r old/src/* old/deploy/container", f"tar -xf {files} -C old")
+    engine.type(f"tar -xf {files.with_name('program.tar.xz')} -C old/src")
+    checkout = Path(engine.type("realpath old"))
+    fit_memory_limit(checkout)
+    return str(checkout / "docs/how-to" / PAGE)
+
+
+def test_the_last_release_gains_backups_and_an_archive_and_returns(engine: Engine) -> None:
     enter_old_checkout = "cd old/deploy/container"
     old_version = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
-    engine.type("cp -a checkout old", "rm -r old/src/*", f"tar -xf {LAST_RELEASE}/program.tar.xz -C old/src")
+    old_page = check_out_last_release(engine)
+    mount_disks(engine)
     start(engine, "old")
     encrypt(engine)
     old = decrypt(engine)
-    keygen, backup = read_commands("Back up")
-    engine.type(enter_old_checkout, keygen, backup, "touch ~/upgrade-began")
+    keygen, job = read_commands("Back up", old_page)
+    engine.type(enter_old_checkout, keygen, job, "cp recovery.key ../../../checkout/deploy/container")
+    engine.type("ls /mnt/backup > ~/disks/before-upgrade")
 
-    upgrading, finishing = read_commands("Upgrade")
-    engine.type(CD_COMMAND, upgrading)
-    showing, stopping, undoing, *returning = read_commands("Go back before you finish")
-    assert "upgrade finish" in engine.attempt(CD_COMMAND, f"{showing} 2>&1").stdout
-    engine.type(CD_COMMAND, stopping, undoing)
-    assert f"keystead {old_version}" in engine.type(enter_old_checkout, *returning)
+    *upgrading, finishing = read_commands("Upgrade")
+    engine.type(CD_COMMAND, "unset KEYSTEAD_STRICT", *upgrading, job)
     assert decrypt(engine) == old
+    steps = read_next_steps(engine, "--check")
+    assert "production-audit-archive" in steps
+    assert any("keystead backup setup" in step for step in steps.values())
+    is_strict = "strict = true" in engine.type(
+        CD_COMMAND, "docker compose cp init:/etc/keystead/module-1.toml - | tar -xO"
+    )
+    assert is_strict == can_lock_memory()
+    checked = engine.attempt(CD_COMMAND, "unset KEYSTEAD_STRICT", "keystead status --check").stdout
+    assert ("KEYSTEAD_STRICT=false" in checked) != is_strict
+    assert "proved" in type_section(engine, PAGE, "Back up")
+    type_section(engine, PAGE, "Archive the audit trails")
+    wait_until(lambda: engine.type("find /mnt/archive -name '*.log*'"))
 
-    engine.type(CD_COMMAND, upgrading, finishing, backup, "find ~/backups -type f -newer ~/upgrade-began -delete")
-    restoring = read_commands("Restore a backup")
-    engine.type(enter_old_checkout, *read_commands("Go back after you have finished"), *restoring)
+    showing, *leaving, returning, version, listing = read_commands("Go back before you finish")
+    assert "upgrade finish" in engine.attempt(CD_COMMAND, f"{showing} 2>&1").stdout
+    engine.type(CD_COMMAND, *leaving)
+    assert f"keystead {old_version}" in engine.type(enter_old_checkout, returning, version, listing)
+    assert decrypt(engine) == old
+    assert "proved" in engine.type(enter_old_checkout, job)
+    assert "\nproblem:" not in engine.type(enter_old_checkout, "docker compose run --rm init status")
+
+    engine.type(CD_COMMAND, *upgrading, finishing, *read_commands("Back up"))
+    *stopping, building = read_commands("Go back after you have finished")
+    engine.type(CD_COMMAND, *stopping, "cd /mnt/backup", "ls | grep -vxFf ~/disks/before-upgrade | xargs rm -r")
+    engine.type(enter_old_checkout, building, *read_commands("Restore a backup", old_page))
     assert old_version in engine.type(CD_COMMAND, "docker compose exec coordinator keystead --version")
     assert decrypt(engine) == old
 
 
-def test_a_kmip_client_creates_and_gets_a_key(engine: Engine) -> None:
-    exporting, *commands = pages.read_commands("kmip.md", "In containers")
-    engine.type(CD_COMMAND, CREATE_CERTIFICATE_COMMAND, exporting, "export COMPOSE_PROFILES=metrics", *commands)
+def test_a_kmip_client_creates_a_key_and_gets_it_also_after_a_restore(engine: Engine) -> None:
+    commands = pages.read_commands("kmip.md", "In containers")
+    engine.type(CD_COMMAND, CREATE_CERTIFICATE_COMMAND, "echo COMPOSE_PROFILES=metrics > .env", *commands)
     paths = [Path(engine.type(CD_COMMAND, "pwd"), name) for name in ("nas.pem", "nas.key", "ca.pem")]
     on_host = KmipClientFiles("localhost", KMIP_PORT, *paths, "", "")
     in_network = on_host._replace(host="keystead-kmip")
@@ -158,3 +183,9 @@ def test_a_kmip_client_creates_and_gets_a_key(engine: Engine) -> None:
     # A command that bypassed the database would look like a rollback of the database, and raise an alert.
     metrics = engine.type("curl --silent --fail http://127.0.0.1:9464/metrics")
     assert re.findall(r"^keystead_register_went_back_total\S* (.*)", metrics, re.MULTILINE) == ["0.0"]
+
+    set_up_backups(engine)
+    engine.type(CD_COMMAND, "docker compose down --volumes --timeout 0", "rm .env")
+    type_section(engine, PAGE, "Restore a backup")
+    with KmipClient(on_host) as reader:
+        assert reader.get(identifier) == key

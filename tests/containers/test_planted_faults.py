@@ -1,20 +1,12 @@
 """Some rows of ``tests/acceptance/faults/test_planted_faults.py`` under Compose."""
 
-import json
-
 import pytest
 
 from tests.acceptance.probes import wait_until
 from tests.containers.engine import Engine
-from tests.containers.operating import CD_COMMAND, start
+from tests.containers.operating import CD_COMMAND, read_next_steps, start
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
-
-
-def read_next_steps(engine: Engine) -> dict[str, str]:
-    """Return the next step of each finding by its code."""
-    status = engine.attempt(CD_COMMAND, "docker compose run --rm --no-deps --no-TTY init status --json")
-    return {finding["code"]: finding["next_step"] for finding in json.loads(status.stdout)["findings"]}
 
 
 def follow_advice(engine: Engine, code: str) -> None:

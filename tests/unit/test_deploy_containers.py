@@ -17,6 +17,7 @@ from keystead.host.config.production import (
 )
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump
+from tests.secret_search import list_staged_by_git
 from tests.unit.shipped_units import UNIT_DIRECTORY as UNITS
 from tests.unit.shipped_units import parse
 
@@ -25,8 +26,7 @@ CONTAINERS = ROOT / "deploy" / "container"
 SERVICES: dict[str, Any] = yaml.safe_load((CONTAINERS / "compose.yaml").read_text())["services"]
 KMIP_ADDITIONS: dict[str, Any] = yaml.safe_load((CONTAINERS / "compose.kmip.yaml").read_text())["services"]
 SERVICES["kmip"] = KMIP_ADDITIONS["kmip"]
-SERVICES["init"]["volumes"] += KMIP_ADDITIONS["init"]["volumes"]
-SERVICE_NAMES = [name for name in SERVICES if name not in {"init", "database"}]
+SERVICE_NAMES = [name for name in SERVICES if name not in {"init", "database", "backup"}]
 DATABASE = "postgresql://keystead@/keystead?host=/run/postgresql"
 MODULES = dict.fromkeys((name for name in SERVICE_NAMES if name.startswith("module-")), False)
 CONFIGURATIONS = build_configurations(
@@ -39,6 +39,7 @@ CONFIGURATIONS = build_configurations(
         issuer_hosts=("login.example.com",),
         kmip=TlsServerSettings(port=5696),
         events=True,
+        audit_archives=("/mnt/archive",),
     )
 )
 
@@ -51,7 +52,7 @@ def read_unit_section(role: str) -> dict[str, list[str]]:
 
 def get_mounts(role: str) -> dict[str, tuple[str, bool]]:
     """Return the volume at each path that a container can enter, and whether it can be written."""
-    parts = [one.split(":") for one in SERVICES[role]["volumes"]]
+    parts = [one.split(":") for one in SERVICES[role]["volumes"] if isinstance(one, str)]
     return {path: (volume, not mode) for volume, path, *mode in parts if not path.startswith("/held/")}
 
 
@@ -70,7 +71,8 @@ def test_a_service_has_its_user_and_groups(role: str) -> None:
         "keystead-to-repository",
         "keystead-to-link",
         "keystead-to-keystores",
-        "keystead-audit",
+        "keystead-to-identities",
+        "keystead-archive",
         "keystead-to-device",
         "keystead-storage",
     }
@@ -85,7 +87,7 @@ def test_a_service_sees_its_configured_paths_and_no_files_of_other_services(role
     text = dump(CONFIGURATIONS[role])
     found = get_mounts(role)
     named = {f"/var/lib/keystead/{name}" for name in re.findall(r'"/var/lib/keystead/([a-z0-9-]+)', text)}
-    if role == "authentication":  # operators' commands read the installation record there
+    if role in {"authentication", "coordinator"}:  # they look there for the database, and for what to back up
         assert found.pop("/var/lib/keystead") == ("installation", False)
     assert {path for path in found if path.startswith("/var/lib")} == named
     assert ("/run/postgresql" in found) == ("postgresql://" in text)
@@ -100,40 +102,66 @@ def test_operator_commands_may_act_as_the_user_of_a_service() -> None:
 
 @pytest.mark.parametrize("role", SERVICE_NAMES)
 def test_a_service_is_confined(role: str) -> None:
-    """Only five roles have a network."""
+    """Only five roles have a network, and two more with a bucket."""
     service = SERVICES[role]
     assert service["read_only"]
     assert service["cap_drop"] == ["ALL"]
     assert "cap_add" not in service
     assert service["security_opt"] == ["no-new-privileges:true"]
     assert service["ulimits"] == {"memlock": -1, "core": 0}
-    assert service.get("network_mode") == (
-        None if role in {"cryptography", "identity", "kmip", "fetcher", "metrics"} else "none"
+    networks = dict.fromkeys(("cryptography", "identity", "kmip", "fetcher", "metrics"))
+    networks |= dict.fromkeys(("coordinator", "audit"), "${KEYSTEAD_BUCKET_NETWORK:-none}")
+    assert service.get("network_mode") == networks.get(role, "none")
+    if role != "audit":  # which has no configuration at first
+        assert service["command"][-1] == service["healthcheck"]["test"][-1] == f"/etc/keystead/{role}.toml"
+
+
+def test_the_backup_writer_reads_every_state_and_reaches_no_service() -> None:
+    state = {path for path in get_mounts("init") if path.startswith("/var/lib")} - {"/var/lib/keystead/events"}
+    mounts = get_mounts("backup")
+    assert set(mounts) == {"/etc/keystead", *state}
+    assert {volume for volume, is_writable in mounts.values() if is_writable} == {"coordinator", "backup-writer"}
+    assert SERVICES["backup"]["network_mode"] == "none"
+    assert {f"CAP_{name}" for name in SERVICES["backup"]["cap_add"]} == set(
+        read_unit_section("backup")["CapabilityBoundingSet"][0].split()
     )
-    assert service["command"][-1] == service["healthcheck"]["test"][-1] == f"/etc/keystead/{role}.toml"
+
+
+def test_the_exporter_knows_which_services_start_only_on_request() -> None:
+    profiles = {name for name, service in SERVICES.items() if "profiles" in service} - {"metrics"}
+    assert set(SERVICES["metrics"]["environment"]["KEYSTEAD_PROFILE_SERVICES"].split()) == profiles
+
+
+def test_git_stages_only_the_shipped_files() -> None:
+    shipped = {"Containerfile", "compose.yaml", "compose.kmip.yaml", "keystead", "postgresql/pg_hba.conf", ".gitignore"}
+    left = {"passphrase", "medium/module.sealed", "restored/module-1/pin", "s3.toml", "recover.request", "x/keystead"}
+    files = dict.fromkeys(shipped | left, b"") | {".gitignore": (CONTAINERS / ".gitignore").read_bytes()}
+    assert set(list_staged_by_git(files)) == shipped
 
 
 def test_the_first_container_fills_every_volume_of_the_others() -> None:
-    """It is the only one that runs as root."""
+    """Only it and the backup writer run as root."""
     filled = {volume: path for path, (volume, _) in get_mounts("init").items()}
     for role in SERVICE_NAMES:
         assert {volume: path for path, (volume, _) in get_mounts(role).items()}.items() <= filled.items()
-    assert [name for name, service in SERVICES.items() if service.get("user") == "0:0"] == ["init"]
+    assert [name for name, service in SERVICES.items() if service.get("user") == "0:0"] == ["init", "backup"]
 
 
 def test_a_running_container_holds_every_volume() -> None:
     """Docker before version 23 prunes all others."""
     running = [service for name, service in SERVICES.items() if name != "init" and "profiles" not in service]
-    held = {mount.partition(":")[0] for service in running for mount in service["volumes"]}
+    held = {mount.partition(":")[0] for service in running for mount in service["volumes"] if ":" in mount}
     assert {volume for volume, _ in get_mounts("init").values()} <= held
     assert "mkdir --mode=0700 /image/held" in (CONTAINERS / "Containerfile").read_text()
 
 
 def test_operator_commands_reach_the_front_end_and_no_other_container() -> None:
-    (network,) = SERVICES["init"]["networks"]
-    members = [name for name, service in SERVICES.items() if network in service.get("networks", ())]
-    assert members == ["init", "cryptography"]
-    assert yaml.safe_load((CONTAINERS / "compose.yaml").read_text())["networks"][network]["internal"]
+    assert SERVICES["init"]["networks"] == ["commands${KEYSTEAD_BUCKET_NETWORK:+-with-bucket}"]
+    for network in ("commands", "commands-with-bucket"):
+        assert [name for name, service in SERVICES.items() if network in service.get("networks", ())] == [
+            "cryptography"
+        ]
+    assert yaml.safe_load((CONTAINERS / "compose.yaml").read_text())["networks"]["commands"]["internal"]
 
 
 @pytest.mark.parametrize("role", ["cryptography", "identity"])

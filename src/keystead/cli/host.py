@@ -619,9 +619,11 @@ def init(  # noqa: PLR0913, options of a command
     """Set up the first production host, on which each service runs as its own user."""
     from keystead.admin.provision.database.database_setup import select_database_url
     from keystead.admin.provision.setup import storage_setup
+    from keystead.admin.provision.setup.compose_host import initialize_containers
     from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup.host_options import HostOptions
     from keystead.admin.provision.setup.init import initialize_host
+    from keystead.host.compose import has_shipped_file
 
     options = HostOptions(
         layout=layout,
@@ -662,7 +664,8 @@ def init(  # noqa: PLR0913, options of a command
         start=start,
         given=list_given_options(context),
     )
-    raise typer.Exit(initialize_host(options, operator_key or (), credentials, as_json=as_json))
+    initialize = initialize_containers if has_shipped_file() and root == Path("/") else initialize_host
+    raise typer.Exit(initialize(options, operator_key or (), credentials, as_json=as_json))
 
 
 def join(  # noqa: PLR0913, options of a command

@@ -1,19 +1,91 @@
-"""What a command in a container knows of its host: the services that were started, and their ports."""
+"""What a command in a container knows of its host: its variables, its mounts, and the services that were started."""
 
 import os
 import re
+import shlex
+from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from keystead.errors import OperatorError
+from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host.advice import get_layout
-from keystead.host.config.production import locate_start_marker
-from keystead.host.layout import LayoutName
+from keystead.host.config.production import STATE_DIRECTORY, locate_start_marker
+from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.host.layout import LayoutName, find_compose_directory, format_compose_command
+from keystead.host.run_record import locate_run_record, read_run_record
 from keystead.host.safe_paths import read_regular_file
 
+MOUNTS_VARIABLE: Final = "KEYSTEAD_MOUNTS"
+BUCKET_NETWORK_VARIABLE: Final = "KEYSTEAD_BUCKET_NETWORK"
+_DEFAULT_MOUNTS: Final = "/mnt"
+_STRICT_VARIABLE: Final = "KEYSTEAD_STRICT"
 _PORT_MAPPING_VARIABLE: Final = "KEYSTEAD_PORT_MAPPING"
 _PORT_MAPPING_PATTERN: Final = re.compile(rb"(?P<published>[1-9][0-9]{0,4}):(?P<internal>[0-9]{1,5})")
 _MAX_PORT: Final = 65_535
+
+
+def has_shipped_file() -> bool:
+    """Whether this command runs in the container ``init`` of ``compose.yaml``, and not in another runtime's."""
+    return MOUNTS_VARIABLE in os.environ and get_layout().name is LayoutName.COMPOSE
+
+
+def format_assignment(name: str, value: str) -> str:
+    """Return the command that sets a variable of Compose."""
+    return f"echo {shlex.quote(f'{name}={value}')} >> {shlex.quote(str(find_compose_directory() / '.env'))}"
+
+
+def is_strictness_waived(variables: Mapping[str, str] = os.environ) -> bool:
+    """Whether the operator lets modules start without the protection of their memory."""
+    return variables.get(_STRICT_VARIABLE) == "false"
+
+
+def format_waiver() -> str:
+    """Return the command that lets modules start without the protection of their memory."""
+    return format_assignment(_STRICT_VARIABLE, "false")
+
+
+def require_visible(path: Path) -> None:
+    """Raise UsageError for an absolute path of the host that the coordinator and the archiver cannot see."""
+    mounts = os.environ.get(MOUNTS_VARIABLE) or _DEFAULT_MOUNTS
+    if has_shipped_file() and not path.resolve().is_relative_to(mounts):
+        shared = path if path.parent == Path("/") else path.parent
+        sharing = _format_change(MOUNTS_VARIABLE, str(shared))
+        raise UsageError(
+            f"the services cannot see {path}, because their containers have only the host's {mounts}",
+            f"choose a path in {mounts}. To share {shared} instead, run: {sharing}",
+        )
+
+
+def require_network() -> None:
+    """Raise ForbiddenError if the containers cannot reach a bucket or a log collector."""
+    if has_shipped_file() and not os.environ.get(BUCKET_NETWORK_VARIABLE):
+        raise ForbiddenError(
+            "the containers have no network access to a bucket or a log collector",
+            f"repeat this command after: {_format_change(BUCKET_NETWORK_VARIABLE, 'bridge')}",
+        )
+
+
+def _format_change(name: str, value: str) -> str:
+    assignment = format_assignment(name, value)
+    if not (STATE_DIRECTORY / INSTALLATION_FILE).exists():  # before a restore, a start would create a new domain
+        return assignment
+    return f"{assignment} && {format_compose_command('up', '--detach', '--wait')}"
+
+
+def should_run(service: str, monitoring: str, oldest_start: float) -> bool:
+    """Whether a silent service is missing. One that has ended before all others began is of an unused profile.
+
+    ``oldest_start`` is the time in Unix seconds since which the oldest of the host's processes has run.
+    """
+    file = locate_run_record(monitoring)
+    if (record := read_run_record(file)) is not None and record.should_run:
+        return True
+    for path in (locate_start_marker(service), file):
+        with suppress(OSError):
+            if path.stat().st_mtime > oldest_start:
+                return True
+    return False
 
 
 def record_start(service: str) -> None:

@@ -2,6 +2,7 @@
 
 # ruff: noqa: D102 - Layout documents the methods
 
+import os
 import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
@@ -15,7 +16,8 @@ from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 ALL_MODULES: Final = "module"
 """Stands for every module, because the name of a member need not be that of its service."""
 _SERVICES_WITHOUT_OWN_POD: Final = frozenset({"audit", "backup", "events", "fetcher", "link"})
-_COMMANDS_WITHOUT_FILES: Final = frozenset({"audit", "repository", "status", "take-over", "upgrade"})
+COMPOSE_DIRECTORY_VARIABLE: Final = "KEYSTEAD_COMPOSE_DIRECTORY"
+"""Set by ``deploy/container/keystead`` to its own directory, which has the Compose files and ``.env``."""
 
 
 class LayoutName(StrEnum):
@@ -48,7 +50,7 @@ class Layout(ABC):
         """Return the next step for a service whose log says what is wrong."""
         return f"read its log: {self.locate_log(service)}"
 
-    def format_program(self, _words: Sequence[object], /) -> str:
+    def format_program(self, _words: Sequence[object] = (), /) -> str:
         """Return the program and options that precede the words of a command."""
         return "keystead"
 
@@ -104,7 +106,7 @@ class SystemdLayout(Layout):
 
 
 class ComposeLayout(Layout):
-    """The containers of ``deploy/container/compose.yaml``, whose host need not have the program."""
+    """The containers of ``deploy/container/compose.yaml``. On their host, ``keystead`` is the script beside it."""
 
     name = LayoutName.COMPOSE
 
@@ -119,20 +121,13 @@ class ComposeLayout(Layout):
         return None
 
     def advise_start(self, service: str = "") -> str:
-        return f"docker compose up --detach {service}".rstrip()
+        return format_compose_command("up", "--detach", *service.split())
 
     def advise_restart(self, service: str, _process_id: int | None = None, /) -> str:
-        return f"restart it: docker compose restart {service}"
+        return f"restart it: {format_compose_command('restart', service)}"
 
     def locate_log(self, service: str) -> str:
-        return f"docker compose logs {'module-1 module-2' if service == ALL_MODULES else service}"
-
-    def format_program(self, words: Sequence[object], /) -> str:
-        if words[0] in {"principal", "kmip"}:
-            return "docker compose exec authentication keystead"
-        if _COMMANDS_WITHOUT_FILES.intersection(words[:2]):
-            return "docker compose run --rm init"
-        return 'docker compose run --rm --volume "$PWD:$PWD" --workdir "$PWD" init'
+        return format_compose_command("logs", *(("module-1", "module-2") if service == ALL_MODULES else (service,)))
 
 
 class KubernetesLayout(Layout):
@@ -152,13 +147,26 @@ class KubernetesLayout(Layout):
     def locate_log(self, service: str) -> str:
         return self._format_kubectl(service, "logs", "--all-containers", "--prefix", "--tail=100")
 
-    def format_program(self, _words: Sequence[object], /) -> str:
+    def format_program(self, _words: Sequence[object] = (), /) -> str:
         return shlex.join(("keystead", *self._options))
 
     def _format_kubectl(self, service: str, *words: str) -> str:
         role = service.partition("-")[0]
         selector = f"keystead/role={role}" if role and role not in _SERVICES_WITHOUT_OWN_POD else "keystead/role"
         return shlex.join(("kubectl", *self._options, *words, "--selector", selector))
+
+
+def find_compose_directory() -> Path:
+    """Return the directory of the Compose files, as the operator's shell reaches it."""
+    directory = os.environ.get(COMPOSE_DIRECTORY_VARIABLE)
+    return Path(directory) if directory and directory != os.environ.get("PWD") else Path()
+
+
+def format_compose_command(*words: str) -> str:
+    """Return a ``docker compose`` command line that works in the operator's working directory."""
+    directory = find_compose_directory()
+    prefix = () if directory == Path() else ("env", f"--chdir={directory}")
+    return shlex.join((*prefix, "docker", "compose", *words))
 
 
 def format_unit_name(service: str) -> str:

@@ -5,7 +5,11 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from keystead.host import compose, endpoint
+from keystead.bootstrap.metrics import drop_unused_profiles
+from keystead.core.common_metrics import PROCESS_START_TIME_METRIC
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import ForbiddenError, UsageError
+from keystead.host import compose, endpoint, run_record
 from keystead.host.advice import Selection, select_installation
 from keystead.host.config import production, toml_io
 from keystead.host.layout import ComposeLayout, SystemdLayout
@@ -63,3 +67,37 @@ def test_a_path_of_the_host_is_told_from_one_of_the_container(tmp_path, director
         "3 1 8:2 /ann/kms /here rw - ext4 /dev/sda2 rw\n"
     )
     assert is_mounted_under_own_name(Path(directory, "app.profile"), tmp_path) == is_shared
+
+
+@pytest.mark.parametrize(("directory", "prefix"), [("/srv/my kms", ""), ("/home/ann", "env '--chdir=/srv/my kms' ")])
+def test_advice_for_compose_works_in_the_directory_of_the_operator(monkeypatch, directory, prefix):
+    monkeypatch.setenv("KEYSTEAD_COMPOSE_DIRECTORY", "/srv/my kms")
+    monkeypatch.setenv("PWD", directory)
+    assert ComposeLayout().advise_start("events") == f"{prefix}docker compose up --detach events"
+    assert compose.format_waiver().endswith(" >> '/srv/my kms/.env'" if prefix else " >> .env")
+
+
+def test_a_target_that_the_services_cannot_reach_is_refused(monkeypatch, tmp_path):
+    monkeypatch.setenv("KEYSTEAD_MOUNTS", "")
+    monkeypatch.setattr(compose, "STATE_DIRECTORY", tmp_path)
+    compose.require_visible(Path("/srv/backup"))  # in another layout
+    with select_installation(Selection(layout=ComposeLayout())):
+        compose.require_visible(Path("/mnt/backup"))
+        with pytest.raises(UsageError, match=r"echo KEYSTEAD_MOUNTS=/srv >> \.env$"):
+            compose.require_visible(Path("/srv/backup"))
+        (tmp_path / "installation.toml").touch()  # only now can a start create no new domain
+        with pytest.raises(ForbiddenError, match=r"NETWORK=bridge >> \.env && docker compose up"):
+            compose.require_network()
+
+
+def test_the_exporter_reports_a_silent_profile_only_if_it_was_started(monkeypatch, tmp_path):
+    monkeypatch.setattr(production, "RUNTIME_DIRECTORY", tmp_path)
+    running = MonitoringReport("", (PROCESS_START_TIME_METRIC.sample(1),))
+    reports = {"coordinator": running, "module-1": None, "events": None, "identity": None}
+    addresses = {name: f"unix:{tmp_path / name}" for name in reports}
+    run_record.record_stop(run_record.locate_run_record(addresses["events"]))
+    assert list(drop_unused_profiles(reports, addresses, ["events", "identity"])) == [
+        "coordinator",
+        "module-1",
+        "events",
+    ]

@@ -38,6 +38,11 @@ def is_in_containers(root: Path) -> bool:
     return root == Path("/") and not systemd_units.are_units_installed()
 
 
+def read_accounts(root: Path) -> production.UnixUsersAndGroups:
+    """Return the users and groups that own the host's files; raises NotFoundError."""
+    return production.CONTAINER_ACCOUNTS if is_in_containers(root) else production.read_unix_accounts(root)
+
+
 def require_units(root: Path) -> None:
     """Raise ForbiddenError in a container, where a command cannot start another service."""
     if is_in_containers(root):

@@ -6,7 +6,7 @@ from pathlib import Path
 from keystead.admin.common import systemd_units
 from keystead.host import service_names
 from keystead.host.advice import format_kubectl_command, get_layout
-from keystead.host.layout import LayoutName
+from keystead.host.layout import LayoutName, format_compose_command
 from keystead.output.formatting import format_command
 from keystead.transport.unix import find_listening_process
 
@@ -22,7 +22,7 @@ def describe_module_restarts(data: Path) -> list[str]:
     elif layout is LayoutName.SYSTEMD:
         commands = [f"systemctl restart {systemd_units.format_unit_name(module)}" for module in modules]
     else:
-        commands = [f"docker compose restart {module}" for module in modules]
+        commands = [format_compose_command("restart", module) for module in modules]
     if not commands:
         return ["no module runs on this host, so only those of other hosts need a restart"]
     return [

@@ -8,11 +8,11 @@ from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.changes import disk_encryption, operator_keys
 from keystead.errors import OperatorError
-from keystead.host import service_names
-from keystead.host.advice import format_command, get_layout
+from keystead.host import compose, service_names
+from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
-from keystead.host.layout import LayoutName
+from keystead.host.layout import format_compose_command
 
 
 def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: bool) -> Iterator[Finding]:
@@ -31,12 +31,36 @@ def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: boo
     if not has_proved_backup:
         what = "no backup has been proved to restore, so the keys can be lost with this host"
         yield Finding("production-backup", Severity.MISSING, what, suggest_proved_backup(data))
-    has_archiver = (configuration / f"{service_names.AUDIT_ARCHIVER_SERVICE}.toml").exists()
-    if not has_archiver and get_layout().name is not LayoutName.COMPOSE:  # which has no archiver
+    if command := _suggest_archiving(configuration, root):
         what = "there is no audit archive, so the audit trails fill this disk and are lost with it"
-        command = format_command("host", "add-service", "audit", "--audit-archive", "DIRECTORY-OR-URL", root=root)
         yield Finding("production-audit-archive", Severity.MISSING, what, command)
+    yield from find_lax_modules(data, configuration)
     yield from _find_operator_keys(data, root)
+
+
+def _suggest_archiving(configuration: Path, root: Path) -> str:
+    """Return the command that the archiving of the audit trails still needs, if any."""
+    if not (configuration / f"{service_names.AUDIT_ARCHIVER_SERVICE}.toml").exists():
+        return format_command("host", "add-service", "audit", "--audit-archive", "DIRECTORY-OR-URL", root=root)
+    sockets = production.RUNTIME_DIRECTORY / production.SOCKET_DIRECTORY_FOR_IAM_AUDIT
+    if compose.has_shipped_file() and not any(sockets.glob("*.sock")):  # no command in a container can restart another
+        modules = service_names.read_module_list(production.STATE_DIRECTORY)
+        return format_compose_command("restart", service_names.AUTHENTICATION_SERVICE, *modules)
+    return ""
+
+
+def find_lax_modules(data: Path, configuration: Path) -> Iterator[Finding]:
+    """Yield a finding if modules under Compose are not strict, although the operator has not chosen that."""
+    if not compose.has_shipped_file() or compose.is_strictness_waived():
+        return
+    try:
+        modules = production.load_configurations(configuration, service_names.read_module_list(data))
+    except OperatorError:  # such a module does not start, which is reported
+        return
+    if not all(module.strict for module in modules.values()):
+        what = "the modules start even if this host cannot protect the keys in their memory"
+        step = f"see what it lacks: {format_compose_command('logs', 'init')}; to accept that: {compose.format_waiver()}"
+        yield Finding("production-memory-protection", Severity.MISSING, what, step)
 
 
 def _find_operator_keys(data: Path, root: Path) -> Iterator[Finding]:

@@ -1,7 +1,6 @@
 """Finds out for each service that should run on a host whether it is there, and how often it has crashed."""
 
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 
 import msgspec
 
@@ -10,7 +9,7 @@ from keystead.admin.status.service_checks import is_systemd_host
 from keystead.core.common_metrics import FAILED_SELF_TEST_METRIC, PROCESS_START_TIME_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
-from keystead.host import service_names
+from keystead.host import compose, service_names
 from keystead.host.advice import get_layout
 from keystead.host.config import production
 from keystead.host.config.toml_io import read_monitoring_address
@@ -75,8 +74,8 @@ def _should_run(service: str, record: RunRecord | None, oldest_start: float) -> 
     # A stopped unit has no record. ``service_checks`` and the coordinator miss all but the device services.
     if is_systemd_host() and service.startswith(service_names.HSM_SERVICE_PREFIX):
         return _is_monitored_unit(service)
-    # Compose configures every optional service. One that has ended before all others began is of an unused profile.
-    return get_layout().name is LayoutName.COMPOSE and _read_last_start_or_stop(service) > oldest_start
+    address = find_monitoring_address(service)
+    return get_layout().name is LayoutName.COMPOSE and compose.should_run(service, address, oldest_start)
 
 
 def _is_monitored_unit(service: str) -> bool:
@@ -85,13 +84,3 @@ def _is_monitored_unit(service: str) -> bool:
     except OperatorError:  # as for a module without an HSM
         return False
     return address == find_monitoring_address(service)
-
-
-def _read_last_start_or_stop(service: str) -> float:
-    """Return a time in Unix seconds; 0 if the service has never started."""
-    files = [production.locate_start_marker(service), locate_run_record(find_monitoring_address(service))]
-    times = [0.0]
-    for file in files:
-        with suppress(OSError):
-            times.append(file.stat().st_mtime)
-    return max(times)

@@ -124,8 +124,6 @@ def _find_inode_problem(volume: VolumeReport) -> Iterator[Finding]:
 def _suggest_cure(volume: VolumeReport) -> str:
     if get_layout().name is LayoutName.KUBERNETES:
         return "archive the audit trails, or enlarge the volume (docs/how-to/kubernetes-audit.md#enlarge-a-volume)"
-    if get_layout().name is LayoutName.COMPOSE:  # which has no archiver
-        return "enlarge the disk, or move audit files away (docs/how-to/audit-trail.md#copy-the-audit-files-yourself)"
     if volume.name == ARCHIVE_VOLUME_NAME:
         return "prune the audit archive, or enlarge its disk (docs/how-to/audit-trail.md)"
     return (

@@ -40,7 +40,9 @@ class WriterClient:
         deadline = self._clock.monotonic() + START_TIMEOUT_SECONDS
         while self.disk.read(request_name) is not None:
             if self._clock.monotonic() > deadline:
-                raise PeerUnavailable("the backup writer did not start; under systemd, start keystead-backup.path")
+                raise PeerUnavailable(
+                    "the backup writer did not start; start the unit keystead-backup.path, or the container backup"
+                )
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         deadline = self._clock.monotonic() + MIN_WRITE_TIMEOUT_SECONDS + database.stat().st_size / _MIN_BYTES_PER_SECOND
         while _is_locked(database):

@@ -17,17 +17,17 @@ REQUEST_PATTERN: Final = f"{service_names.COORDINATOR_SERVICE}/full-backups/*.re
 """Spelled out here, because importing the coordinator's files would slow every start."""
 
 
-async def watch_backup_requests(data: Path) -> None:
-    """Serve the requests in one region's directory until cancelled."""
+async def watch_backup_requests(data: Path, log_file: Path | None = None) -> None:
+    """Serve the requests in one region's directory until cancelled. By default, the log is in that directory."""
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         with suppress(OSError):  # the coordinator reports a writer that does not start
             if any(data.glob(REQUEST_PATTERN)):  # noqa: ASYNC240 - a local directory with a few files
-                await _run_writer(data)
+                await _run_writer(data, log_file or data / LOG_DIRECTORY / "backup.log")
 
 
-async def _run_writer(data: Path) -> None:
-    with (data / LOG_DIRECTORY / "backup.log").open("ab") as log:
+async def _run_writer(data: Path, log_file: Path) -> None:
+    with log_file.open("ab") as log:
         process = await asyncio.create_subprocess_exec(
             *(*children.KEYSTEAD_COMMAND, "backup", "write", "--data", str(data)),
             stdin=asyncio.subprocess.DEVNULL,

@@ -190,7 +190,7 @@ def explain_profile(path: Path, profile: Profile, *, replaces: bool = False) -> 
     if is_in_container and profile.certificates and not is_mounted_under_own_name(path):
         yield Remark(
             f"warning: {path.absolute()} is a path in this container, so on the host you must import the profile",
-            [f"for profiles that applications read directly, begin with: {get_layout().format_program(['access'])}"],
+            ["for profiles that applications read directly, choose a directory of the host with --output"],
         )
 
 

@@ -102,6 +102,9 @@ class UnixUsersAndGroups(msgspec.Struct, frozen=True):
             ) from None
 
 
+CONTAINER_ACCOUNTS: Final = UnixUsersAndGroups(CONTAINER_USER_AND_GROUP_IDS, CONTAINER_USER_AND_GROUP_IDS)
+
+
 def read_unix_accounts(root: Path) -> UnixUsersAndGroups:
     """Return the Unix users and groups from ``etc/passwd`` and ``etc/group`` under the directory ``root``.
 

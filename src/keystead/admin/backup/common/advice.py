@@ -87,9 +87,9 @@ def _has_local_modules(data: Path) -> bool:
 
 
 def _is_backed_up_by_job(data: Path) -> bool:
-    """Whether the installation runs in containers or on Kubernetes, where no coordinator takes backups."""
+    """Whether the installation runs on Kubernetes, where no coordinator takes backups."""
     if (layout := get_layout().name) is not LayoutName.UP:
-        return layout is not LayoutName.SYSTEMD
+        return layout is LayoutName.KUBERNETES
     with suppress(OSError, OperatorError):
         return not _has_local_modules(data)  # the chart's job assembles a data directory without them
     return False
@@ -97,7 +97,7 @@ def _is_backed_up_by_job(data: Path) -> bool:
 
 def suggest_finishing_upgrade(data: Path) -> str:
     """Return the command that finishes the upgrade. The chart's job has no coordinator, so it names the namespace."""
-    if get_layout().name is not LayoutName.COMPOSE and not is_cluster_selected() and _is_backed_up_by_job(data):
+    if not is_cluster_selected() and _is_backed_up_by_job(data):
         return _FINISH_IN_POD_COMMAND
     return format_command("upgrade", "finish", data=data)
 
@@ -106,8 +106,6 @@ def format_setup_command(data: Path) -> str:
     """Return the command that sets up automatic backups, to the target of the continuous backup if there is one."""
     if is_cluster_selected():  # the target is a value of the chart
         return format_command("backup", "setup", "--recovery-key", "recovery.key")
-    if get_layout().name is LayoutName.COMPOSE:  # which has no automatic backups
-        return COMPOSE_BACKUP_ADVICE
     target, key = ["TARGET"], ["--recovery-key", "recovery.key"]
     with suppress(OSError, OperatorError):
         if list_known_fingerprints(data):  # the file with the usual name may hold a key that was replaced
@@ -144,7 +142,7 @@ def suggest_proved_backup(data: Path) -> str:
     """Return the next step towards a backup that is encrypted and tested."""
     if _has_current_policy(data):
         return format_command("backup", "now", data=data)
-    if _is_backed_up_by_job(data) and get_layout().name is not LayoutName.COMPOSE:
+    if _is_backed_up_by_job(data):
         return "see 'Back up' in docs/how-to/kubernetes-backup.md"
     return format_setup_command(data)
 

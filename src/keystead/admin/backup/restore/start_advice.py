@@ -29,10 +29,10 @@ def format_start_command(data: Path, recovery_key: Path = Path("FILE")) -> str:
     """Return ``keystead init`` for a production host's staging directory, and ``keystead up`` for any other."""
     if data.absolute() != production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY:
         return format_command("up", data=find_main_data_directory(data))
-    if get_layout().name is LayoutName.COMPOSE:
-        return get_layout().advise_start()
     settings = read_settings_file(data) or InstallationSettings()
     backups = () if settings.backups is None else ("--recovery-key", recovery_key)
+    if get_layout().name is LayoutName.COMPOSE:
+        return f"{format_command('init', *backups)}; {get_layout().advise_start()}"
     if settings.services:
         return format_command("init", "--start", *backups)
     command = format_command("init", "--operator-key", "FILE", "--start", *backups)

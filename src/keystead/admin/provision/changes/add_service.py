@@ -37,11 +37,13 @@ from keystead.core.domain.state import DomainState, Operator, derive_operator_id
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host import endpoint, service_names
+from keystead.host.advice import get_layout
 from keystead.host.certificate_store import HTTPS_SERVICES, publish_trust
 from keystead.host.config import production, schema
 from keystead.host.config.reconfigure import reconfigure
 from keystead.host.config.service_table import SERVICES, HostSettings
 from keystead.host.config.toml_io import load
+from keystead.host.layout import LayoutName, format_compose_command
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.preview import Preview, announce_preview
@@ -96,7 +98,8 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
 
     If the service's signing key must be added to the domain, this also creates the change request for that.
     """
-    service_name, host = service.service_name, _read_host_configuration(service.root)
+    service_name, host = service.service_name, _read_host_configuration(service)
+    is_in_containers = existing_host.is_in_containers(host.root)
     options = _build_host_options(host, service)
     dependents = service_restarts.list_dependent_services(service_name, list(host.configurations))
     with production_host.lock_host(options):
@@ -105,7 +108,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
             replace(options, tls_key=None) if _find_private_tls_key(host) else options
         )
         desired = _plan_configurations(host, service, options)
-        is_running = service_restarts.is_host_running(host.root)
+        is_running = not is_in_containers and service_restarts.is_host_running(host.root)
         if is_running:
             service_restarts.require_ready(dependents)
         public_key = _write_secrets(host, service_name, options)
@@ -116,6 +119,8 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         endpoint.write_endpoint_file(host.state, endpoint.read_endpoint_file(host.state))  # for a rollback
         if is_running:
             service_restarts.restart_services(host.root, [*dependents, service_name])
+        elif is_in_containers:
+            service_restarts.restart_services(host.root, dependents)
         else:
             print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
     _print_setup_remark(host, service_name)
@@ -148,9 +153,11 @@ def _pass_on_copy_mark(host: _ExistingHost, service_name: str) -> None:
         service_files.write_private_file(host.root, service_name, copy_mark.PLACE_FILE, copy_mark.RESTORED_PLACE)
 
 
-def _read_host_configuration(root: Path) -> _ExistingHost:
+def _read_host_configuration(service: ServiceOptions) -> _ExistingHost:
+    root = service.root
     state = existing_host.find_state_directory(root)
-    existing_host.require_units(root)
+    if service.service_name != service_names.AUDIT_ARCHIVER_SERVICE:  # whose container waits for its configuration
+        existing_host.require_units(root)
     configurations = existing_host.read_configurations(root)
     domain = read_domain(DomainDocumentLocation(data=state)).state
     name = find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR_SERVICE), "name", "")
@@ -176,7 +183,9 @@ def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOpt
     front_end = host.front_end
     certificate, key = (None if path is None else Path(path) for path in (front_end.tls_cert, front_end.tls_key))
     is_generated = certificate == production.CERTIFICATE_FILE
+    layouts = production.DeploymentLayout
     return HostOptions(
+        layout=layouts.CONTAINERS if existing_host.is_in_containers(host.root) else layouts.SYSTEMD,
         root=host.root,
         given=service.given,
         host=front_end.host,
@@ -237,8 +246,14 @@ def _require_unchanged_service_setting(service_name: str, current: msgspec.Struc
         raise ForbiddenError(
             f"this host already has the {service_name} service, with {field} = {getattr(current, field)!r}",
             f"change {field} in {production.CONFIGURATION_DIRECTORY / service_name}.toml, "
-            f"and run systemctl restart {systemd_units.format_unit_name(service_name)}",
+            f"and run {_format_restart_command(service_name)}",
         )
+
+
+def _format_restart_command(service_name: str) -> str:
+    if get_layout().name is LayoutName.COMPOSE:
+        return format_compose_command("restart", service_name)
+    return f"systemctl restart {systemd_units.format_unit_name(service_name)}"
 
 
 def _find_private_tls_key(host: _ExistingHost) -> Path | None:

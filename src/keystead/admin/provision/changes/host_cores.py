@@ -12,7 +12,7 @@ from keystead.host import cores, service_names
 from keystead.host.advice import format_command, get_layout
 from keystead.host.config import production
 from keystead.host.config.reconfigure import reconfigure
-from keystead.host.layout import LayoutName
+from keystead.host.layout import LayoutName, format_compose_command
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 
@@ -58,6 +58,6 @@ def set_cpu_core_count(root: Path, number: int, *, as_json: bool) -> int:
     else:
         restart = "systemctl restart keystead-authentication keystead-cryptography"
         if get_layout().name is LayoutName.COMPOSE:
-            restart = "docker compose restart authentication cryptography"
+            restart = format_compose_command("restart", "authentication", "cryptography")
         print_message(f"next: restart both services, such as with {restart}")
     return ExitStatus.DONE

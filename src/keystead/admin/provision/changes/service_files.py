@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from keystead.admin.domain import files
-from keystead.admin.provision.existing_host import is_in_containers
+from keystead.admin.provision.existing_host import read_accounts
 from keystead.admin.provision.setup.certificate_choice import provide_pair
-from keystead.admin.provision.setup.deployment_targets import CONFIG_FILE_HEADER_COMMENT, DEPLOYMENT_TARGETS
+from keystead.admin.provision.setup.deployment_targets import CONFIG_FILE_HEADER_COMMENT
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError
@@ -36,8 +36,7 @@ def write_private_file(root: Path, service: str, name: str, content: bytes) -> N
         production.describe_state_directory(service),
         prepend_root_directory(root, production.STATE_DIRECTORY),
     )
-    layout = production.DeploymentLayout.CONTAINERS if is_in_containers(root) else production.DeploymentLayout.SYSTEMD
-    owner = DEPLOYMENT_TARGETS[layout].read_accounts(root).look_up_ids(directory.user, directory.group)
+    owner = read_accounts(root).look_up_ids(directory.user, directory.group)
     with (
         TemporaryDirectory(dir=state, prefix=".") as staging,
         open_directories.open_or_create_directory(state / service) as target,

@@ -15,6 +15,7 @@ from keystead.host import compose
 from keystead.host.config import production
 from keystead.host.config.reconfigure import derive_settings
 from keystead.host.config.service_table import SERVICES
+from keystead.host.layout import format_compose_command
 from keystead.host.service_names import detect_root_slot, is_security_module_name, read_module_list
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
@@ -90,7 +91,7 @@ def restart_services(root: Path, services: Sequence[str]) -> None:
     """Restart services of a running host one at a time, or tell the operator to; raises OperatorError."""
     if existing_host.is_in_containers(root):
         if used := [name for name in services if not compose.is_unused(name)]:
-            print_message(f"next: docker compose restart {' '.join(used)}")
+            print_message(f"next: {format_compose_command('restart', *used)}")
     elif is_host_running(root):
         # A module reports ready before it holds the others' root secrets again, so the next restart could lose one.
         has_memory_slot = any(derive_settings(existing_host.read_configurations(root)).modules.values())

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.common import systemd_units
+from keystead.admin.provision import existing_host
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import UsageError
 from keystead.host import safe_paths, service_names, volumes
@@ -38,7 +39,7 @@ def prepare_directories(destinations: Iterable[str], root: Path) -> None:
         if not directory.parent.is_dir() or volumes.find_missing_volume(directory) is not None:
             print_message(f"the audit trails stay on this disk until {archiver.user} can write to {directory}")
             continue
-        accounts = production.read_unix_accounts(root)
+        accounts = existing_host.read_accounts(root)
         user, group = accounts.look_up_ids(archiver.user, archiver.group)
         shared_group = accounts.groups.get(_SHARED_GROUP, group)
         # Another user who controls the path could have root hand over any empty directory.

@@ -45,7 +45,7 @@ def inherit_options(options: HostOptions, settings: InstallationSettings) -> Hos
     if front_end.has_tls and options.tls_cert is None and not options.tls_names:
         chosen["tls_names"] = (settings.certificates or Certificates()).names or (settings.name,)
     for service in settings.services:
-        if service != names.AUDIT_ARCHIVER_SERVICE or DEPLOYMENT_TARGETS[options.layout].has_units:
+        if service != names.AUDIT_ARCHIVER_SERVICE or not DEPLOYMENT_TARGETS[options.layout].has_pods:
             enabling = _choose_service_options(settings, service)
             chosen |= {name: getattr(options, name) or value for name, value in enabling.items()}
     if names.IDENTITY_SERVICE in settings.services and not options.identity:
@@ -127,9 +127,9 @@ def add_missing_services(root: Path, settings: InstallationSettings) -> list[str
     """Add and return the optional services that the host lacks; raises OperatorError."""
     present = existing_host.read_configurations(root)
     missing = [name for name in _OPTIONAL_SERVICES if name in settings.services and name not in present]
-    if missing and existing_host.is_in_containers(root):
-        print_message(f"warning: this host lacks the services {', '.join(missing)}", "see docs/how-to/containers.md")
-        return []
+    if existing_host.is_in_containers(root) and (left_out := sorted({*missing} - {names.AUDIT_ARCHIVER_SERVICE})):
+        print_message(f"warning: this host lacks the services {', '.join(left_out)}", "see docs/how-to/containers.md")
+        missing = [name for name in missing if name not in left_out]
     for name in missing:
         paths = inherited_files.write_files(root, name, settings, None)
         chosen = _choose_service_options(settings, name)

@@ -195,16 +195,29 @@ def create_runtime_directories(
     services = [
         service.name for service in SINGLE_INSTANCE_SERVICES if service.has_container or service.is_enabled(settings)
     ]
-    directories = {
-        service_name: production.describe_state_directory(service_name)
-        for service_name in (*settings.modules, *services)
-    }
-    for name, directory in (
-        directories | {service_names.AUDIT_ARCHIVER_SERVICE: production.OWNERSHIP_OF_AUDIT_SOCKETS}
-    ).items():
-        (runtime / name).mkdir(exist_ok=True)
-        os.chown(runtime / name, *accounts.look_up_ids(directory.user, directory.group))
-        (runtime / name).chmod(directory.mode if directory is production.OWNERSHIP_OF_AUDIT_SOCKETS else 0o710)
+    for name in {*settings.modules, *services} - {service_names.AUDIT_ARCHIVER_SERVICE}:
+        directory = production.describe_state_directory(name)
+        _create_socket_directory(runtime / name, accounts.look_up_ids(directory.user, directory.group), 0o710)
+    create_audit_socket_directories(root, accounts)
+
+
+def create_audit_socket_directories(root: Path, accounts: production.UnixUsersAndGroups) -> None:
+    """Create the directories for the sockets of the audit trails and of their archiver, in containers."""
+    runtime = prepend_root_directory(root, production.RUNTIME_DIRECTORY)
+    trails, archiver = production.OWNERSHIP_OF_AUDIT_SOCKETS, SERVICES[service_names.AUDIT_ARCHIVER_SERVICE]
+    authentication = SERVICES[service_names.AUTHENTICATION_SERVICE]
+    for name, user, group, mode in (
+        (trails.path.name, trails.user, trails.group, trails.mode),
+        (production.SOCKET_DIRECTORY_FOR_IAM_AUDIT, authentication.user, archiver.group, trails.mode),
+        (production.ARCHIVER_SOCKET_DIRECTORY, archiver.user, archiver.group, 0o710),
+    ):
+        _create_socket_directory(runtime / name, accounts.look_up_ids(user, group), mode)
+
+
+def _create_socket_directory(path: Path, owner: tuple[int, int], mode: int) -> None:
+    path.mkdir(exist_ok=True)
+    os.chown(path, *owner)
+    path.chmod(mode)
 
 
 def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoint.Endpoint) -> None:

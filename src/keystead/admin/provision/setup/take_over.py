@@ -41,16 +41,16 @@ def list_held_services(options: HostOptions) -> list[str]:
 def hold_back(settings: InstallationSettings, options: HostOptions) -> None:
     """Store the part of a restored host's settings that needs the operator's consent."""
     services = {name: settings.services[name] for name in list_held_services(options) if name in settings.services}
-    held = replace(settings, services=services, certificates=None, left_out=())
-    if DEPLOYMENT_TARGETS[options.layout].has_units:
-        _store_remainder(options, held)
-    elif places := ", ".join(_list_places(held)):
-        print_message(f"the {options.layout} layout does not take over {places}")
+    if not DEPLOYMENT_TARGETS[options.layout].has_units and (storage := services.pop(STORAGE_SERVICE, None)):
+        print_message(
+            f"the {options.layout} layout does not take over the object store {storage.fields['object_store']}"
+        )
+    _store_remainder(options, replace(settings, services=services, certificates=None, left_out=()))
 
 
 def start_and_take_over(options: HostOptions, identities: Sequence[age.Identity]) -> int:
     """Start the host, with what was held back if the operator agrees. Returns WAITING if some of that failed."""
-    if options.takes_over and DEPLOYMENT_TARGETS[options.layout].has_units:
+    if options.takes_over and not DEPLOYMENT_TARGETS[options.layout].has_pods:
         _prepare_archives_again(options.root)
     held = read_settings_file(options.state_directory / RUN_DIRECTORY)
     is_agreed = _ask(held, options)

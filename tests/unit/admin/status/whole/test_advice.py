@@ -59,7 +59,7 @@ def test_a_restore_that_waits_on_a_new_host_is_not_called_a_missing_installation
     assert run_cli(["status"])
     assert "is not installed yet\n  run keystead init" in capsys.readouterr().err
     with examples.select_layout(examples.COMPOSE):
-        assert format_start_command(tmp_path / "incoming") == "docker compose up --detach"
+        assert format_start_command(tmp_path / "incoming") == "keystead init; docker compose up --detach"
 
 
 def test_no_removal_is_advised_in_emergency_mode():

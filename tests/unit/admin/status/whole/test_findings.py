@@ -10,7 +10,7 @@ from msgspec.structs import replace
 import keystead
 from keystead.admin.status import cluster_status, judging
 from keystead.cli.cluster import DIRECT_COMMANDS, LOCAL_COMMANDS, POD_COMMANDS
-from keystead.host.advice import format_command, is_among
+from keystead.host.advice import is_among
 from keystead.host.layout import LayoutName
 from tests.unit.admin.status.examples import (
     COMPOSE,
@@ -21,25 +21,23 @@ from tests.unit.admin.status.examples import (
     UP,
     print_status,
     render_findings,
-    select_layout,
 )
 from tests.unit.interfaces.commands import find_usage_error
 
 SOURCE = Path(keystead.__file__).parent
 DEPLOY = Path(__file__).parents[5] / "deploy"
 LAYOUTS_BY_WORD = {
-    r"systemctl|journalctl|systemd|--via|host (add|grow|password|emergency)\b": {SYSTEMD},
+    r"systemctl|journalctl|systemd|--via|host (add(?!-service audit)|grow|password|emergency)\b": {SYSTEMD},
     r"docker|containers\.md": {COMPOSE},
     r"kubectl|--namespace|kubernetes|host admit|the chart": {KUBERNETES},
     r"keystead up\b|\.log\b": {UP},
-    r"--audit-keep|--keep-days|--with-root-slots|backup continuous": {UP, SYSTEMD},
-    r"backup (setup|now)": {UP, SYSTEMD, KUBERNETES},
+    r"--audit-keep|--keep-days|--with-root-slots|backup continuous": {UP, SYSTEMD, COMPOSE},
     r"--data\b": {UP, SYSTEMD, COMPOSE},
 }
 COMMAND_PATTERN = re.compile(
     r"(?<![\w/-])(?:keystead|docker compose|kubectl|systemctl|journalctl) .*?(?=[;,)]| \(| (?:on|there|with) |$)"
 )
-PROGRAM_PATTERN = re.compile(r"keystead (?:--namespace kms )?|docker compose (?:run .*?init|exec \w+ keystead) ")
+PROGRAM_PATTERN = re.compile(r"keystead (?:--namespace kms )?")
 CLUSTER_COMMANDS = [*DIRECT_COMMANDS, *LOCAL_COMMANDS, *(name for names in POD_COMMANDS.values() for name in names)]
 
 
@@ -48,7 +46,7 @@ def find_command_error(command: str, layout: LayoutName) -> str:
     if program := PROGRAM_PATTERN.match(command):
         arguments = command[program.end() :]
         is_for_clients = arguments.startswith("key ")
-        if layout in {COMPOSE, KUBERNETES} and program[0] == "keystead " and not is_for_clients:
+        if layout is KUBERNETES and program[0] == "keystead " and not is_for_clients:
             return "does not reach the installation"
         if layout is KUBERNETES and not is_for_clients and not is_among(arguments, CLUSTER_COMMANDS):
             return "does not work with --namespace"
@@ -88,9 +86,9 @@ def test_every_next_step_parses_and_belongs_in_its_layout(layout: LayoutName) ->
     ("command", "layout"),
     [
         ("keystead status", UP),
-        ("keystead status", COMPOSE),
-        ("docker compose run --rm init statuses", COMPOSE),
-        ("docker compose logs audit", COMPOSE),
+        ("keystead status", KUBERNETES),
+        ("keystead statuses", COMPOSE),
+        ("docker compose logs storage", COMPOSE),
         ("journalctl -u keystead-module-1", SYSTEMD),
         ("keystead --namespace kms host cores 2", KUBERNETES),
     ],
@@ -120,11 +118,3 @@ def test_the_report_of_a_pod_that_has_no_findings_yet_is_printed_in_full(capsys)
     older = replace(judging.build_report(facts), findings=[])
     print_status(cluster_status._add_missing_findings(older), DATA)  # noqa: SLF001
     assert re.findall("^(problem|warning):", capsys.readouterr().out, re.MULTILINE) == ["problem", "warning"]
-
-
-def test_a_container_gets_the_working_directory_for_a_command_that_writes_a_file() -> None:
-    with select_layout(COMPOSE):
-        assert '--volume "$PWD:$PWD" --workdir "$PWD" init domain request' in format_command(
-            "domain", "request", "abandon"
-        )
-        assert format_command("domain", "status").startswith("docker compose run --rm init domain status")
