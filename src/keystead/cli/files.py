@@ -59,7 +59,7 @@ def decrypt(
             "-k",
             metavar="KEY",
             help="Fail unless the input was encrypted with this key (name, ID or ARN). Repeat it to accept several.",
-            show_default="any key that you may use",
+            show_default="any key of your account",
         ),
     ] = None,
     output: OutputOption = "-",
@@ -108,6 +108,10 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     source_region: Annotated[
         str | None, typer.Option(metavar="REGION", help="Region of the old keys.", show_default="the source profile's")
     ] = None,
+    source_key: Annotated[
+        list[str] | None,
+        typer.Option(metavar="ARN", help="Also accept files under this key of another account. Can be repeated."),
+    ] = None,
     give_up_key: Annotated[
         list[str] | None,
         typer.Option(metavar="PROVIDER/NAME", help="Let files lose this key, which is not a KMS key. Can be repeated."),
@@ -119,6 +123,8 @@ def reencrypt(  # noqa: PLR0913 - one for each option
 
     The files then need the newest material of their keys, which a restore of an earlier backup loses. After a key was
     created or rotated, first make sure that Keystead has been backed up.
+
+    Exits with 6 if some files, or other hard links to them, still need their old keys.
     """
     from keystead.client.reencryption import Changes, reencrypt_files
     from keystead.client.windows import expand_wildcards
@@ -137,6 +143,7 @@ def reencrypt(  # noqa: PLR0913 - one for each option
         source_profile=source_profile,
         source_region=source_region,
         given_up_keys=give_up_key or (),
+        source_keys=source_key or (),
     )
     raise typer.Exit(reencrypt_files(connection, expand_wildcards(files), changes, as_json=as_json))
 

@@ -16,8 +16,8 @@ from keystead.client.key_names import ALIAS_PREFIX
 from keystead.client.kms_client import KmsClient
 from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.terminal import ExitStatus, print_json, print_message, stream_lines
-from keystead.output.coverage import Coverage, Unread
+from keystead.host.terminal import print_json, print_message, stream_lines
+from keystead.output.coverage import Coverage, Unread, report_unfinished
 from keystead.output.printing import print_fields
 
 _MAX_NAMED_FILES: Final = 3
@@ -73,7 +73,7 @@ class FileSearch:
         except errors.OperatorError as error:
             self.failures.append(error)
         except errors.FormatError as error:
-            if is_named or _begins_like_message(file):
+            if is_named or file.endswith(".enc") or _begins_like_message(file):
                 problem = f"cannot inspect {streams.describe_source(file)}: {error}"
                 self.failures.append(
                     errors.OperatorError(
@@ -142,6 +142,11 @@ def find_outdated_files(search: FileSearch, newest: Mapping[str, int]) -> Outdat
     outdated = set()
     unread = [Unread(failure.problem, failure.next_step) for failure in search.failures]
     for file, header in search.headers.items():
+        if not header.keys:
+            providers = ", ".join(header.other_providers)
+            unread.append(
+                Unread(f"{file} names no KMS key, only {providers}", "check it with the program that wrote it")
+            )
         for arn in header.keys:
             version = header.key_versions.get(arn)
             if version is None:
@@ -165,7 +170,7 @@ def print_skipped(files: Sequence[str]) -> None:
 
 
 def inspect_files(connection: ConnectionOptions, paths: Sequence[str], *, as_json: bool) -> int:
-    """Print the header of each file, even if others fail; then raises the last OperatorError."""
+    """Print the header of each file, even if others fail; raises the last OperatorError if all do."""
     search = FileSearch()
     search.read(paths)
     failures = search.failures
@@ -174,11 +179,11 @@ def inspect_files(connection: ConnectionOptions, paths: Sequence[str], *, as_jso
     if search.headers:
         _print_headers(connection, search.headers, as_json=as_json)
     print_skipped(search.skipped)
+    if search.headers:
+        return report_unfinished([Unread(failure.problem, failure.next_step) for failure in failures])
     for failure in failures[:-1]:
         print_message(failure.problem, failure.next_step)
-    if failures:
-        raise failures[-1]
-    return ExitStatus.DONE
+    raise failures[-1]
 
 
 def _print_headers(connection: ConnectionOptions, headers: Mapping[str, messages.Header], *, as_json: bool) -> None:

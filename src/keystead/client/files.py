@@ -4,7 +4,6 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from pathlib import Path
 from typing import BinaryIO, Final
 
 import msgspec
@@ -91,8 +90,8 @@ def _encrypt_or_decrypt(
         is_terminal = target.isatty() and not windows.is_null_device(options.output)
         write = _write_to_terminal if is_terminal else write_with_progress
         write(transform(source, keys), source, target)
-        if source.size is None and not source.bytes_read and not is_stream(options.output):
-            _refuse_to_empty_encrypted_file(options.output)
+        if transform is messages.encrypt_stream and not is_stream(options.output):
+            _protect_encrypted_output(options, source)
     arns = keys.key_arns
     if options.as_json:
         print_json({"output": options.output, "key": keys.key_arn, "keys": arns, "input_bytes": source.bytes_read})
@@ -116,19 +115,30 @@ def expand_key_names(keys: Iterable[str]) -> list[str]:
     return names
 
 
-def _refuse_to_empty_encrypted_file(output: str) -> None:
-    """Raise ForbiddenError if the output is an encrypted file. A pipe is usually empty because its writer failed."""
-    if not Path(output).exists():
+def _protect_encrypted_output(options: FileOptions, source: CountingSource) -> None:
+    """Raise ForbiddenError if an encrypted file would be emptied, or be encrypted a second time in place."""
+    output = options.output
+    is_empty_pipe = source.size is None and not source.bytes_read  # usually because its writer has failed
+    if not os.access(output, os.R_OK):
         return
     try:
         with open_source(output) as existing:
             messages.read_header(existing)
     except errors.FormatError:
         return
-    raise errors.ForbiddenError(
-        f"the input is empty, so the encrypted file {output} was not replaced",
-        f"to empty it, remove it first; to re-encrypt it: {format_command('reencrypt', output)}",
-    )
+    key_options = [word for key in options.keys for word in ("--key", key)]
+    reencrypt = format_command("reencrypt", output, *key_options)
+    if is_empty_pipe:
+        raise errors.ForbiddenError(
+            f"the input is empty, so the encrypted file {output} was not replaced",
+            f"to empty it, remove it first; to re-encrypt it: {reencrypt}",
+        )
+    # The content is compared, and not the names, because the file can also arrive through a pipe.
+    if existing.start == source.start:
+        raise errors.ForbiddenError(
+            f"{output} is encrypted already, and stays as it is: a second layer would hide which key it needs",
+            f"to encrypt it again with these keys: {reencrypt}",
+        )
 
 
 def write_with_progress(chunks: Iterator[bytes], source: CountingSource, target: BinaryIO) -> None:

@@ -4,6 +4,7 @@ import json
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -132,6 +133,11 @@ class KmsClient:
         if "Signature" in fields["Code"]:
             advice += ", and that no reverse proxy changes the Host header"
         raise ForbiddenError(message, advice)
+
+    @cached_property
+    def account(self) -> str:
+        """The caller's account, which only Keystead tells at this endpoint; raises OperatorError."""
+        return self.get_caller_identity().account
 
     def _encode(self, members: Mapping[str, object]) -> bytes:
         return msgspec.json.encode(members)

@@ -67,6 +67,10 @@ class ByteReader(Protocol):
         """Return up to ``size`` bytes. An empty result means the end of the input."""
 
 
+class UnnamedKeyError(ForbiddenError):
+    """A key of another account decrypts the message, but no option names that key."""
+
+
 class _FurtherKey:
     """A key that gets a copy of the data key which another key has generated."""
 
@@ -75,15 +79,15 @@ class _FurtherKey:
         self.key_provider = key
         """The library logs this attribute."""
         self.key_arn = ""
+        self.encrypted = b""
 
     def encrypt_data_key(self, data_key: Any, encryption_context: Mapping[str, str], **_: object) -> Any:  # noqa: ANN401
         """Return the data key encrypted with this key; raises ServiceError."""
         response = self._client.request(
             "Encrypt", KeyId=self.key_provider, Plaintext=data_key.data_key, EncryptionContext=encryption_context
         )
-        self.key_arn = response["KeyId"]
-        key = MasterKeyInfo(DataKeyProvider.provider_id, self.key_arn)
-        return EncryptedDataKey(key, b64decode(response["CiphertextBlob"]))
+        self.key_arn, self.encrypted = response["KeyId"], b64decode(response["CiphertextBlob"])
+        return EncryptedDataKey(MasterKeyInfo(DataKeyProvider.provider_id, self.key_arn), self.encrypted)
 
 
 class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library has no types
@@ -100,12 +104,22 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         provider: Self = super().__new__(cls)
         return provider
 
-    def __init__(self, client: KmsClient, keys: Sequence[str], context: Mapping[str, str]) -> None:
-        """Encrypt to all of ``keys``, and decrypt with one of them, or with any key if there are none.
+    def __init__(
+        self,
+        client: KmsClient,
+        keys: Sequence[str],
+        context: Mapping[str, str],
+        source_keys: Collection[str] | None = None,
+    ) -> None:
+        """Encrypt to all of ``keys``, and decrypt with one of them, or else with any key of the caller's account.
 
-        A message must have all pairs of ``context``.
+        A message must have all pairs of ``context``. ``reencrypt`` passes ``source_keys``, the ARNs of further keys
+        that may decrypt.
         """
-        self._client, self._keys = client, keys
+        self._client, self._keys, self._source_keys = client, keys, source_keys
+        self._encrypted = b""
+        self._whole_context: Mapping[str, str] = {}
+        """With the pair that the library adds."""
         self.further_keys = [_FurtherKey(client, key) for key in keys[1:]]
         self.context = context
         self.key_arn = ""
@@ -128,7 +142,21 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
             NumberOfBytes=algorithm.kdf_input_len,
             EncryptionContext=encryption_context,
         )
-        return self._build_data_key(response, b64decode(response["CiphertextBlob"]))
+        self._encrypted, self._whole_context = b64decode(response["CiphertextBlob"]), encryption_context
+        return self._build_data_key(response, self._encrypted)
+
+    def verify_new_data_key(self) -> None:
+        """After an encryption, raise ServiceError unless one of the keys decrypts the data key for this caller."""
+        copies = [(self.key_arn, self._encrypted), *((key.key_arn, key.encrypted) for key in self.further_keys)]
+        failures = []
+        for arn, encrypted in copies:
+            try:
+                self._decrypt(arn, encrypted, self._whole_context)
+            except ServiceError as error:
+                failures.append(error)
+            else:
+                return
+        raise failures[0]
 
     def decrypt_data_key_from_list(
         self, encrypted_data_keys: Collection[Any], encryption_context: Mapping[str, str], **_: object
@@ -149,17 +177,42 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
                 continue
             blob = entry.encrypted_data_key
             try:
-                response = self._client.request(
-                    "Decrypt", KeyId=key, CiphertextBlob=blob, EncryptionContext=encryption_context
-                )
+                response = self._decrypt_entry(entry, key, encryption_context)
             except ServiceError as error:
                 failures.append(self._convert_decrypt_error(error, entry))
+            except UnnamedKeyError as error:
+                failures.append(error)
             else:
                 return self._build_data_key(response, blob)
         # Report "key not found" or "another key" only if there is no other error, because a message can also name
         # keys of other installations, and keys that the user did not choose.
         failures.sort(key=lambda failure: (isinstance(failure, NotFoundError), isinstance(failure, ForbiddenError)))
         raise failures[0] if failures else FormatError("it has no data key that a KMS key encrypts")
+
+    def _decrypt(self, key: str | None, encrypted: bytes, context: Mapping[str, str]) -> dict[str, Any]:
+        return self._client.request("Decrypt", KeyId=key, CiphertextBlob=encrypted, EncryptionContext=context)
+
+    def _decrypt_entry(self, entry: Any, key: str | None, context: Mapping[str, str]) -> dict[str, Any]:  # noqa: ANN401
+        """Refuse an unnamed key of another account, because anybody can make a key that lets this caller decrypt."""
+        response = self._decrypt(key, entry.encrypted_data_key, context)
+        arn = response["KeyId"]  # the header could claim any key
+        if key is None and arn not in (self._source_keys or ()) and not self._is_own_key(arn, entry, context):
+            raise UnnamedKeyError(
+                f"the input is encrypted with {arn}, a key of another account, so anybody there may have written it",
+                f"if you expect that key, add {'--key' if self._source_keys is None else '--source-key'} {arn}",
+            )
+        return response
+
+    def _is_own_key(self, arn: str, entry: Any, context: Mapping[str, str]) -> bool:  # noqa: ANN401
+        if not _is_foreign(entry):
+            return (key := parse_arn(arn)) is not None and key.account == self._client.account
+        try:  # in AWS KMS, a bare ID means a key of the caller's account
+            self._decrypt(arn.rpartition("/")[2], entry.encrypted_data_key, context)
+        except ServiceError as error:
+            if error.code not in {"NotFoundException", "IncorrectKeyException"}:
+                raise
+            return False
+        return True
 
     def _convert_decrypt_error(self, error: ServiceError, entry: Any) -> KeysteadError:  # noqa: ANN401
         arn = entry.key_provider.key_info.decode(errors="replace")

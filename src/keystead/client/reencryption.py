@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead import errors
 from keystead.client import files, messages, streams, windows
@@ -19,8 +20,10 @@ from keystead.client.kms_client import KmsClient
 from keystead.client.profile import suggest_new_login
 from keystead.host import terminal
 from keystead.host.access_lists import copy_access_list
+from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import create_output_file
+from keystead.output.coverage import Unread, report_unfinished
 
 
 class Changes(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,6 +38,8 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
     source_region: str | None
     given_up_keys: Sequence[str] = ()
     """The keys outside a KMS that a file may lose."""
+    source_keys: Sequence[str] = ()
+    """The ARNs of other accounts' keys under which the old files may be."""
 
 
 class FileResult(msgspec.Struct, frozen=True):
@@ -43,6 +48,7 @@ class FileResult(msgspec.Struct, frozen=True):
     file: str
     keys: Sequence[str] = ()
     error: str = ""
+    """Why the file, or a hard link to it, still needs the old keys."""
 
 
 class _Services(msgspec.Struct, frozen=True):
@@ -50,6 +56,10 @@ class _Services(msgspec.Struct, frozen=True):
 
     destination: KmsClient
     source: KmsClient | None = None
+
+
+_RemainingLinks = dict[tuple[int, int], tuple[str, int]]
+"""By device and inode, the name of a replaced file, and how many hard links still have its old content."""
 
 
 class _PlaintextReader:
@@ -68,20 +78,24 @@ class _PlaintextReader:
 
 
 def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes: Changes, *, as_json: bool) -> int:
-    """Re-encrypt each file, even if others fail; then raises the kind of OperatorError that came first."""
+    """Re-encrypt each file, even if others fail, and return WAITING if something still needs the old keys.
+
+    If no file succeeds, raises the kind of OperatorError that came first.
+    """
     files.require_unreserved_context([*changes.context, *changes.removed_context])
-    changes = msgspec.structs.replace(changes, keys=files.expand_key_names(changes.keys))
+    changes = replace(changes, keys=files.expand_key_names(changes.keys))
     terminal.reopen_closed_standard_streams()
     names, search_failures = _expand_directories(names)
     results = [FileResult(directory, error=error.problem) for directory, error in search_failures]
     failures = [error for _, error in search_failures]
     services = _connect_services(connection, changes)
     if services.source is not None:
-        changes = msgspec.structs.replace(changes, keys=_resolve_keys(services.destination, changes.keys))
+        changes = replace(changes, keys=_resolve_keys(services.destination, changes.keys))
+    links: _RemainingLinks = {}
     for number, name in enumerate(names, 1):
         position = f"[{number}/{len(names)}] {name}"
         try:
-            outcome, arns = _reencrypt_file(services, name, changes)
+            outcome, arns = _reencrypt_file(services, name, changes, links)
         except errors.OperatorError as error:
             terminal.print_message(f"{position} failed: {error.problem}", error.next_step)
             results.append(FileResult(name, error=error.problem))
@@ -92,15 +106,26 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
         else:
             terminal.print_message(f"{position} {outcome} with {', '.join(arns)}")
             results.append(FileResult(name, arns))
+    return _conclude(results, failures, links, as_json=as_json)
+
+
+def _conclude(
+    results: Sequence[FileResult], failures: Sequence[errors.OperatorError], links: _RemainingLinks, *, as_json: bool
+) -> int:
+    failed = sum(bool(result.error) for result in results)
+    problem = f"{failed} of {len(results)} files were not re-encrypted"
+    advice = "keep their old keys, correct the errors, and try again"
+    unfinished = [Unread(problem, advice)] if failed else []
+    linked = {}
+    for (_, inode), (name, count) in links.items():
+        if count:
+            linked[name] = f"{count} other hard links to {name} keep the old content, and need the old keys"
+            unfinished.append(Unread(linked[name], f"re-encrypt what this finds: find DIRECTORY -xdev -inum {inode}"))
     if as_json:
-        terminal.print_json(results)
-    if failures:
-        count = sum(bool(result.error) for result in results)
-        raise type(failures[0])(
-            f"{count} of {len(results)} files were not re-encrypted",
-            "keep their old keys, correct the errors, and try again",
-        )
-    return terminal.ExitStatus.DONE
+        terminal.print_json([replace(result, error=linked.get(result.file, result.error)) for result in results])
+    if failures and failed == len(results):
+        raise type(failures[0])(problem, advice)
+    return report_unfinished(unfinished)
 
 
 def _expand_directories(paths: Sequence[str]) -> tuple[list[str], list[tuple[str, errors.OperatorError]]]:
@@ -163,16 +188,22 @@ def _resolve_keys(client: KmsClient, keys: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(arns))
 
 
-def _reencrypt_file(services: _Services, name: str, changes: Changes) -> tuple[str, Sequence[str]]:
+def _reencrypt_file(
+    services: _Services, name: str, changes: Changes, links: _RemainingLinks
+) -> tuple[str, Sequence[str]]:
     """Replace one file, and return the outcome in words and the ARNs of its keys; raises OperatorError."""
     if name == streams.STANDARD_STREAM_ARGUMENT or streams.is_stream(name):
         raise errors.UsageError("it is not a regular file", "save the encrypted data in a file first")
     try:
         with streams.open_source(name) as source, explain_service_errors(services.destination):
             _reject_small_ciphertext(services, source, name, changes)
-            return _replace_file(services, source, Path(name).resolve(), changes)
+            outcome = _replace_file(services, source, Path(name).resolve(), changes)
+        old = source.status
+        if Path(name).stat().st_ino != old.st_ino:
+            links[old.st_dev, old.st_ino] = (name, old.st_nlink - 1)
     except errors.FormatError as error:
         raise errors.OperatorError(str(error), "the file is unchanged; check it, and any --context") from None
+    return outcome
 
 
 def _reject_small_ciphertext(services: _Services, source: streams.CountingSource, name: str, changes: Changes) -> None:
@@ -199,8 +230,7 @@ def _replace_file(
     services: _Services, source: streams.CountingSource, path: Path, changes: Changes
 ) -> tuple[str, Sequence[str]]:
     client = services.destination
-    original = os.fstat(source.descriptor)
-    mode = stat.S_IMODE(original.st_mode)
+    mode = stat.S_IMODE(source.status.st_mode)
     header = messages.read_header(source)
     source.rewind()
     _require_consent_to_lose_keys(header, changes)
@@ -208,36 +238,33 @@ def _replace_file(
     context = {**kept, **changes.context}
     is_as_wanted = (header.keys, header.other_keys, header.context) == (sorted(changes.keys), [], context)
     if services.source is None:
-        plaintext = _PlaintextReader(_decrypt(client, source))
+        plaintext = _PlaintextReader(_decrypt(client, source, changes))
     elif is_as_wanted and changes.mode in {None, mode}:
-        return _judge_moved_file(client, source), changes.keys
+        _verify_message(client, source, changes)  # its header proves nothing
+        return "has already moved, and decrypts", changes.keys
     elif set(header.keys) <= set(changes.keys):  # moved earlier, with other options
-        plaintext = _PlaintextReader(_decrypt(client, source))
+        plaintext = _PlaintextReader(_decrypt(client, source, changes))
     else:
-        plaintext = _open_at_source(services.source, source, changes.source_profile or "")
+        plaintext = _open_at_source(services.source, source, changes)
     keys = messages.DataKeyProvider(client, changes.keys or _put_generator_first(client, header.keys, context), context)
     try:
         with windows.keep_access_list(path), create_output_file(path, overwrite=True, advice="") as target:
             _copy_permissions(source.descriptor, target.fileno(), changes.mode)
             files.write_with_progress(messages.encrypt_stream(plaintext, keys), source, target)
             source.close()  # Windows cannot replace an open file
-            _require_unchanged(path, original)
+            _require_decryptable(keys, path)
     except errors.ServiceError:
         if not changes.keys:
             terminal.print_message(f"not every key of {path} can be kept; to give one up, name the others with --key")
         raise
-    if original.st_nlink > 1:
-        terminal.print_message(f"warning: the other hard links to {path} keep the old content, and need the old keys")
     old_keys = [*header.keys, *header.other_keys]
     if len(old_keys) > 1 and (lost := [key for key in old_keys if key not in keys.key_arns]):
-        terminal.print_message(f"warning: {path} had several keys, and no longer opens with {', '.join(lost)}")
+        terminal.print_message(f"{path} had several keys, and no longer opens with {', '.join(lost)}")
     return "is re-encrypted", keys.key_arns
 
 
 def _require_consent_to_lose_keys(header: messages.Header, changes: Changes) -> None:
     """Raise ForbiddenError if a file would lose a key outside a KMS, such as an offline escrow key, unasked."""
-    if changes.keys and changes.source_profile is None:
-        return  # the user chose to replace all keys, whereas a move cannot do without --key
     if lost := [key for key in header.other_keys if key not in changes.given_up_keys]:
         options = " ".join(f"--give-up-key {key}" for key in lost)
         raise errors.ForbiddenError(
@@ -246,22 +273,43 @@ def _require_consent_to_lose_keys(header: messages.Header, changes: Changes) -> 
         )
 
 
-def _decrypt(client: KmsClient, source: streams.CountingSource) -> Iterator[bytes]:
-    return messages.decrypt_stream(source, messages.DataKeyProvider(client, (), {}))
+def _require_decryptable(keys: messages.DataKeyProvider, path: Path) -> None:
+    """Raise ForbiddenError if the caller could not decrypt the new file, which is about to be the only copy."""
+    try:
+        keys.verify_new_data_key()
+    except errors.ServiceError as error:
+        if error.code != "AccessDeniedException":
+            raise
+        key_options = [word for arn in keys.key_arns for word in ("--key", arn)]
+        encrypt = format_command("encrypt", *key_options, "--output", "COPY")
+        raise errors.ForbiddenError(
+            f"you may not decrypt with {' or '.join(keys.key_arns)}, so the file is unchanged",
+            "get the permission kms:Decrypt, or add a --key for which you have it; "
+            f"to write a copy for somebody else: {format_command('decrypt', path)} | {encrypt}",
+        ) from None
 
 
-def _open_at_source(client: KmsClient, source: streams.CountingSource, profile: str) -> _PlaintextReader:
+def _decrypt(client: KmsClient, source: streams.CountingSource, changes: Changes) -> Iterator[bytes]:
+    named = {*changes.source_keys, *changes.keys}
+    return messages.decrypt_stream(source, messages.DataKeyProvider(client, (), {}, named))
+
+
+def _open_at_source(client: KmsClient, source: streams.CountingSource, changes: Changes) -> _PlaintextReader:
     """Start to decrypt with the old service, whose errors must not advise commands for the new one."""
     try:
         with explain_service_errors(client):
-            return _PlaintextReader(_decrypt(client, source))
+            return _PlaintextReader(_decrypt(client, source, changes))
     except errors.CredentialsError as error:
-        raise errors.CredentialsError(f"at the source: {error.problem}", suggest_new_login(profile)) from None
+        raise errors.CredentialsError(
+            f"at the source: {error.problem}", suggest_new_login(changes.source_profile or "")
+        ) from None
     except errors.UnreachableError as error:
         advice = "repeat the command later: it continues with the files that have not moved"
         raise errors.UnreachableError(
             f"at the source: {error.problem}", advice if error.is_transient else error.next_step
         ) from None
+    except messages.UnnamedKeyError:
+        raise
     except (errors.ForbiddenError, errors.NotFoundError) as error:
         raise type(error)(
             f"at the source: {error.problem}",
@@ -269,20 +317,9 @@ def _open_at_source(client: KmsClient, source: streams.CountingSource, profile: 
         ) from None
 
 
-def _verify_message(client: KmsClient, source: streams.CountingSource) -> None:
-    for _ in _decrypt(client, source):  # the signature comes last
+def _verify_message(client: KmsClient, source: streams.CountingSource, changes: Changes) -> None:
+    for _ in _decrypt(client, source, changes):  # the signature comes last
         pass
-
-
-def _judge_moved_file(client: KmsClient, source: streams.CountingSource) -> str:
-    """Decrypt a whole file, because its header proves nothing, and return the outcome in words."""
-    try:
-        _verify_message(client, source)
-    except errors.ServiceError as error:
-        if error.code != "AccessDeniedException":
-            raise
-        return "is not verified, because you may not decrypt it; by its header, it is already encrypted"
-    return "has already moved, and decrypts"
 
 
 def _put_generator_first(client: KmsClient, arns: list[str], context: Mapping[str, str]) -> list[str]:
@@ -306,9 +343,3 @@ def _copy_permissions(source: int, target: int, mode: int | None) -> None:
             os.fchown(target, old.st_uid, old.st_gid)
         copy_access_list(source, target)
         os.fchmod(target, stat.S_IMODE(old.st_mode) if mode is None else mode)
-
-
-def _require_unchanged(path: Path, original: os.stat_result) -> None:
-    now = path.stat()
-    if (now.st_ino, now.st_size, now.st_mtime_ns) != (original.st_ino, original.st_size, original.st_mtime_ns):
-        raise errors.ForbiddenError("another program has changed it meanwhile", "try again when that has finished")

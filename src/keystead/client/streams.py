@@ -9,32 +9,43 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from keystead import errors
-from keystead.host.output_file import BINARY_FLAG, create_output_file
+from keystead.host.output_file import BINARY_FLAG, create_output_file, require_unchanged
 from keystead.host.small_files import MAX_FILE_BYTES, read_small_file
 
 STANDARD_STREAM_ARGUMENT: Final = "-"
 STDIN_DESCRIPTOR: Final = 0
 STDOUT_DESCRIPTOR: Final = 1
 _STANDARD_OUTPUT_NAMES: Final = (STANDARD_STREAM_ARGUMENT, "/dev/stdout")
+_START_BYTES: Final = 64
+"""Enough for the random ID with which an encrypted file begins."""
 _DESCRIPTOR_PATH_PATTERN: Final = re.compile(r"(?:/dev|/proc/self)/fd/([0-9]{1,9})")
 
 
 class CountingSource:
-    """Reads from a descriptor, and counts the bytes."""
+    """Reads from a descriptor, counts the bytes, and notices if a regular file changes meanwhile."""
 
     def __init__(self, descriptor: int, name: str) -> None:
         self.descriptor, self._name = descriptor, name
-        status = os.fstat(descriptor)
-        self.size = status.st_size if stat.S_ISREG(status.st_mode) else None
+        self.status = os.fstat(descriptor)
+        self.size = self.status.st_size if stat.S_ISREG(self.status.st_mode) else None
         self.bytes_read = 0
+        self.start = b""
+        """The first bytes that were read."""
 
     def read(self, size: int, /) -> bytes:
-        """Return up to ``size`` bytes. Any read error is raised as NotFoundError, like a failure to open the input."""
+        """Return up to ``size`` bytes. Any read error is raised as NotFoundError, like a failure to open the input.
+
+        At the end of a regular file that has changed since it was opened, raises ForbiddenError.
+        """
         try:
             # A file object would return None for an empty non-blocking pipe, which the library takes for the end.
             chunk = os.read(self.descriptor, size)
         except OSError as error:
             raise _build_read_error(self._name, error) from None
+        if size and not chunk and self.size is not None:
+            require_unchanged(describe_source(self._name), self.status, os.fstat(self.descriptor))
+        if self.bytes_read < _START_BYTES:
+            self.start = (self.start[: self.bytes_read] + chunk)[:_START_BYTES]
         self.bytes_read += len(chunk)
         return chunk
 

@@ -38,9 +38,7 @@ class Coverage(msgspec.Struct, frozen=True):
 
     def list_remarks(self) -> list[Remark]:
         """Return a warning of what was not read, if anything."""
-        lines = [f"{place.what}; {place.next_step}" for place in self.unread[:_MAX_PRINTED_PLACES]]
-        if omitted := len(self.unread) - len(lines):
-            lines.append(f"and {omitted} more")
+        lines = _format_places(self.unread)
         return [Remark(f"warning: the answer about {self.subject} is incomplete", lines)] if lines else []
 
     def report(self) -> ExitStatus:
@@ -48,3 +46,18 @@ class Coverage(msgspec.Struct, frozen=True):
         for remark in self.list_remarks():
             print_message(remark.text, *remark.details)
         return self.status
+
+
+def report_unfinished(missing: Sequence[Unread]) -> ExitStatus:
+    """Say what a command has left undone or unchecked, if anything, and return its exit status."""
+    if not missing:
+        return ExitStatus.DONE
+    print_message("the result is incomplete", *_format_places(missing))
+    return ExitStatus.WAITING
+
+
+def _format_places(places: Sequence[Unread]) -> list[str]:
+    lines = [f"{place.what}; {place.next_step}" for place in places[:_MAX_PRINTED_PLACES]]
+    if omitted := len(places) - len(lines):
+        lines.append(f"and {omitted} more")
+    return lines

@@ -423,7 +423,7 @@ def test_reencrypt_leaves_bad_files_untouched_and_continues(shell: Shell, client
     bad = {"cut": good[:-1], "longer": good + b"x", "empty": b"", "foreign": good.replace(b"aws-kms", b"raw-aes")}
     for file, content in {**bad, "good": good}.items():
         Path(file).write_bytes(content)
-    printed = shell.run("reencrypt", *bad, "missing", "-", "good", status=ExitStatus.FAILED)
+    printed = shell.run("reencrypt", *bad, "missing", "-", "good", status=ExitStatus.WAITING)
     assert "6 of 7 files" in printed
     assert "raw-aes, which cannot be kept" in printed
     assert Path("good").read_bytes() != good
@@ -436,6 +436,85 @@ def test_reencrypt_keeps_what_another_program_writes_meanwhile(shell: Shell, cli
     monkeypatch.setattr(files, "write_with_progress", lambda *args: (write(*args), Path("file").write_text("newer")))
     shell.run("reencrypt", "file", status=ExitStatus.REFUSED)
     assert Path("file").read_text() == "newer"
+
+
+def create_key_with_policy(client, *statements: dict[str, object]) -> str:
+    allowed = [{"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Resource": "*"} | part for part in statements]
+    policy = json.dumps({"Version": "2012-10-17", "Statement": allowed})
+    return client.request("CreateKey", Policy=policy)["KeyMetadata"]["Arn"]
+
+
+def test_reencrypt_keeps_a_file_that_its_caller_could_no_longer_decrypt(shell: Shell, client, name: str) -> None:
+    inbox = create_key_with_policy(client, {"NotAction": "kms:Decrypt"})
+    Path("file").write_bytes(before := encrypt(client, name, b"kept"))
+    refusal = shell.run("reencrypt", "file", "--key", inbox, status=ExitStatus.REFUSED)
+    assert Path("file").read_bytes() == before
+    pipeline = refusal.partition("somebody else: ")[2].splitlines()[0]
+    subprocess.run(
+        ["/bin/sh", "-c", pipeline], env={**os.environ, "PATH": str(Path(sys.executable).parent)}, check=True
+    )
+    assert shell.read_json("inspect", "COPY")[0]["keys"] == [inbox]
+    shell.run("reencrypt", "file", "--key", inbox, "--key", name)
+    assert shell.run("decrypt", "file") == "kept"
+
+
+def test_reencrypt_is_unfinished_while_a_hard_link_has_the_old_content(shell: Shell, client, name: str) -> None:
+    Path("file").write_bytes(encrypt(client, name, b"kept"))
+    for link in ("second", "third"):
+        os.link("file", link)
+    os.setxattr("file", "user.owner", b"payroll")
+    advice = shell.run("reencrypt", "file", status=ExitStatus.WAITING).partition("finds: ")[2]
+    found = subprocess.check_output(advice.replace("DIRECTORY", ".").split(), text=True).split()
+    assert sorted(found) == ["./second", "./third"]
+    shell.run("reencrypt", *found)
+    assert os.getxattr("file", "user.owner") == b"payroll"
+
+
+def test_a_key_of_another_account_decrypts_only_if_it_is_named(shell: Shell, client, name: str, service) -> None:
+    other, data = "arn:aws:iam::111122223333:root", ("--data", str(service.data))
+    shell.run("principal", "put", other, *data)
+    exports = shlex.split(shell.run("principal", "key", other, *data))
+    with pytest.MonkeyPatch.context() as patch:
+        for variable in filter(lambda word: "=" in word, exports):
+            patch.setenv(*variable.split("=", 1))
+        stranger = create_client(ConnectionOptions(), user_agent="test")
+        wait_until(lambda: run_cli(["key", "list"]) == 0)
+    arn = create_key_with_policy(stranger, {"Action": "kms:*", "Principal": {"AWS": other}}, {"Action": "kms:Decrypt"})
+    keys = messages.DataKeyProvider(stranger, [arn], {})
+    Path("file").write_bytes(b"".join(messages.encrypt_stream(io.BytesIO(b"pay them"), keys)))
+    for command in (("decrypt", "file", "-o", "plain"), ("reencrypt", "file", "--key", name)):
+        refusal = shell.run(*command, status=ExitStatus.REFUSED)
+        shell.run(*command, *refusal.partition("that key, add ")[2].splitlines()[0].split())
+    assert Path("plain").read_text() == shell.run("decrypt", "file") == "pay them"
+
+
+def test_an_encrypted_file_is_not_encrypted_again_in_place(shell: Shell, client, name: str) -> None:
+    Path("file").write_text("once")
+    in_place = ("encrypt", "-k", name, "-o", "file", "--force")
+    shell.run(*in_place, "file")
+    piped = subprocess.run([*PROGRAM, *in_place], input=Path("file").read_bytes(), check=False)
+    assert piped.returncode == ExitStatus.REFUSED
+    shell.run(*in_place, "file", status=ExitStatus.REFUSED)
+    shell.follow_advice()
+    shell.run("decrypt", "file", "-o", "file", "--force")
+    assert Path("file").read_text() == "once"
+
+
+@pytest.mark.parametrize("output", ["file", "other", os.devnull])
+def test_a_file_that_changes_while_it_is_read_fails_the_command(shell: Shell, name: str, monkeypatch, output) -> None:
+    Path("file").write_bytes(b"old")
+    write = files.write_with_progress
+    monkeypatch.setattr(files, "write_with_progress", lambda *args: (Path("file").write_text("newer"), write(*args)))
+    assert "has changed" in shell.run("encrypt", "file", "-k", name, "-o", output, "--force", status=ExitStatus.REFUSED)
+    assert {file.name: file.read_text() for file in Path().iterdir()} == {"file": "newer"}
+
+
+def test_files_that_cannot_be_compared_do_not_count_as_current(shell: Shell, client, name: str) -> None:
+    Path("good.enc").write_bytes(message := encrypt(client, name, b"kept"))
+    shell.run("inspect", "--outdated", ".")
+    for content in (message.replace(b"aws-kms", b"raw-aes"), b""):
+        Path("odd.enc").write_bytes(content)
+        assert "odd.enc" in shell.run("inspect", "--outdated", ".", status=ExitStatus.WAITING)
 
 
 def test_an_empty_stream_does_not_replace_an_encrypted_file(shell: Shell, client, name: str) -> None:
@@ -483,7 +562,7 @@ def test_a_ciphertext_of_aws_kms_is_not_taken_for_ours(shell: Shell) -> None:
 def test_inspect_shows_the_good_files_among_bad_ones(client, name: str, capfd) -> None:
     Path("good").write_bytes(encrypt(client, name, b"kept"))
     Path("plain").write_text("not encrypted")
-    assert run_cli(["inspect", "absent", "good", "plain"]) == ExitStatus.FAILED
+    assert run_cli(["inspect", "absent", "good", "plain"]) == ExitStatus.WAITING
     printed = capfd.readouterr()
     assert name in printed.out
     assert "absent" in printed.err

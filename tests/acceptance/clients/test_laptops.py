@@ -84,7 +84,7 @@ def test_windows_expands_wildcards_and_warns_about_a_lost_access_list(service: S
     laptop.environment |= service.environment
     key = service.create_client().create_key()["KeyMetadata"]["KeyId"]
     laptop.run(f"encrypt --key {key} -o [1]a.enc", BINARY_CONTENT)
-    printed = laptop.run("reencrypt [1]*.enc *.none", status=ExitStatus.NOT_FOUND).decode()
+    printed = laptop.run("reencrypt [1]*.enc *.none", status=ExitStatus.WAITING).decode()
     assert "[1]a.enc is re-encrypted" in printed
     assert "[1]a.enc now has the permissions of its folder" in printed
     assert "cannot read *.none" in printed

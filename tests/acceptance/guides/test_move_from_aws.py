@@ -135,7 +135,7 @@ def test_a_repeated_move_verifies_what_has_moved(run, key, message, service, mon
         monkeypatch.setenv(name, value)
     move = f"reencrypt a.enc b.enc --source-profile old --key {key}"
     Path("b.enc").write_bytes(message[:-1])
-    run(move, ExitStatus.FAILED)
+    run(move, ExitStatus.WAITING)
     assert Path("b.enc").read_bytes() == message[:-1]
     moved = Path("a.enc").read_bytes()
     Path("b.enc").write_bytes(message)
@@ -144,7 +144,7 @@ def test_a_repeated_move_verifies_what_has_moved(run, key, message, service, mon
     run(f"{move} --context year=1")
     assert run("decrypt b.enc --context year=1") == "anvils"
     Path("b.enc").write_bytes(moved[:-1])
-    assert "damaged" in run(move, ExitStatus.FAILED)
+    assert "damaged" in run(move, ExitStatus.WAITING)
 
 
 def test_a_file_loses_only_the_escrow_key_that_the_user_gives_up(run, old_key, key) -> None:
@@ -159,17 +159,17 @@ def test_a_file_loses_only_the_escrow_key_that_the_user_gives_up(run, old_key, k
     move = f"reencrypt a.enc b.enc c.enc --source-profile old --profile new --key {key}"
     advised = run(move, ExitStatus.REFUSED).partition(", add ")[2].splitlines()[0]
     assert {file: Path(file).read_bytes() for file in originals} == originals
-    assert f"no longer opens with {old_key}, escrow/our%20safe" in run(f"{move} {advised}", ExitStatus.REFUSED)
+    assert f"no longer opens with {old_key}, escrow/our%20safe" in run(f"{move} {advised}", ExitStatus.WAITING)
     assert run("decrypt b.enc --profile new") == "anvils"
     assert Path("c.enc").read_bytes() == originals["c.enc"]
 
 
-def test_a_user_who_may_only_encrypt_can_repeat_a_move(run, key, message, service) -> None:
+def test_a_user_who_may_only_encrypt_moves_no_file(run, key, message, service) -> None:
     run(f"access grant {key} --key {key} --job encrypt --data {service.data}")
     run(f"access import {key}.profile")
     move = f"reencrypt a.enc --source-profile old --profile {key} --key {key}"
-    run(move)
-    assert "not verified" in run(move)
+    assert "you may not decrypt" in run(move, ExitStatus.REFUSED)
+    assert Path("a.enc").read_bytes() == message
 
 
 def test_the_error_for_a_foreign_file_leads_to_its_move(run, key, message) -> None:

@@ -6,10 +6,12 @@ from base64 import b64encode
 
 import pytest
 
+from keystead.cli.app import run_cli
 from keystead.client import messages, reencryption
 from keystead.client.isolated_profile import create_isolated_client
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.exit_status import ExitStatus
 from tests.unit.client.scripted_server import serve_responses
 from tests.unit.host.access_lists import encode_access_list
 
@@ -52,6 +54,13 @@ def test_a_move_leaves_a_file_with_a_key_outside_a_kms(file):
     file.write_bytes(file.read_bytes().replace(b"aws-kms", b"raw-rsa"))
     with pytest.raises(ForbiddenError):
         move(file)
+
+
+def test_new_keys_do_not_silently_replace_a_key_outside_a_kms(file, monkeypatch, capfd):
+    file.write_bytes(file.read_bytes().replace(b"aws-kms", b"raw-rsa"))
+    monkeypatch.setattr(reencryption, "create_client", lambda *_, **__: OneKeyService())
+    assert run_cli(["reencrypt", str(file), "--key", ARN]) == ExitStatus.REFUSED
+    assert "add --give-up-key raw-rsa/" in capfd.readouterr().err
 
 
 def test_a_moved_file_gets_a_new_mode_but_not_the_access_list_of_its_directory(file):
