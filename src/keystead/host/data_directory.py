@@ -6,6 +6,7 @@ moved, and socket paths stay below the kernel's length limit.
 
 import os
 import re
+import shlex
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -52,6 +53,7 @@ OBJECT_STORE_KEY_FILE: Final = OBJECT_STORE_DIRECTORY / "access-key"
 OBJECT_STORE_READER_CREDENTIALS_FILE: Final = OBJECT_STORE_DIRECTORY / "read-only-access-key"
 """File in the same format with a read-only access key, for ``keystead objects decrypt``."""
 INSTALLATION_FILE: Final = Path("installation.toml")
+_REGION_MARKER_PREFIX: Final = "has-region-"
 _LOCK_FILE: Final = "lock"
 GIT_IGNORE_FILE: Final = ".gitignore"
 LOST_AND_FOUND_DIRECTORY: Final = "lost+found"
@@ -239,18 +241,32 @@ class DataDirectory(msgspec.Struct, frozen=True):
         return tuple(entry.path.name for entry in directories if entry.read_installation() is not None)
 
     def check_new_regions(self, regions: Iterable[str]) -> None:
-        """Raise UsageError for a new region whose name AWS SDKs would rewrite.
+        """Raise OperatorError for a region that would be created, although it has existed or cannot have its name.
 
-        They remove ``fips-`` from the name, so no signature would be valid.
+        AWS SDKs remove ``fips-`` from a name, so no signature would be valid.
         """
         record = self.read_installation()
         known = {*self.list_additional_regions(), *([] if record is None else [record.region])}
         for region in regions:
+            marker = self.path / f"{_REGION_MARKER_PREFIX}{region}"
+            if region not in known and marker.exists():
+                raise ForbiddenError(
+                    f"the region {region} has existed, but its data is missing from "
+                    f"{self.path / REGIONS_DIRECTORY / region}, so it would start without its keys",
+                    "put that directory back, restore its backup there, or start without this --region; "
+                    f"to give up its keys and begin anew, first run: rm {shlex.quote(str(marker))}",
+                )
             if region not in known and "fips-" in region:
                 raise UsageError(
                     f"the region name {region!r} cannot be used, because AWS SDKs remove 'fips-' from it",
                     "pass a name without 'fips-' to --region",
                 )
+
+    def remember_regions(self) -> None:
+        """Durably record the names of the additional regions outside their directories, which can go missing."""
+        for region in self.list_additional_regions():
+            if not (self.path / (marker := f"{_REGION_MARKER_PREFIX}{region}")).exists():
+                HostDisk(self.path).write(marker, b"")
 
     def begin_initialization(self) -> None:
         """Durably record that initialization has begun, and remove the leftovers of an interrupted attempt.

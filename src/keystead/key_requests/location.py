@@ -21,7 +21,7 @@ from keystead.core.operations.references import AliasReference, KeyIdReference, 
 from keystead.core.operations.slow_requests import is_slow_request
 from keystead.core.protocols.module_session.work import WorkItem
 from keystead.core.protocols.proof import read_unverified_claims
-from keystead.errors import ServiceError
+from keystead.errors import ChangesStopped, ServiceError
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.transport.replies import PendingReply, ensure_task
@@ -86,6 +86,8 @@ class KeyRecordLoader:
         if admitted.operation.has_extra_stages:
             # These stages call the database and other services directly.
             await ensure_task()
+            if admitted.operation.name == "DeleteCustomKeyStore":
+                await self._require_no_lost_changes(admitted)
         lookup = _identify_keys_to_load(admitted)
         if not isinstance(lookup, LookupOfRequiredKeys | LookupOfOptionalKeys):
             await ensure_task()
@@ -107,6 +109,12 @@ class KeyRecordLoader:
             if (found := await read) is not None
         ]
         return _attach_key_records_to_request(admitted, tuple(records), (), fresh=True)
+
+    async def _require_no_lost_changes(self, admitted: AdmittedRequest) -> None:
+        """Raise ChangesStopped after a loss, when a key store can look empty only because its keys are missing."""
+        authenticated = admitted.authenticated
+        if await self._reader.has_lost_changes(authenticated.account, authenticated.region):
+            raise ChangesStopped("the database has lost committed changes: see keystead status")
 
     def _start_read(
         self, admitted: AdmittedRequest, reference: KeyReference, *, durable: bool

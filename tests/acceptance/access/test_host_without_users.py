@@ -41,7 +41,8 @@ def replace_host_before_handover(first, second, operator_key):
     assert added.returncode == 0, added.stderr
     wait_until(lambda: "this host has no users" in run(second, "status", "--check").stdout)
     # The new host rejects the request until it has received the version that admits it.
-    wait_until(lambda: run(second, *request, "remove-host", "host-a").returncode == 0)
+    wait_until(lambda: "is refused" in run(second, *request, "remove-host", "host-a").stderr)
+    wait_until(lambda: run(second, *request, "remove-host", "--lost", "host-a").returncode == 0)
     first.kill()
 
 

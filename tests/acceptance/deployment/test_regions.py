@@ -1,6 +1,8 @@
 """One endpoint serves several regions, each with its own domain, modules and key repository."""
 
 import json
+import re
+import shlex
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -76,15 +78,15 @@ def test_each_region_is_administered_separately(tmp_path: Path) -> None:
         blob = near.encrypt(KeyId=key, Plaintext=b"near")["CiphertextBlob"]
         domain = run_keystead_command("domain", "status", "--json", "--data", str(data / "regions" / FAR))
         assert json.loads(domain.stdout)["version"] == 1
-        ended = run_keystead_command(
-            "module",
-            "remove",
-            "module-2",
-            "--sign-with",
-            str(data / "regions" / FAR / "operator" / "operator_key"),
-            "--data",
-            str(data / "regions" / FAR),
-        )
+        region = data / "regions" / FAR
+        removing = ("module", "remove", "module-2", "--data", str(region))
+        signing = ("--sign-with", str(region / "operator" / "operator_key"))
+        refused = run_keystead_command(*removing, *signing)
+        assert "module-1 is the only member" in refused.stderr
+        adding = shlex.split(refused.stderr.partition("HSM: keystead ")[2].partition(";")[0])
+        fingerprint = re.findall(r"--fingerprint (\S+)", run_keystead_command(*adding).stderr)[0]
+        assert run_keystead_command(*adding, *signing, "--fingerprint", fingerprint).returncode == 0
+        ended = run_keystead_command(*removing, *signing)
         assert ended.returncode == 0, ended.stderr
         assert "module-2" not in {one["name"] for one in read_status_json(data / "regions" / FAR)["modules"]}
         assert [one["name"] for one in read_status_json(data)["modules"]] == ["module-1", "module-2"]
@@ -133,6 +135,8 @@ def test_a_replica_can_be_shredded_after_its_primary_region_was_lost(tmp_path: P
         response = partial(call_extension_operation, service.endpoint, service.environment)
         response("ShredKey", {"KeyId": key})
         wait_until(lambda: response("DescribeShredding", {"KeyId": key}).get("GivenUpRegion") == FAR)
+    again = run_keystead_command("up", "--data", str(data), "--port", "0", "--region", NEAR, "--region", FAR)
+    assert "would start without its keys" in again.stderr
 
 
 def _has_rotation_count(clients: tuple[Any, ...], key: str, rotations: int) -> bool:

@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final, TypeGuard
 
+from keystead.admin.common.monitoring import query_first_process
 from keystead.admin.domain.changes import require_no_hsm_key_loss
 from keystead.core.domain import change_request, hosts
 from keystead.core.domain.change_preview import format_request_kind, format_short_id
@@ -17,6 +18,7 @@ from keystead.core.domain.change_request import MAX_OPERATORS_PER_HOST, DomainCh
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.core.domain.succession import verify_next_domain_token
+from keystead.core.failures import FailureCode
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host import service_names
 from keystead.host.advice import format_remote_command
@@ -128,6 +130,22 @@ def check_removal_request_size(state: DomainState, removal: RemoveHost, level: i
 def does_change_remove_lost_modules(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:
     """Return whether a domain change removes security modules and declares them permanently lost (``--lost``)."""
     return isinstance(change, RemoveHost | RemoveMember) and change.lost
+
+
+def require_users_on_this_host(change: DomainChange) -> None:
+    """Raise ForbiddenError if a working host would leave that may be the only one with the current users.
+
+    The working directory must be the data directory.
+    """
+    if not isinstance(change, RemoveHost) or change.lost or not change.members:
+        return
+    report = asyncio.run(query_first_process(service_names.AUTHENTICATION_SERVICE))
+    if report and {FailureCode.USERS_MISSING, FailureCode.USERS_OUTDATED}.intersection(report.list_problem_codes()):
+        raise ForbiddenError(
+            "this host lacks the current users, so the host that you remove may be the only one that has them",
+            f"start that host's services, and repeat this command once {format_command('status')} finds the users "
+            "here; if that host is destroyed, write the request with --lost",
+        )
 
 
 def require_remaining_members_reachable(

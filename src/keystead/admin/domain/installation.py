@@ -100,6 +100,7 @@ def apply_approved_request(
         domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
         host_removal.require_remaining_members_reachable(domain, change, data, host_removal.RECONNECT_TIMEOUT_SECONDS)
     documents.enter_data_directory(data.resolve())
+    host_removal.require_users_on_this_host(change)
     network, coordinator = UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
     encoded = change_request.APPROVED_REQUEST_CODEC.encode(approved)
     report: dict[str, object]

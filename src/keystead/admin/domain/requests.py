@@ -13,6 +13,7 @@ from keystead.core.domain.change_preview import (
     StateDiffSection,
     describe_member,
     format_request_kind,
+    list_risks_of_removal,
     preview_change,
 )
 from keystead.core.domain.fingerprints import FingerprintCheck, compute_document_fingerprint
@@ -303,13 +304,14 @@ def _sign_and_install(
 def preview_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> ChangePreview:
     """Describe what a request would change.
 
-    Raises OperatorError if the request is invalid, or was written for another domain or another domain version.
+    Raises OperatorError if the request is invalid, was written for another domain or another domain version, or would
+    remove the last safe way to the domain keys.
     """
     documents.require_current_request(domain, request)
     removes_hosts = isinstance(request.change, change_request.RemoveHost)
     try:
         history = host_removal.read_host_history(domain) if removes_hosts else EMPTY_HOST_HISTORY
-        return preview_change(domain.state, request, history)
+        preview = preview_change(domain.state, request, history)
     except Refusal as refusal:
         reason, step = str(refusal), "correct the change, and create a new request"
         signers = list_operators_in_rules(domain.state)
@@ -318,6 +320,14 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
             command = format_command("domain", "request", "change-rules", "--replace", f"{name}=SUCCESSOR")
             reason, step = f"the quorum rules still name {name}", f"first run: {command}"
         raise ForbiddenError(f"the modules will reject this request: {reason}", step) from None
+    # Not a rule of the modules, because histories with such removals must still verify.
+    if risks := list_risks_of_removal(domain.state, request):
+        raise ForbiddenError(
+            f"the removal is refused, because afterwards {risks[0].what}",
+            f"first add a module that keeps its root secret in a file or an HSM: {format_command('module', 'add')}; "
+            "if what you remove is destroyed, write the request with --lost",
+        )
+    return preview
 
 
 def list_operators_in_rules(state: DomainState) -> set[bytes]:

@@ -374,6 +374,7 @@ def _start_remaining_services(
         from keystead.bootstrap.supervisor.tls_servers import ensure_server_certificate  # noqa: PLC0415  # likewise
 
         ensure_server_certificate(Path(name), names)
+    DataDirectory(Path()).remember_regions()
     supervised.write_trusted_regions_file(regions)
     for process in supervised.prepare_services(plan, regions):
         supervisor.add(process)

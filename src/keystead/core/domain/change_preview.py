@@ -142,6 +142,16 @@ def describe_state_risks(state: DomainState) -> Iterator[StateRisk]:
         yield StateRisk("single-member", what, "add a module or a recovery member")
 
 
+def list_risks_of_removal(before: DomainState, request: change_request.ChangeRequest) -> list[StateRisk]:
+    """Return the risks that a removal of working modules would add. Lost modules cannot be kept anyway."""
+    change = request.change
+    if not isinstance(change, change_request.RemoveMember | change_request.RemoveHost) or change.lost:
+        return []
+    known = {risk.code for risk in describe_state_risks(before)}
+    after = compute_domain_state_after_change(before, request)
+    return [risk for risk in describe_state_risks(after) if risk.code not in known]
+
+
 def list_state_warnings(state: DomainState) -> tuple[str, ...]:
     """Return one line for each risk in a domain's configuration."""
     return tuple(f"{risk.what}; {risk.next_step}" for risk in describe_state_risks(state))

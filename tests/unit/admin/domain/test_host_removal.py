@@ -6,7 +6,11 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.domain.host_removal import build_change_to_abandon_rotation_step, check_removal_request_size
+from keystead.admin.domain.host_removal import (
+    build_change_to_abandon_rotation_step,
+    check_removal_request_size,
+    require_users_on_this_host,
+)
 from keystead.admin.provision.admission.commands import remove_hosts
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
@@ -17,6 +21,8 @@ from keystead.core.domain.change_request import (
 from keystead.core.domain.hosts import build_host_history
 from keystead.core.domain.quorum import iter_operators
 from keystead.core.domain.state import MemberRole, Permission
+from keystead.core.failures import FailureCode
+from keystead.core.protocols.monitoring import build_report
 from keystead.errors import ForbiddenError, FormatError
 from tests.simulators.modules import ModuleDomain
 from tests.simulators.parties import approve_request, make_domain_member, make_person
@@ -43,6 +49,18 @@ def test_removing_a_host_removes_all_modules_and_services_that_joined_with_it(
     assert domain.list_warnings(domain.build(host)) == []
     assert domain.remove(host) == expected
     assert len(list(iter_operators(domain.state.rules.routine[0].rule))) == (1 if host == "host-a" else 2)
+
+
+@pytest.mark.parametrize("code", [FailureCode.USERS_MISSING, FailureCode.USERS_OUTDATED])
+def test_a_host_without_the_current_users_removes_only_lost_hosts(domain: Domain, monkeypatch, code) -> None:
+    async def query(_service):
+        return build_report("no users", [code])
+
+    monkeypatch.setattr("keystead.admin.domain.host_removal.query_first_process", query)
+    removal = domain.build("host-b")
+    with pytest.raises(ForbiddenError, match="lacks the current users"):
+        require_users_on_this_host(replace(removal, lost=False))
+    require_users_on_this_host(replace(removal, lost=True))
 
 
 def test_a_first_host_that_got_its_name_later_can_leave() -> None:

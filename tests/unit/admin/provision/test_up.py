@@ -94,6 +94,18 @@ def test_a_copy_warns_that_it_shares_a_postgresql_database(
     assert not is_warned(copy)
 
 
+def test_a_region_whose_directory_is_missing_is_not_created_anew(tmp_path: Path) -> None:
+    directory = make_initialized_directory(tmp_path, "eu-west-1")
+    make_initialized_directory(tmp_path / REGIONS_DIRECTORY / "us-east-1", "us-east-1")
+    directory.remember_regions()
+    (tmp_path / REGIONS_DIRECTORY).rename(tmp_path / "moved")
+    assert list_planned_regions(directory) == ("eu-west-1",)
+    with pytest.raises(OperatorError, match="us-east-1 has existed") as refusal:
+        list_planned_regions(directory, "eu-west-1", "us-east-1")
+    Path(refusal.value.next_step.partition("run: rm ")[2]).unlink()
+    assert list_planned_regions(directory, "eu-west-1", "us-east-1") == ("eu-west-1", "us-east-1")
+
+
 def test_later_starts_serve_existing_and_added_regions(tmp_path: Path) -> None:
     """Existing regions need not be named. To add one, name the first region as well."""
     directory = make_initialized_directory(tmp_path, "eu-west-1")

@@ -1,16 +1,19 @@
 """Tests for the descriptions that operators read before they sign a change request."""
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.core.domain import change_request
 from keystead.core.domain.approval import ApprovalProgress, compute_approval_progress
 from keystead.core.domain.change_preview import (
     SUMMARY_FORMATTERS,
     ChangePreview,
+    compute_domain_state_after_change,
     describe_operator,
     describe_state,
     format_duration,
     list_lockout_warnings,
+    list_risks_of_removal,
     preview_change,
 )
 from keystead.core.domain.change_request import (
@@ -40,7 +43,7 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.core.domain.quorum import QuorumRules
-from keystead.core.domain.state import DomainSettings, Operator, Permission
+from keystead.core.domain.state import DomainSettings, Operator, Permission, RootSlotKind
 from keystead.errors import RemovedOperator, RequestExpired, StateMismatch, UnknownOperator, WrongPredecessor
 from keystead.identifiers import ModuleId
 from keystead.primitives.openssh import OperatorKey
@@ -332,3 +335,25 @@ def test_progress_rejects_requests_that_modules_would_refuse(parties: Parties) -
     )
     with pytest.raises(RemovedOperator):
         get_approval_progress(parties, AddDomainKey(), ADA, CY)
+
+
+@pytest.mark.parametrize(
+    ("remaining", "lost", "codes"),
+    [
+        ((RootSlotKind.MEMORY, RootSlotKind.MEMORY), False, ["root-secrets-only-in-memory"]),
+        ((RootSlotKind.MEMORY, RootSlotKind.MEMORY), True, []),
+        ((RootSlotKind.MEMORY, RootSlotKind.FILE), False, []),
+        ((RootSlotKind.FILE,), False, ["single-member"]),
+    ],
+)
+def test_a_removal_must_leave_a_second_way_to_the_domain_keys(parties: Parties, remaining, lost, codes) -> None:
+    leaving, state = parties.state.members[0].id, parties.state
+    template = change_request.CODEC.decode(parties.make_change_request(AddDomainKey()))
+    for number, slot in enumerate(remaining):
+        added = AddMember(replace(make_domain_member(f"new-{number}"), slot=slot))
+        state = compute_domain_state_after_change(state, replace(template, change=added))
+    state = compute_domain_state_after_change(
+        state, replace(template, change=RemoveMember(parties.state.members[1].id))
+    )
+    for change in (RemoveMember(leaving, lost), RemoveHost((leaving,), (), lost)):
+        assert [risk.code for risk in list_risks_of_removal(state, replace(template, change=change))] == codes

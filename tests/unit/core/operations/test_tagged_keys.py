@@ -202,3 +202,18 @@ def test_a_signature_for_one_api_is_not_valid_for_the_other(installation, operat
     assert "__type" not in installation.send_with_access_key(operation, {}, installation.access_key, service)
     response = installation.send_with_access_key(other_operation, {}, installation.access_key, service)
     assert response["__type"] == "InvalidSignatureException"
+
+
+def test_no_key_store_is_deleted_while_the_database_lacks_changes(installation, monkeypatch):
+    """Like the list of keys, a key store can look empty only because its keys are among the lost changes."""
+
+    async def has_lost_changes(_account, _region):
+        return True
+
+    def delete() -> str:
+        members = {"CustomKeyStoreId": f"cks-{17 * '0'}"}
+        return installation.send_with_access_key("DeleteCustomKeyStore", members, installation.access_key)["message"]
+
+    assert "has lost data" not in delete()
+    monkeypatch.setattr(installation.of[NEAR].repository, "has_lost_changes", has_lost_changes)
+    assert "has lost data" in delete()
