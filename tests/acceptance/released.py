@@ -446,6 +446,9 @@ def assert_audit_trails_are_intact(released: ReleasedInstallation) -> None:
     events = run_successfully("audit", "show", "--data", released.data, *archived, *chosen) if audited["lines"] else ""
     assert set(audited["lines"]) <= set(events.splitlines())
     if "audit_events" in released.then:
-        lines = run_successfully("audit", "show", "--json", "--data", released.data, *archived).splitlines()
+        search = run_keystead_command("audit", "show", "--json", "--data", *map(str, (released.data, *archived)))
+        has_gap = "was restored at" in search.stderr or "files were removed" in search.stderr
+        assert search.returncode == (6 if has_gap else 0), search.stderr
+        lines = search.stdout.splitlines()
         shown = {event["eventID"]: event for event in map(json.loads, lines)}
         assert list(find_differences(released.then["audit_events"], shown)) == []

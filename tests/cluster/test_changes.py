@@ -170,7 +170,7 @@ def check_added_services(cluster: Cluster) -> None:
     audit = "env $(cat bucket.env) keystead audit {} --archive s3://kept/trails --json"
     for event in ("CreateKey", "user/after-0", "user/after-1"):
         poll_until(lambda event=event: event in cluster.attempt(audit.format("show")).stdout, f"{event} in the archive")
-    cluster.type(audit.format("verify"))
+    assert cluster.attempt(audit.format("verify")).returncode == 6  # intact, but no domain is named
 
 
 def rotate_database_credentials(cluster: Cluster) -> None:

@@ -118,7 +118,7 @@ def lose_node_of_coordinator(cluster: Cluster) -> None:
 
 def lose_database(cluster: Cluster) -> None:
     encrypt(cluster)
-    trail = cluster.type(f"{KEYSTEAD} audit show --json").splitlines()
+    trail = cluster.attempt(f"{KEYSTEAD} audit show --json").stdout.splitlines()
     cluster.database.reset_database("keystead")
     save, stop, *restoring = read_commands("Restore only the database")
     cluster.type(save, stop)
@@ -128,5 +128,5 @@ def lose_database(cluster: Cluster) -> None:
     wait_for_passed_check(cluster)
     assert decrypt(cluster) == PLAINTEXT
     assert "CreateKey" in "".join(trail)
-    assert set(trail) <= set(cluster.type(f"{KEYSTEAD} audit show --json").splitlines())
+    assert set(trail) <= set(cluster.attempt(f"{KEYSTEAD} audit show --json").stdout.splitlines())
     cluster.type(f"{KEYSTEAD} audit verify")

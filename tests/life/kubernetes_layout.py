@@ -110,7 +110,8 @@ class KubernetesLayout:
         return [Terminal(address, partial(self._run_as_client, address)) for address in addresses]
 
     def read_archive(self) -> str:
-        return self._cluster.type(f"env $(cat bucket.env) {KEYSTEAD} audit show --json --archive {_ARCHIVE}")
+        showing = f"env $(cat bucket.env) {KEYSTEAD} audit show --json --archive {_ARCHIVE}"
+        return self._cluster.type(f"{showing} || test $? = 6")
 
     def run_drill(self) -> str:
         drill, _ = read_commands("Back up")

@@ -62,7 +62,8 @@ class Questions:
 
     def ask_as_operator(self, terminal: Terminal, archive: str) -> None:
         self._ask(terminal, "audit verify", _judge_trails, {ExitStatus.DONE})
-        self._ask(terminal, f"audit verify --archive {archive}", _judge_trails, {ExitStatus.DONE})
+        # Another host may have an unused module, or records that it has not archived yet.
+        self._ask(terminal, f"audit verify --archive {archive}", _judge_trails, {ExitStatus.DONE, ExitStatus.WAITING})
         self._ask(terminal, f"access who {self._history.keys_by_step[0]}", self._judge_access, {ExitStatus.DONE})
 
     def ask_as_client(self, terminal: Terminal) -> None:

@@ -88,7 +88,7 @@ class SystemdLayout:
         return self.list_operator_terminals()
 
     def read_archive(self) -> str:
-        return self._laptop.run(f"keystead audit show --json --archive {self.archive}")
+        return self._laptop.run(f"keystead audit show --json --archive {self.archive} || test $? = 6")
 
     def run_drill(self) -> str:
         self._laptop.run("keystead backup drill --from /mnt/backup --recovery-key recovery.key --json > report")

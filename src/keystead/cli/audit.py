@@ -123,6 +123,8 @@ def verify(  # noqa: PLR0913, options of a command
 ) -> None:
     """Verify that no audit record was changed, removed or inserted, and in which period. Exits with 1 if one was.
 
+    Exits with 6 if something could not be verified, such as the signers of a copy.
+
     Other hosts and regions have their own trails. Without --head, a lost end can go unnoticed.
 
     To give an auditor a copy to verify, see docs/how-to/audit-trail.md#copy-the-audit-files-yourself.

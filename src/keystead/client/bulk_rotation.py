@@ -37,6 +37,7 @@ class Candidate(msgspec.Struct, frozen=True):
     """When it got its current material; 0 if that is unknown."""
     obstacle: str = ""
     """Why new material cannot be generated for it here, and what to do instead."""
+    has_unread_rotations: bool = False
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -78,7 +79,9 @@ def search_keys(client: "KmsClient") -> Iterator[Candidate]:
         name = min(found["Aliases"], default=metadata["KeyId"]).removeprefix(ALIAS_PREFIX)
         date = _date_material(metadata, rotation.get("LastDate") or rotation.get("FirstDate"))
         obstacle = "it protects a KMIP object; have its client re-key" if found.get("KmipClient") else ""
-        yield Candidate(name, metadata["Arn"], metadata, date, obstacle or _find_obstacle(metadata))
+        yield Candidate(
+            name, metadata["Arn"], metadata, date, obstacle or _find_obstacle(metadata), "Count" not in rotation
+        )
 
 
 def _look_up_keys(client: "KmsClient", names: Sequence[str], *, with_dates: bool) -> list[Candidate]:
@@ -87,18 +90,21 @@ def _look_up_keys(client: "KmsClient", names: Sequence[str], *, with_dates: bool
     for name in names:
         key_id = resolve_key(client, name)
         metadata = find_key(client, key_id)
+        last_rotation = _fetch_last_rotation(client, key_id) if with_dates else 0
+        is_unread = last_rotation is None
         if metadata is None:
-            keys.setdefault(key_id, Candidate(name, key_id))
+            keys.setdefault(key_id, Candidate(name, key_id, {}, round(1000 * (last_rotation or 0)), "", is_unread))
             continue
-        date = _date_material(metadata, _fetch_last_rotation(client, key_id) if with_dates else None)
-        keys.setdefault(metadata["Arn"], Candidate(name, key_id, metadata, date, _find_obstacle(metadata)))
+        date = _date_material(metadata, last_rotation)
+        keys.setdefault(metadata["Arn"], Candidate(name, key_id, metadata, date, _find_obstacle(metadata), is_unread))
     return list(keys.values())
 
 
 def _fetch_last_rotation(client: "KmsClient", key_id: str) -> float | None:
+    """Return 0 if the key was never rotated, and None if the caller may not know."""
     with suppress(errors.ServiceError):
         rotations = client.list_all("ListKeyRotations", "Rotations", KeyId=key_id)
-        return max((rotation.get("RotationDate", 0) for rotation in rotations), default=None)
+        return max((rotation.get("RotationDate", 0) for rotation in rotations), default=0)
     return None
 
 
@@ -127,6 +133,9 @@ def _rotate_key(client: "KmsClient", key: Candidate, since: int | None) -> Outco
         return Outcome(key_id, key.name, "skipped")
     if key.obstacle:
         return Outcome(key_id, key.name, "failed", key.obstacle)
+    if since is not None and key.has_unread_rotations:  # each repetition would use up one of its 25 rotations
+        advice = "allow kms:ListKeyRotations, or omit --unless-rotated-since"
+        return Outcome(key_id, key.name, "failed", f"its last rotation cannot be read; {advice}")
     try:
         client.request("RotateKeyOnDemand", KeyId=key.id)
     except errors.ServiceError as error:

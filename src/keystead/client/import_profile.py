@@ -12,7 +12,7 @@ from keystead.client import aws_files, profile_file
 from keystead.client.connection import create_client
 from keystead.client.kms_client import CallerIdentity, KmsClient, build_credentials
 from keystead.client.login.http_requests import require_secure_url
-from keystead.client.profile_overrides import warn_of_installed_access_key, warn_of_overrides
+from keystead.client.profile_overrides import warn_of_overrides
 from keystead.client.streams import read_file
 from keystead.core.text import decode_text
 from keystead.host.client_options import ConnectionOptions
@@ -59,7 +59,6 @@ def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) 
         f"use it with --profile {profile.name} or AWS_PROFILE={profile.name}, and delete the secret file {file}",
     )
     warn_of_overrides(profile)
-    warn_of_installed_access_key(profile)
     return ExitStatus.DONE
 
 

@@ -87,13 +87,12 @@ def list_keys(
     """Print the matching keys of the caller's account; raises OperatorError."""
     now = HostClock().now()
     found = _search_keys(options, wanted.words, with_rotation=output != "table" or wanted.overdue_days is not None)
+    unjudged: list[Unread] = []
     if wanted.unused_days is not None:
-        unused_since = now - wanted.unused_days * DAY_MS
-        found = (key for key in found if is_unused(key, unused_since))
+        found = select_unused(found, now - wanted.unused_days * DAY_MS, unjudged)
     keys = _Inventory((_build_listed_key(key, now) for key in found), by_last_use=wanted.unused_days is not None)
-    unjudged = []
     if (days := wanted.overdue_days) is not None:
-        unjudged = [_describe_unjudged_key(key) for key in keys if is_overdue(key, days, now) is None]
+        unjudged += [_describe_unjudged_key(key) for key in keys if is_overdue(key, days, now) is None]
         keys.keep(lambda key: is_overdue(key, days, now))
     if output == "json":
         print_json(list(keys))
@@ -103,7 +102,17 @@ def list_keys(
     elif keys:
         _print_table(keys, wanted)
     _explain_list(keys, wanted, is_table=output == "table")
-    return Coverage("overdue keys", unread=unjudged).report()
+    return Coverage("overdue keys" if wanted.unused_days is None else "unused keys", unread=unjudged).report()
+
+
+def select_unused(found: Iterable[dict[str, Any]], since_ms: int, unjudged: list[Unread]) -> Iterator[dict[str, Any]]:
+    """Yield the keys without a recorded use, and add to ``unjudged`` if a restore may have lost some of their uses."""
+    for key in found:
+        if is_unused(key, since_ms):
+            if key.get("RestoreDate", 0) * 1000 > since_ms and not unjudged:
+                what = f"the restore at {format_timestamp(key['RestoreDate'])} has lost the uses since its backup"
+                unjudged.append(Unread(what, "choose a shorter period, or search the audit archive"))
+            yield key
 
 
 def is_unused(found: Mapping[str, Any], since_ms: int) -> bool:
@@ -216,8 +225,7 @@ def _explain_list(keys: _Inventory, wanted: KeyFilter, *, is_table: bool) -> Non
         period = "1 day" if wanted.unused_days == 1 else f"{wanted.unused_days} days"
         print_message(
             f"unused keys: {len(keys)} (older than {period}, and without a recorded use in that time)",
-            "the record lacks the uses between a backup and its restore, "
-            "and those while the database accepted no writes",
+            "the record lacks the uses while the database accepted no writes",
             f"to check a key against the audit events: {format_command('key', 'who', 'KEY')}",
             "stored data may still need an unused key, as may a running program that has cached its data key",
             f"to retire a key, with time to undo it: {format_command('key', 'delete', 'KEY')}",

@@ -22,7 +22,7 @@ _CHECK_INTERVAL_SECONDS: Final = 0.25
 
 
 def rotate_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
-    """Give a key new material now. The status is ``WAITING`` if a multi-Region key was last seen with the old one."""
+    """Give a key new material now. The status is ``WAITING`` unless a multi-Region key was seen with the new one."""
     with connect(options) as client:
         key_id = resolve_key(client, key)
         is_multi_region = "mrk-" in key_id
@@ -31,10 +31,10 @@ def rotate_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
             client.request("RotateKeyOnDemand", KeyId=key_id)
         check = format_command("key", "show", key)
         if is_multi_region and old_material is None:
-            # A script that may only rotate would otherwise fail every time, and each retry would rotate again.
-            warning = f"warning: the rotation of {key} has begun, but without kms:DescribeKey its end was not checked"
-            advice = f"before you re-encrypt data, have the key's owner check that this lists the rotation: {check}"
-            return print_result(key_id, "started", warning, advice, as_json=as_json)
+            problem = f"the rotation of {key} has begun, but without kms:DescribeKey its end was not checked"
+            advice = f"do not repeat it; before you re-encrypt data, have the key's owner look for it in: {check}"
+            print_result(key_id, "started", problem, advice, as_json=as_json)
+            return ExitStatus.WAITING
         if is_multi_region and wait_for_new_material(client, {key_id: old_material}):
             problem = f"the rotation of {key} has begun, but it uses its old material until every region has the new"
             advice = f"before you re-encrypt data, check that this lists the rotation: {check}"

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import only_sqlite, run_keystead_command, running_keystead
+from tests.acceptance.service import call_extension_operation, only_sqlite, run_keystead_command, running_keystead
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), only_sqlite("a restore writes a SQLite file")]
 
@@ -39,20 +39,24 @@ def test_events_are_complete_only_since_a_restore_or_a_removal(tmp_path):
         shutil.copytree(target, tmp_path / "copy")
         run(old, "encrypt", "/dev/null", "--key", "used-late", "-o", tmp_path / "encrypted-late")
     run(new, "restore", "--from", tmp_path / "copy", "--recovery-key", tmp_path / "key")
-    with running_keystead(new, "--events"):
+    with running_keystead(new, "--events") as service:
         gaps = read_gaps(new, "used")
         assert "complete only since" in gaps
         assert "the key was used at" in gaps
         unused = run_keystead_command("key", "list", "used-late", "--unused", "0", "--data", str(new))
         assert "not recorded" in unused.stdout
-        assert "lacks the uses between a backup and its restore" in unused.stderr
+        (found,) = call_extension_operation(service.endpoint, service.environment, "SearchKeys", {"Text": "late"})[
+            "Keys"
+        ]
+        assert found["RestoreDate"] > found["KeyMetadata"]["CreationDate"]
         assert "key who KEY" in unused.stderr
         assert "complete only since" in read_gaps(new, "used-late")
         run(new, "key", "create", "later")
         assert not read_gaps(new, "later")
 
         signer = ("--sign-with", str(new / "operator/operator_key"))
-        removed = run_keystead_command("domain", "request", "--data", str(new), *signer, "remove-module", "module-2")
+        removal = ("remove-module", "--lost", "module-2")
+        removed = run_keystead_command("domain", "request", "--data", str(new), *signer, *removal)
         assert removed.returncode == 0, removed.stderr
         wait_until(lambda: "complete only since" in read_gaps(new, "later"))
         run(new, "key", "create", "last")

@@ -145,3 +145,16 @@ def test_a_recovery_key_of_automatic_backups_and_a_job_is_replaced_in_both(tmp_p
         theft = datetime.now(UTC).isoformat()
         assert "recipient replace" in follow_advice()
         assert "keygen" in follow_advice()
+
+
+def test_a_key_whose_rotations_cannot_be_read_is_not_rotated_again(regions, run):
+    client = regions.create_client()
+    statement = {"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Resource": "*"}
+    policy = {"Version": "2012-10-17", "Statement": statement | {"NotAction": "kms:ListKeyRotations"}}
+    key = client.create_key(Policy=json.dumps(policy))["KeyMetadata"]["KeyId"]
+    material = client.describe_key(KeyId=key)["KeyMetadata"]["CurrentKeyMaterialId"]
+    since = f"--unless-rotated-since {datetime.now(UTC).isoformat()}"
+    for selection in (key, "--all"):
+        assert f"{key}: its last rotation cannot be read" in run(f"key rotate {selection} {since}", 6).err
+    assert client.describe_key(KeyId=key)["KeyMetadata"]["CurrentKeyMaterialId"] == material
+    run(f"key rotate {key}")

@@ -39,7 +39,7 @@ def test_commands_claim_nothing_for_other_regions(tmp_path, capsys, monkeypatch)
         assert "is rotated" in run(f"key rotate {key}")
         assert len(primary.list_key_rotations(KeyId=key)["Rotations"]) == 1
         deny_describing(primary, hidden)
-        assert "was not checked" in run(f"key rotate {hidden}")
+        assert "was not checked" in run(f"key rotate {hidden}", ExitStatus.WAITING)
         wait_until(lambda: primary.list_key_rotations(KeyId=hidden)["Rotations"])
         for command in ("who", "disable"):
             assert "related keys in eu-west-1" in run(f"key {command} {key}")

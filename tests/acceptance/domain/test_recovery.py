@@ -160,7 +160,7 @@ def test_shredding_waits_for_the_recovery_member(tmp_path: Path) -> None:
         operator.change("renew-holder", f"file:{operator.run_recovery_command('offer')}")
         assert fetch_shredding_status(roles, key) == "SHRED_PENDING"
         early = run_keystead_command("shred", "receipt", key, "--data", str(roles.data), "-o", str(tmp_path / "early"))
-        assert "the receipt says SHRED_PENDING" in early.stderr
+        assert (early.returncode, "the receipt says SHRED_PENDING" in early.stderr) == (6, True)
         operator.change("record-destruction", f"file:{operator.run_recovery_command('attest')}")
         assert fetch_shredding_status(roles, key) == "SHRED_COMPLETE"
         receipt = tmp_path / "shredded.receipt"

@@ -48,7 +48,7 @@ def test_objects_move_with_their_ids_and_what_cannot_move_is_listed(kmip_service
         unsupported = source.store(kmip.make_batch_item(Operation.REGISTER, *fields, opaque))
         partial = run_import(kmip_service, old, "--json")
         outcomes = {report["id"]: report["outcome"] for report in json.loads(partial.stdout)}
-        assert (partial.returncode, outcomes) == (1, dict.fromkeys(keys, "present") | {unsupported: "failed"})
+        assert (partial.returncode, outcomes) == (6, dict.fromkeys(keys, "present") | {unsupported: "failed"})
         assert run_import(kmip_service, old._replace(authority=new.authority)).returncode == 4
     with KmipClient(new) as client:
         for key, (value, attributes) in before.items():

@@ -305,7 +305,9 @@ def test_released_audit_archives_and_receipts_keep_their_verdicts(released, monk
         shutil.copytree(archive, f"{archive}-start", ignore=shutil.ignore_patterns("*-2"))  # up to the break
     for entry in released.then["verifications"]:
         ended = run(*entry["arguments"], "--json")
-        assert ended.returncode == entry["status"], ended.stderr
+        # Up to 0.11, a verification that had left something out ended with 0.
+        is_incomplete = entry["status"] == ExitStatus.DONE and "the result is incomplete" in ended.stderr
+        assert ended.returncode == (ExitStatus.WAITING if is_incomplete else entry["status"]), ended.stderr
         assert list(find_differences(entry["told"], json.loads(ended.stdout or "null"))) == []
     for entry in released.then["archived_events"]:
         lines = run("audit", "show", "--json", *entry["arguments"]).stdout.splitlines()

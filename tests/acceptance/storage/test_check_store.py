@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from keystead.admin.objects.store_check.command import CheckOutcome, _format_report, run_checks
+from keystead.admin.objects.store_check.command import CheckOutcome, _format_report, choose_exit_status, run_checks
 from keystead.host.data_directory import OBJECT_STORE_READER_CREDENTIALS_FILE
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
@@ -80,6 +80,7 @@ def test_a_denied_request_leaves_a_feature_unchecked(backend: Backend) -> None:
     store = RestrictedStore(backend.url, load_request_signer(backend.credentials, "us-east-1"), HostClock())
     report = asyncio.run(run_checks(store))
     assert (report.usable, report.features["Object Lock"]) == (True, CheckOutcome.UNCHECKED)
+    assert choose_exit_status(report) == ExitStatus.WAITING
     assert "denied or throttled: Object Lock." in "\n".join(_format_report(report))
     assert list_temporary_buckets(backend) == []
 

@@ -1,8 +1,12 @@
 """Amendments and upload records in the embedded object store: when they may change, and when they are deleted."""
 
 import json
+import shlex
+import subprocess
+import sys
 import tomllib
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 
@@ -59,9 +63,27 @@ def test_locked_versions_keep_their_key(storage: Service, monkeypatch: pytest.Mo
     for name, value in storage.environment.items():
         monkeypatch.setenv(name, value)
     result = run_keystead_command("objects", "rewrap", "vault", "--key-id", new, "--json")
+    assert result.returncode == 6
     assert json.loads(result.stdout) == {"bucket": "vault", "prefix": "", "done": 1, "failed": 2}
     summary = run_keystead_command("objects", "rewrap", "vault", "--key-id", new, "--prefix", "held").stdout
     assert "with the prefix 'held' are encrypted under current keys, and 1 still need their old keys" in summary
     assert "a retention period or a legal hold" in result.stderr
     keys = {key: client.head_object(Bucket="vault", Key=key)["SSEKMSKeyId"] for key in ("free", "held", "kept")}
     assert [key for key, arn in keys.items() if arn == new] == ["free"]
+
+
+def test_a_rewrap_is_unfinished_while_new_objects_get_the_old_key(storage: Service, monkeypatch) -> None:
+    client = storage.create_s3_client()
+    old, new = (storage.create_client().create_key()["KeyMetadata"] for _ in range(2))
+    client.create_bucket(Bucket="moving")
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": old["Arn"]}}
+    client.put_bucket_encryption(Bucket="moving", ServerSideEncryptionConfiguration={"Rules": [rule]})
+    client.put_object(Bucket="moving", Key="first", Body=b"x")
+    for name, value in storage.environment.items():
+        monkeypatch.setenv(name, value)
+    unfinished = run_keystead_command("objects", "rewrap", "moving", "--key-id", new["Arn"])
+    assert unfinished.returncode == 6, unfinished.stderr
+    advised = shlex.split(unfinished.stderr.partition("command: aws ")[2])
+    subprocess.run([Path(sys.executable).with_name("aws"), *advised], check=True)
+    finished = run_keystead_command("objects", "rewrap", "moving", "--key-id", new["KeyId"])
+    assert finished.returncode == 0, finished.stderr

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.client.key_list import _build_listed_key, is_overdue
+from keystead.client.key_list import _build_listed_key, is_overdue, select_unused
 
 DAY_SECONDS = 86_400
 NOW_SECONDS = 1_800_000_000
@@ -51,3 +51,10 @@ def test_a_key_is_overdue_if_its_material_is_old_or_its_schedule_has_passed(rota
 def test_a_key_has_its_age_and_the_expiry_of_its_material() -> None:
     key = list_key(NEVER_ROTATED, ValidTo=days_ago(-1))
     assert (key.age_days, key.expires) == (400, "2027-01-16T08:00:00+00:00")
+
+
+@pytest.mark.parametrize(("days", "is_open"), [(30, True), (5, False)])
+def test_a_restore_within_the_period_leaves_open_whether_a_key_is_unused(days, is_open) -> None:
+    key, unjudged = {"KeyMetadata": {"CreationDate": days_ago(400)}, "RestoreDate": days_ago(10)}, []
+    assert list(select_unused([key], days_ago(days) * 1000, unjudged)) == [key]
+    assert bool(unjudged) == is_open

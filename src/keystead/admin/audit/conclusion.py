@@ -6,6 +6,7 @@ from typing import Final, Literal
 import msgspec
 
 from keystead.admin.audit.stored_trail import StoredTrail
+from keystead.output.coverage import Unread
 from keystead.output.formatting import format_time
 
 _MAX_SIGNING_DELAY_MS: Final = 60_000
@@ -55,7 +56,19 @@ def _list_exceptions(trail: StoredTrail, newest: int) -> Iterator[str]:
         yield f"{trail.name} has an acknowledged break"
     if trail.lacks_start and not trail.first_time:
         yield f"the older files of {trail.name} were not found"
+    yield from (unverified.what for unverified in _list_unverified_records(trail, newest))
+
+
+def list_unverified(trails: Sequence[StoredTrail]) -> list[Unread]:
+    """Return the exceptions of the verdict that nobody has accepted, and that another run can remove."""
+    newest = max((trail.signed_period[1] for trail in trails if trail.signed_period), default=0)
+    return [unverified for trail in trails for unverified in _list_unverified_records(trail, newest)]
+
+
+def _list_unverified_records(trail: StoredTrail, newest: int) -> Iterator[Unread]:
     if trail.lacks_newest_records:
-        yield f"the newest records of {trail.name} are not archived yet"
+        advice = "try again in a minute; if this stays, run this command on each host"
+        yield Unread(f"the newest records of {trail.name} are not archived yet", advice)
     if trail.reader.signed < trail.reader.uses and 0 < trail.first_unsigned_time < newest - _MAX_SIGNING_DELAY_MS:
-        yield f"the records of {trail.name} since {format_time(trail.first_unsigned_time)} are not signed"
+        problem = f"the records of {trail.name} since {format_time(trail.first_unsigned_time)} are not signed"
+        yield Unread(problem, "their writer signs them at its next start")

@@ -16,7 +16,8 @@ from keystead.host.service_names import (
     SECURITY_MODULE,
     list_initial_modules,
 )
-from keystead.host.terminal import print_message
+from keystead.host.terminal import ExitStatus, print_message
+from keystead.output.coverage import Unread
 
 _OPEN_PODS: Final[ContextVar[Sequence[PodDirectory]]] = ContextVar("pods", default=())
 UNREAD_PODS: Final[ContextVar[Sequence[str]]] = ContextVar("unread pods", default=())
@@ -38,15 +39,13 @@ def open_pods(cluster: Cluster, *, has_archive: bool) -> Iterator[None]:
                     opened.append(stack.enter_context(open_pod_directory(cluster, pod)))
                     unread.discard(parse_pod_name(pod.name))
                 except UnreachableError as error:
-                    print_message(f"warning: {error.problem}")
+                    print_message(error.problem)
         stack.callback(UNREAD_PODS.reset, UNREAD_PODS.set(sorted(unread)))
         problem = f"records are missing, because the volumes of {', '.join(sorted(unread))} cannot be read"
-        if unread:
-            print_message(f"warning: {'the newest ' if has_archive else ''}{problem}")
         try:
             yield
         except SystemExit as result:  # with which every command ends
-            if unread and not has_archive and not result.code:
+            if unread and not has_archive and result.code in {None, ExitStatus.DONE, ExitStatus.WAITING}:
                 advice = f"check {cluster.format_command('get', 'pods')}, or add --archive"
                 raise UnreachableError(problem, advice) from None
             raise
@@ -55,6 +54,11 @@ def open_pods(cluster: Cluster, *, has_archive: bool) -> Iterator[None]:
 def list_open_pods(role: str) -> list[PodDirectory]:
     """Return the data directories of a service's pods; empty without ``--namespace``."""
     return [directory for directory in _OPEN_PODS.get() if directory.pod.role == role]
+
+
+def list_unread_pods() -> list[Unread]:
+    """Return the pods whose volumes the running command cannot read."""
+    return [Unread(f"the volume of {pod} was not read", "try again when its pod runs") for pod in UNREAD_PODS.get()]
 
 
 def locate_key_names(data: Path) -> Directory:

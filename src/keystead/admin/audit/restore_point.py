@@ -39,10 +39,12 @@ def record_restore_point(data: Path) -> None:
     """Mark a data directory as just restored; raises OSError."""
     for module in filter(Path.is_dir, [*data.glob("module-*"), *data.glob(f"{REGIONS_DIRECTORY}/*/module-*")]):
         HostDisk(module).write(RESTORE_TIME_FILE, b"%d" % HostClock().now())
+    positions: tuple[AuditTrailPosition, ...] = ()
     with suppress(OperatorError):  # an unreadable identity store must not prevent the restore of the keys
-        if positions := read_trail_positions(data):
-            point = RestorePoint(HostClock().now(), positions)
-            HostDisk(data / AUTHENTICATION_SERVICE).write(_FILE, msgspec.json.encode(point))
+        positions = read_trail_positions(data)
+    if (data / AUTHENTICATION_SERVICE).is_dir():
+        point = RestorePoint(HostClock().now(), positions)
+        HostDisk(data / AUTHENTICATION_SERVICE).write(_FILE, msgspec.json.encode(point))
 
 
 def read_restore_point(data: Path) -> RestorePoint:

@@ -15,9 +15,9 @@ from uuid import UUID
 import msgspec
 
 from keystead.admin.audit import gaps
-from keystead.admin.audit.conclusion import Conclusion, conclude
+from keystead.admin.audit.conclusion import Conclusion, conclude, list_unverified
 from keystead.admin.audit.lines import NamedLineFormatter, format_line_with_arns
-from keystead.admin.audit.pods import UNREAD_PODS, list_open_pods, locate_key_names
+from keystead.admin.audit.pods import UNREAD_PODS, list_open_pods, list_unread_pods, locate_key_names
 from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.admin.audit.restore_point import RestorePoint, read_restore_point, read_trail_positions
 from keystead.admin.audit.stored_trail import (
@@ -52,7 +52,7 @@ from keystead.host.config import schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.config.pods import parse_pod_name
 from keystead.identifiers import is_key_id, parse_arn
-from keystead.output.coverage import Coverage, Unread
+from keystead.output.coverage import Coverage, Unread, report_unfinished
 from keystead.output.formatting import format_command, format_time, parse_time_or_age
 from keystead.persistence.domain.domain_directory import GENESIS_FILE
 from keystead.services.archiver.archives import Archive, list_expected_trail_names
@@ -77,6 +77,7 @@ _TRAIL_PATTERNS: Final = (
     f"{service_names.AUTHENTICATION_SERVICE}/{schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*",
 )
 """Where a data directory has its trails."""
+_EMPTY_ARCHIVE_ADVICE: Final = "use the value of --audit-archive; the archiver copies new records within about a minute"
 _DATE_PATTERN: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _ACCESS_KEY_PATTERN: Final = re.compile("A[KS]IA[A-Z0-9]{16}")
 _PLAIN_WORDING_BY_PATTERN: Final = {
@@ -305,16 +306,22 @@ def show_audit_records(
     # An access key works in every region.
     open_trails = partial(find_trails, data, directories, archive, all_regions=bool(options.access_key))
     # Records name the long-term access key at the start of a role chain, but not the sessions in between.
+    earlier: list[StoredTrail] = []
     if options.access_key and options.access_key.startswith("ASIA"):
         start = max(audit_filter.since - MAX_SESSION_DURATION_MS, 0)
-        sessions = _find_later_sessions(open_trails(since=start), options.access_key, start)
+        earlier = open_trails(since=start)
+        sessions = _find_later_sessions(earlier, options.access_key, start)
         audit_filter = msgspec.structs.replace(audit_filter, access_keys=sessions)
     trails = open_trails(since=audit_filter.since)
     search = AuditSearch(trails, audit_filter)
     format_entry = _choose_line_format(data, as_json=as_json)
     if not terminal.stream_lines(map(format_entry, search.iter_entries())):
         return terminal.ExitStatus.DONE
-    status = search.conclude(None if directories else data, archive)
+    advice = f"see {format_command('audit', 'verify')}"
+    broken = [
+        Unread(f"sessions may be missing: {_describe_problem(trail)}", advice) for trail in earlier if trail.problem
+    ]
+    status = search.conclude(None if directories else data, archive, broken)
     search.explain_codes()
     if options.access_key:
         search.explain_access_keys()
@@ -343,11 +350,7 @@ def _find_later_sessions(trails: Sequence[StoredTrail], access_key: str, start: 
     entries = [
         takewhile(lambda entry: is_identity_event(entry.standing), trail.read_entries(start)) for trail in trails
     ]
-    found = access_keys.follow_sessions(access_key, chain.from_iterable(entries))
-    for trail in trails:
-        if trail.problem:
-            terminal.print_message(f"warning: sessions may be missing: {_describe_problem(trail)}")
-    return found
+    return access_keys.follow_sessions(access_key, chain.from_iterable(entries))
 
 
 def resolve_filter(data: Path, options: AuditFilterOptions) -> AuditFilter:
@@ -404,25 +407,23 @@ class AuditSearch:
                     del self._unmatched_options[option]
             yield entry
 
-    def conclude(self, data: Path | None, archive: str) -> terminal.ExitStatus:
+    def conclude(self, data: Path | None, archive: str, known: Sequence[Unread] = ()) -> terminal.ExitStatus:
         """Say what the search has not covered, and return the exit status; raises OperatorError if a trail is broken.
 
-        ``data`` is None if copies were searched instead of a host's trails.
+        ``data`` is None if copies were searched instead of a host's trails. ``known`` is what else is missing.
         """
         require_intact_trails(self._trails)
-        self._explain_missing_records(archive)
+        self._explain_empty_result()
         _name_other_places(data, archive, "searched")
         shortened = [trail for trail in self._trails if trail.lacks_older_files]
         certain = [trail for trail in shortened if self._lacks_start_of_period(trail)]
         notes = self._describe_older_records([trail for trail in shortened if trail not in certain], archive)
-        unread = self._describe_older_records(certain, archive)
+        unread = [*known, *self._describe_older_records(certain, archive), *self._describe_lost_records(archive)]
         if data is not None and not archive:
             unread += _describe_restore(data, self._filter.since)
-        if not self._filter.since:  # the question begins at the oldest record that is here
-            notes, unread = notes + unread, []
         for note in dict.fromkeys(notes):
             terminal.print_message(f"{note.what}; {note.next_step}")
-        subject = f"the time since {format_time(self._filter.since)}"
+        subject = f"the time since {format_time(self._filter.since)}" if self._filter.since else "the whole history"
         return Coverage(subject, [trail.name for trail in self._trails], unread).report()
 
     def _describe_older_records(self, trails: Sequence[StoredTrail], archive: str) -> list[Unread]:
@@ -442,12 +443,22 @@ class AuditSearch:
         whole = [other for other in self._trails if other.writer == trail.writer and not other.lacks_older_files]
         return not any(0 < other.first_time <= trail.first_time for other in whole)
 
-    def _explain_missing_records(self, archive: str) -> None:
-        """Say if nothing matched or files were missing, so that silence is not taken for "nobody"."""
-        if archive:
-            self._warn_of_unarchived_trails(archive)
-        if broken := self._format_writers([trail for trail in self._trails if trail.broken_files]):
-            terminal.print_message(f"warning: records of {broken} may be missing: files were removed or damaged")
+    def _describe_lost_records(self, archive: str) -> list[Unread]:
+        unread = list_unread_pods()
+        if archive and not any(trail.is_archived for trail in self._trails):
+            unread.append(Unread(f"there is no audit trail in the archive {archive}", _EMPTY_ARCHIVE_ADVICE))
+        if broken := self._format_writers([trail for trail in self._trails if self._is_broken_in_period(trail)]):
+            advice = f"{format_command('audit', 'verify')} names them, and an archive may have them"
+            unread.append(Unread(f"records of {broken} may be missing: files were removed or damaged", advice))
+        return unread
+
+    def _is_broken_in_period(self, trail: StoredTrail) -> bool:
+        """A break does not count if the period begins after the first record that follows it."""
+        reaches_start = 0 < trail.first_time <= self._filter.since
+        return any(last >= trail.first_part or not reaches_start for _, last in trail.broken_files)
+
+    def _explain_empty_result(self) -> None:
+        """Say if nothing matched, so that silence is not taken for "nobody"."""
         if not self._has_matches:
             names = self._format_writers(self._trails) or "this archive"
             start = format_time(self._filter.since) if self._filter.since else "the oldest record"
@@ -465,13 +476,6 @@ class AuditSearch:
         writers = [trail.name if trail.directory else trail.name.partition("-")[0] for trail in trails]
         return ", ".join(dict.fromkeys(names_by_id.get(writer, writer) for writer in writers))
 
-    def _warn_of_unarchived_trails(self, archive: str) -> None:
-        advice = "use the value of --audit-archive; the archiver copies new records within about a minute"
-        if not any(trail.is_archived for trail in self._trails):
-            terminal.print_message(f"warning: there is no audit trail in the archive {archive}", advice)
-        elif names := ", ".join(trail.name for trail in self._trails if trail.first_part and not trail.is_archived):
-            terminal.print_message(f"warning: the archive {archive} lacks the current trails of {names}", advice)
-
     def explain_access_keys(self) -> None:
         """Say what a search by access key has covered, and which other access keys the results lead to."""
         if self._last_time_without_access_key:
@@ -484,7 +488,7 @@ class AuditSearch:
         if self._has_matches:
             terminal.print_message(f"searched the audit trails of {self._format_writers(self._trails)}")
         for created in self._created_access_keys:
-            terminal.print_message(f"warning: these requests created the access key {created}; search for it too")
+            terminal.print_message(f"these requests created the access key {created}; search for it too")
 
     def explain_codes(self) -> None:
         """Say what the outcomes that are not errors of the API mean, if there were any."""
@@ -517,7 +521,7 @@ def verify_trails(
 ) -> int:
     """Verify the audit trails, and print the records of each, the period that they cover, and the verdict.
 
-    Raises OperatorError if a trail is incomplete.
+    Raises OperatorError if a trail is broken. Returns WAITING if something could not be verified.
     """
     digests = frozenset(map(_parse_head_digest, heads))
     accepted = list(map(gaps.parse_gap, accepted_breaks))
@@ -535,7 +539,7 @@ def verify_trails(
     for end, restore in ends:
         _check_not_truncated(trails, end, restore, source)
     if archive and not any(trail.is_archived for trail in trails):
-        _report_empty_archive(trails, archive)
+        raise NotFoundError(f"there is no audit trail in the archive {archive}", _EMPTY_ARCHIVE_ADVICE)
     gaps.judge_trails(trails, archive, accepted)
     if acknowledge:
         _acknowledge_breaks(trails, archive, accepted)
@@ -555,11 +559,37 @@ def verify_trails(
         conclusion = conclude(trails, [*absent.values(), *UNREAD_PODS.get()])
     finally:
         _print_reports(trails, absent, conclusion, as_json=as_json)
-        if not has_documents:
-            _warn_of_unchecked_signers(source)
     is_installation = not directories and _is_initialized_data_directory(source.data)
     _name_other_places(source.data if is_installation else None, archive, "verified")
-    return terminal.ExitStatus.DONE
+    unverified = [*list_unverified(trails), *list_unread_pods()]
+    unverified += _describe_absent_writers(trails, absent, accepted, source)
+    # Breaks are also acknowledged in a writer's container, where no domain can be named.
+    unverified += [] if has_documents or acknowledge else [_describe_unchecked_signers(source)]
+    return report_unfinished(unverified)
+
+
+def _describe_absent_writers(
+    trails: Sequence[StoredTrail], absent: Mapping[str, str], accepted: Collection[Gap], source: DomainDocumentLocation
+) -> list[Unread]:
+    idle = _find_idle_local_writers(trails, absent, source) if absent else set()
+    return [
+        Unread(f"no trail of {name} was read", f"if it was never used, add --accept-break {writer}:all")
+        for writer, name in absent.items()
+        if Gap(writer, 0, 0) not in accepted and writer not in idle
+    ]
+
+
+def _find_idle_local_writers(
+    trails: Sequence[StoredTrail], absent: Collection[str], source: DomainDocumentLocation
+) -> set[str]:
+    """Return the absent writers that run on this host, whose own directories show that they have no records."""
+    states, idle = [read_domain(source).state], set()
+    for trail in trails:
+        if trail.directory and not trail.first_part:
+            candidates = {signer.hex() for signer in _find_allowed_signers(states, trail.name)}.intersection(absent)
+            if len(candidates) == 1:  # other hosts have directories of the same name
+                idle |= candidates
+    return idle
 
 
 def _has_domain_documents(source: DomainDocumentLocation, directories: Collection[Path], archive: str) -> bool:
@@ -572,10 +602,10 @@ def _has_domain_documents(source: DomainDocumentLocation, directories: Collectio
     return not archive or _is_initialized_data_directory(source.data)
 
 
-def _warn_of_unchecked_signers(source: DomainDocumentLocation) -> None:
+def _describe_unchecked_signers(source: DomainDocumentLocation) -> Unread:
     reason = f"no installation's domain can be read in {source.data}" if source.is_data_named else "no domain was named"
-    terminal.print_message(
-        f"warning: the signers were not checked, because {reason}; anybody could have written these trails",
+    return Unread(
+        f"the signers were not checked, because {reason}, so anybody could have written these trails",
         "name the installation with --data, or its documents with --domain-directory and --domain",
     )
 
@@ -600,7 +630,7 @@ def _find_absent_writers(trails: Sequence[StoredTrail], source: DomainDocumentLo
     view = read_domain(source)
     names: dict[bytes, str] = {}
     for state in chain((before for before, _ in view.iter_verified_tokens()), [view.state]):
-        names.update((party.id, party.name) for party in state.members)
+        names.update((party.id, party.name) for party in state.members if party.id in state.active_member_ids)
         names.update((party.id, party.name) for party in state.operators if Permission.VOUCH in party.permissions)
     found = {trail.writer for trail in trails if trail.first_part}
     return {writer.hex(): name for writer, name in names.items() if writer not in found}
@@ -669,15 +699,6 @@ def _require_first_files(trails: Sequence[StoredTrail]) -> None:
                 f"the beginning of the audit trail of {trail.name} is missing",
                 "if its old files were pruned on purpose or are kept elsewhere, add --allow-missing-start",
             )
-
-
-def _report_empty_archive(trails: Sequence[StoredTrail], archive: str) -> None:
-    """Raise NotFoundError, or only warn if all trails begin in local files, as they do while an archiver is new."""
-    problem = f"there is no audit trail in the archive {archive}"
-    advice = "use the value of --audit-archive; the archiver copies new records within about a minute"
-    if max((trail.first_part for trail in trails), default=0) != 1:
-        raise NotFoundError(problem, advice)
-    terminal.print_message(f"warning: {problem}, so only the local files were read", advice)
 
 
 def _may_be_meant_as_last_day(since: str, until: str) -> bool:
@@ -794,10 +815,6 @@ def _check_not_truncated(
         matching = [trail for trail in matching if trail.directory is None or 0 < trail.first_time < restore.time]
     elif all(trail.directory is None for trail in matching) and read_domain(source).state.find_operator(end.operator):
         # The identity store arrives at once, and the trail a minute later. Only its own host can tell that from a loss.
-        terminal.print_message(
-            f"warning: the archive lacks the newest records of {end.operator.hex()}, so they were not verified",
-            "another host archives them within about a minute; if this warning stays, run this command on each host",
-        )
         matching[-1].lacks_newest_records = True
         return
     if matching:

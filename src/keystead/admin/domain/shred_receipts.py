@@ -30,6 +30,7 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId, is_key_id
+from keystead.output.coverage import Unread, report_unfinished
 from keystead.output.formatting import format_command, style_text
 from keystead.output.plain_words import reword
 from keystead.output.printing import create_console
@@ -82,13 +83,11 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
     print_message(f"signed by {len(signatures)} members: {target}")
     report = build_report(receipts.decode_receipt_body(body), domain.state, domain.state)
     if report.outstanding:
-        print_message(
-            f"warning: the receipt says {report.status}, because these modules may still have the domain keys: "
-            f"{', '.join(report.outstanding)}",
-            f"next: record that their keys are destroyed, and create a new receipt; {OUTSTANDING_KEYS_ADVICE}",
-        )
-    else:
-        keep_receipt(key_id, encoded)
+        modules = ", ".join(report.outstanding)
+        problem = f"the receipt says {report.status}, because these modules may still have the domain keys: {modules}"
+        advice = f"record that their keys are destroyed, and create a new receipt; {OUTSTANDING_KEYS_ADVICE}"
+        return report_unfinished([Unread(problem, advice)])
+    keep_receipt(key_id, encoded)
     return ExitStatus.DONE
 
 

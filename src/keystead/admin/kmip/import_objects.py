@@ -24,6 +24,7 @@ from keystead.core.kmip.objects import remove_names
 from keystead.core.kmip.ttlv import Item
 from keystead.errors import KmipError, NotFoundError, OperatorError, UsageError
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.coverage import Unread, report_unfinished
 from keystead.primitives.process_hardening import harden_process
 
 _LOCATE_PAGE_SIZE: Final = 1_000
@@ -62,7 +63,7 @@ def locate_target(data: Path, address: str | None, authority: Path | None) -> tu
 
 
 def import_objects(source: ServerAccess, target: ServerAccess, identifiers: Sequence[str], *, as_json: bool) -> int:
-    """Copy these objects, or all that the source lists; return FAILED if anything is missing or differs."""
+    """Copy these objects, or all that the source lists; return WAITING if some are or may be missing, or differ."""
     harden_process(strict=False)  # a core dump would put keys on the disk
     with closing(KmipConnection(source)) as old, closing(KmipConnection(target)) as new:
         if old.address == new.address:
@@ -79,16 +80,19 @@ def import_objects(source: ServerAccess, target: ServerAccess, identifiers: Sequ
         print_json(reports)
     else:
         _print_reports(reports, is_complete=is_complete)
-    if not is_complete:
-        print_message(
-            f"warning: the import may be incomplete: the source listed {len(wanted)} objects, but cannot confirm "
-            "that these are all",
-            "keep the old server until you have compared that number with its own; name missing objects with --id",
-        )
-    if any(report.problems for report in reports):
-        print_message("the import is incomplete, so keep the old server; this command can be repeated")
-        return ExitStatus.FAILED
-    return ExitStatus.DONE
+    return conclude_import(sum(bool(report.problems) for report in reports), len(wanted), is_complete=is_complete)
+
+
+def conclude_import(failed: int, listed: int, *, is_complete: bool) -> ExitStatus:
+    """Say what an import lacks, and return its exit status; raises OperatorError if no object has arrived."""
+    failures = Unread(f"{failed} of {listed} objects failed", "keep the old server; this command can be repeated")
+    if failed == listed:
+        raise OperatorError(failures.what, failures.next_step)
+    unlisted = Unread(
+        f"the source listed {listed} objects, but cannot confirm that these are all",
+        "keep the old server until you have compared that number with its own; name missing objects with --id",
+    )
+    return report_unfinished([*([failures] if failed else []), *([] if is_complete else [unlisted])])
 
 
 def list_identifiers(source: KmipConnection) -> Listing:

@@ -4,9 +4,11 @@ The storage service cannot do this by itself, because each object needs a reques
 """
 
 import os
+import shlex
 import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from http import HTTPStatus
 from pathlib import Path
 from threading import local
@@ -15,7 +17,8 @@ from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
 
-from keystead.client.key_names import expand_key_name
+from keystead.client.connection import connect
+from keystead.client.key_names import describe_key, expand_key_name
 from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import parse_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
@@ -23,6 +26,8 @@ from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.core.text import to_utf8
 from keystead.errors import FormatError, NotFoundError, OperatorError, ServiceError, UnreachableError, UsageError
 from keystead.host import system, terminal
+from keystead.host.client_options import ConnectionOptions
+from keystead.output.coverage import Unread, report_unfinished
 from keystead.output.formatting import format_command
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
@@ -135,7 +140,42 @@ def rewrap_objects(
         progress.unlink(missing_ok=True)
     _require_objects(position)
     _print_summary(position, as_json=as_json)
-    return terminal.ExitStatus.FAILED if position.failed else terminal.ExitStatus.DONE
+    return _conclude(client, position)
+
+
+def _conclude(client: StorageClient, position: RewrapProgress) -> int:
+    failures = Unread(f"{position.failed} versions were not rewrapped", "keep their old keys, and correct the errors")
+    if position.failed and not position.done:
+        raise OperatorError(failures.what, failures.next_step)
+    unfinished = [failures] if position.failed else []
+    if position.key_id and not position.prefix:
+        unfinished += _check_default_key(client, position.bucket, position.key_id)
+    return report_unfinished(unfinished)
+
+
+def _check_default_key(client: StorageClient, bucket: str, key_id: str) -> list[Unread]:
+    """Return what is left to do unless the bucket gives the new key to new objects, or has no key of its own."""
+    status, body = client.request("GET", f"/{bucket}", "encryption=", {})
+    if status >= HTTPStatus.MULTIPLE_CHOICES:
+        problem = f"the default key of {bucket} cannot be read: {_parse_error(body)[1]}"
+        return [Unread(problem, "allow s3:GetEncryptionConfiguration, and run this command again")]
+    default, new = parse_document(body).findtext(".//{*}KMSMasterKeyID", ""), expand_key_name(key_id)
+    if not default or _is_same_key(default, new):
+        return []
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": new}}
+    command = ["aws", "s3api", "put-bucket-encryption", "--bucket", bucket, "--server-side-encryption-configuration"]
+    command.append(msgspec.json.encode({"Rules": [rule]}).decode())
+    advice = f"change the default, and then repeat this command: {shlex.join(command)}"
+    return [Unread(f"new objects of {bucket} still get its default key {default}", advice)]
+
+
+def _is_same_key(first: str, second: str) -> bool:
+    """Return whether two IDs, aliases or ARNs are known to name one key."""
+    if first == second:
+        return True
+    with suppress(OperatorError), connect(ConnectionOptions()) as client:
+        return bool(describe_key(client, first)["Arn"] == describe_key(client, second)["Arn"])
+    return False
 
 
 def _require_objects(position: RewrapProgress) -> None:
@@ -162,10 +202,7 @@ def _print_summary(position: RewrapProgress, *, as_json: bool) -> None:
         )
     terminal.print_message("not covered: unfinished multipart uploads, and objects written since this command began")
     if position.key_id:
-        terminal.print_message(
-            "new objects still get the key that their client names, or else the bucket's default key",
-            "before you delete an old key, replace it in both places, and then run this command again",
-        )
+        terminal.print_message("before you delete an old key, also replace it in the clients that name it")
 
 
 def _load_progress(progress: Path | None, initial: RewrapProgress) -> RewrapProgress:

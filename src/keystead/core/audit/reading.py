@@ -316,6 +316,7 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
     access_keys: frozenset[str] = frozenset()
     """IDs of access keys, one of which signed the request or started its role chain."""
     operation: str = ""
+    """An operation includes Keystead's own form of it, and its batches."""
     request: bytes = b""
     """The request id."""
     since: int = 0
@@ -330,12 +331,16 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
             self.since <= entry.time
             and (self.until is None or entry.time <= self.until)
             and self.request in (b"", entry.use.id)
-            and self.operation in ("", entry.standing.action.rpartition(":")[2])
+            and (not self.operation or self._matches_operation(entry.standing.action.rpartition(":")[2]))
             and (not self.failed or entry.use.code != "")
             and (not self.key or any(self.key in (arn, arn.rpartition("/")[2]) for arn in entry.keys))
             and (not self.access_keys or not self.access_keys.isdisjoint(entry.standing.access_keys))
             and (not self.principal or self._matches_principal(entry.standing))
         )
+
+    def _matches_operation(self, name: str) -> bool:
+        single = name.removesuffix("Batch")
+        return self.operation in (name, single, single.removeprefix("Keystead."))
 
     def _matches_principal(self, standing: CallerClaims) -> bool:
         role = "" if standing.attached is None else standing.attached.role

@@ -232,6 +232,8 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     permit_events: EventPermitIssuer = lambda _page, _expires: b""
     hold_terms: HoldTerms = DEFAULT_HOLD_TERMS
     """Unverified, so they only change which dates are reported."""
+    restore_time: int = 0
+    """When the module was last restored from a backup; 0 if never."""
 
     @property
     def account(self) -> AccountId:

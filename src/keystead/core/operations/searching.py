@@ -141,6 +141,7 @@ def _describe_key_for_search_result(context: OperationContext, key: VerifiedKeyR
         kmip_client=None if metadata.kmip is None else metadata.kmip.owner,
         is_rolled_back=ROLLED_BACK_ATTACHMENT in key.attachments or None,
         is_held=is_held(metadata, context.now) or None,
+        restore_date=to_api_timestamp(context.restore_time) if metadata.created < context.restore_time else None,
     )
 
 

@@ -133,6 +133,7 @@ class SecurityModule:
             host.clock,
             RollbackGuard(host.is_in_emergency_mode),
         )
+        self.executor.dependencies.restore_time = self.restore_time
         self.rewrapping = RecordRewrapper(self.vault, self.executor.rollback_guard)
         self.operators: dict[OperatorId, bytes] = {}
         """Ed25519 public keys of the installed operators."""

@@ -109,8 +109,8 @@ def archive_first_record(shell: Shell, writer) -> list[str]:
 def test_only_a_host_of_the_domain_may_be_ahead_of_its_archive(shell: Shell, capsys, *, is_in_domain: bool) -> None:
     status = run_cli(archive_first_record(shell, SERVICE if is_in_domain else make_person("removed host")))
     printed = capsys.readouterr()
-    assert (status == ExitStatus.DONE) == is_in_domain
-    assert ("the archive lacks the newest records" in printed.err) == is_in_domain
+    assert status == (ExitStatus.WAITING if is_in_domain else ExitStatus.FAILED)
+    assert ("are not archived yet" in printed.err) == is_in_domain
     assert ("are not archived yet" in printed.out) == is_in_domain
     assert ("truncated:" in printed.out) != is_in_domain
 

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.admin.audit import trails
-from keystead.admin.audit.restore_point import RestorePoint
+from keystead.admin.audit.restore_point import RestorePoint, record_restore_point
 from keystead.admin.audit.stored_trail import StoredTrail
 from keystead.admin.audit.trails import AuditFilterOptions, parse_filter
 from keystead.bootstrap.archiver import open_archive
@@ -83,16 +84,16 @@ class Shell:
         self._printed.readouterr()
         assert run_cli(["audit", *arguments, "--data", str(self._data)]) == ending
         printed = self._printed.readouterr()
-        return printed.err if ending else printed.out
+        return printed.err if ending and "--json" not in arguments else printed.out
 
-    def list_shown_requests(self, *arguments: str) -> list[int]:
+    def list_shown_requests(self, *arguments: str, ending: ExitStatus = ExitStatus.DONE) -> list[int]:
         """Return the numbers of the printed requests."""
-        lines = self("show", "--json", *arguments).splitlines()
+        lines = self("show", "--json", *arguments, ending=ending).splitlines()
         return [int(json.loads(line)["requestID"].replace("-", ""), 16) for line in lines]
 
-    def verify_trails(self, *arguments: str) -> list[dict[str, Any]]:
+    def verify_trails(self, *arguments: str, ending: ExitStatus = ExitStatus.DONE) -> list[dict[str, Any]]:
         """Return the report on each trail."""
-        found: list[dict[str, Any]] = json.loads(self("verify", "--json", *arguments))
+        found: list[dict[str, Any]] = json.loads(self("verify", "--json", *arguments, ending=ending))
         return found
 
 
@@ -240,7 +241,8 @@ def test_unsigned_records_are_not_covered(shell: Shell, data: Path, newest: int,
     list(reader.read(content[: signed_end - 1]))
     file.write_bytes(content[: reader.end])
     write_audit_file(data / "module-2" / "audit", make_audit_block(newest), by="module-2")
-    conclusion = shell.verify_trails()[0]["conclusion"]
+    ending = ExitStatus.DONE if verdict == "intact" else ExitStatus.WAITING
+    conclusion = shell.verify_trails(ending=ending)[0]["conclusion"]
     assert (conclusion["verdict"], conclusion["until"]) == (verdict, format_second(until))
 
 
@@ -322,9 +324,9 @@ def test_audit_files_in_another_directory_can_be_verified(shell: Shell, data: Pa
     documents = ("--domain-directory", str(data / "domain"), "--domain", DOMAIN)
     absent = {"absent_writers": [make_module_identity("module-2").id.hex()]}
     partial = copy["conclusion"] | {"verdict": "partial", "exceptions": ["no trail of module-2 was read"]}
-    assert shell.verify_trails("--trail", str(tmp_path / "copy"), *documents) == [
-        copy | absent | {"conclusion": partial}
-    ]
+    options = ("--trail", str(tmp_path / "copy"), *documents)
+    assert shell.verify_trails(*options, ending=ExitStatus.WAITING) == [copy | absent | {"conclusion": partial}]
+    shell("verify", *options, *shell("verify", *options, ending=ExitStatus.WAITING).split()[-2:])
     shell("verify", "--trail", str(tmp_path / "copy"), "--domain", "ab" * 32, ending=ExitStatus.REFUSED)
     assert shell.list_shown_requests("--trail", str(tmp_path / "copy")) == [1, 3]
 
@@ -450,7 +452,9 @@ def test_an_auditor_on_the_host_learns_that_its_trails_count_too(archive, data, 
     options = ["--archive", str(archive), "--domain-directory", str(data / "domain"), "--domain", DOMAIN]
     (tmp_path / "empty").mkdir()
     for directory in (data, tmp_path / "empty"):
-        assert run_cli(["audit", "verify", *options, "--data", str(directory)]) == ExitStatus.DONE
+        assert run_cli(["audit", "verify", *options, "--data", str(directory)]) == (
+            ExitStatus.DONE if directory == data else ExitStatus.WAITING  # the archive lacks module-2
+        )
         assert ("are read too" in capsys.readouterr().err) == (directory == data)
 
 
@@ -461,7 +465,7 @@ def test_an_archive_is_verified_without_the_service(
     elsewhere = Shell(tmp_path / "nowhere", capsys)
     documents = ("--domain-directory", str(data / "domain"), "--domain", DOMAIN)
     for arguments in ((), documents):
-        whole, restored = elsewhere.verify_trails("--archive", str(archive), *arguments)
+        whole, restored = elsewhere.verify_trails("--archive", str(archive), *arguments, ending=ExitStatus.WAITING)
         assert (whole["uses"], whole["signed"], restored["uses"]) == (4, 4, 1)
     make_byte_changer((3).to_bytes(16, "big"))(
         archive / make_module_identity("module-1").id.hex(), format_audit_file_name(1)
@@ -492,13 +496,9 @@ def test_a_report_on_a_broken_trail_fails(shell: Shell, data: Path) -> None:
     assert run_cli(["usage", "--data", str(data)]) == ExitStatus.FAILED
 
 
-def test_an_empty_archive_fails_verification_unless_the_local_trails_are_whole(shell, data, tmp_path, capsys) -> None:
+def test_an_empty_archive_fails_verification(shell, data, tmp_path) -> None:
     archive = tmp_path / "empty"
     archive.mkdir()
-    assert run_cli(["audit", "verify", "--archive", str(archive), "--data", str(data)]) == ExitStatus.DONE
-    assert "warning: there is no audit trail in the archive" in capsys.readouterr().err
-
-    (data / "module-1" / "audit" / "1.log").unlink()
     assert "no audit trail" in shell("verify", "--archive", str(archive), ending=ExitStatus.NOT_FOUND)
 
     for file in data.glob("*/audit/*.log"):
@@ -567,8 +567,8 @@ def test_a_search_by_access_key_covers_all_regions_of_the_host(data, capsys):
 @pytest.mark.parametrize("command", ["audit show", "usage"])
 def test_a_search_warns_of_an_empty_archive(data, tmp_path, capsys, command):
     (tmp_path / "empty").mkdir()
-    assert run_cli([*command.split(), "--archive", str(tmp_path / "empty"), "--data", str(data)]) == ExitStatus.DONE
-    assert "warning: there is no audit trail in the archive" in capsys.readouterr().err
+    assert run_cli([*command.split(), "--archive", str(tmp_path / "empty"), "--data", str(data)]) == ExitStatus.WAITING
+    assert "there is no audit trail in the archive" in capsys.readouterr().err
 
 
 def test_a_pruned_archive_passes_only_when_that_is_allowed(shell, archive):
@@ -585,7 +585,7 @@ def test_the_archived_directories_on_both_sides_of_a_break_are_one_trail(shell, 
     open_archive(str(archive)).store(f"{name}-2", 3, (local / "3.log").read_bytes())
     shell("verify", "--archive", str(archive), "--allow-missing-start", ending=ExitStatus.FAILED)
     shell("verify", "--archive", str(archive), "--acknowledge")
-    assert shell.list_shown_requests("--archive", str(archive)) == [1, 2, 3, 4, 7]
+    assert shell.list_shown_requests("--archive", str(archive), ending=ExitStatus.WAITING) == [1, 2, 3, 4, 7]
 
 
 @pytest.mark.parametrize("wrong_hours", [0, 9000, -9000])
@@ -641,13 +641,14 @@ def test_a_misplaced_file_is_named_and_its_records_are_not_shown(shell, data, so
     (data / "module-1/audit/2.log").write_bytes((data / source / "audit/1.log").read_bytes())
     assert reason in shell("verify", ending=ExitStatus.FAILED)
     assert shell.verify_trails("--acknowledge")[0]["breaks"] == [[2, 2]]
-    assert shell.list_shown_requests() == [1, 2, 3, 4]
+    assert shell.list_shown_requests(ending=ExitStatus.WAITING) == [1, 2, 3, 4]
 
 
 def test_the_file_after_a_damaged_one_is_still_read(shell, data):
     make_byte_changer((3).to_bytes(16, "big"))(data / "module-1/audit")
     shell("verify", "--acknowledge")
-    assert shell.list_shown_requests() == [1, 2, 4, 5, 6]
+    assert shell.list_shown_requests(ending=ExitStatus.WAITING) == [1, 2, 4, 5, 6]
+    assert shell.list_shown_requests("--since", format_second(6)) == [6]
 
 
 def test_a_truncated_archive_file_is_named(shell: Shell, archive: Path) -> None:
@@ -662,7 +663,7 @@ def test_a_truncated_archive_file_is_named(shell: Shell, archive: Path) -> None:
 def test_a_search_of_a_pruned_archive_names_each_writer_once(data, archive, capsys) -> None:
     writer = make_module_identity("module-1").id.hex()
     (archive / writer / format_audit_file_name(1)).unlink()
-    assert run_cli(["audit", "show", "--data", str(data), "--archive", str(archive), "--principal", "user/nobody"]) == 0
+    assert run_cli(["audit", "show", "--data", str(data), "--archive", str(archive), "--principal", "user/nobody"]) == 6
     messages = capsys.readouterr().err
     assert "older records of module-1 may have been pruned" in messages
     assert "add --archive" not in messages
@@ -693,7 +694,7 @@ def test_a_search_notices_that_a_stopped_module_has_lost_its_newest_files(data, 
 
     for file in directory.glob(lost):
         file.unlink()
-    assert run_cli(search) == ExitStatus.DONE
+    assert run_cli(search) == ExitStatus.WAITING
     assert "records of module-2 may be missing" in capsys.readouterr().err
 
 
@@ -705,7 +706,7 @@ def test_a_search_that_reaches_back_to_archived_files_is_incomplete(data, archiv
     assert "Encrypt" in output
     assert "older records of module-1 are not here" in messages
 
-    assert run_cli(search) == ExitStatus.DONE
+    assert run_cli(search) == ExitStatus.WAITING
     assert "older records of module-1 are not here" in capsys.readouterr().err
 
     assert run_cli([*search, "--since", "2001-01-01", "--archive", str(archive)]) == ExitStatus.DONE
@@ -727,13 +728,33 @@ def test_a_verification_names_other_hosts_only_if_there_are_any(data, capsys):
 
 
 @SEARCHES
-def test_a_search_names_a_restore_and_other_hosts(data, capsys, monkeypatch, command):
+@pytest.mark.parametrize("period", [(), ("--since", "2001-01-01")])
+def test_a_search_names_a_restore_and_other_hosts(data, capsys, monkeypatch, command, period):
     monkeypatch.setattr(trails, "read_restore_point", lambda _: RestorePoint(FIXED_NOW_MS))
     (data / "link").mkdir()
-    assert run_cli([*command, "--since", "2001-01-01", "--data", str(data)]) == ExitStatus.WAITING
+    assert run_cli([*command, *period, "--data", str(data)]) == ExitStatus.WAITING
     messages = capsys.readouterr().err
     assert "this host was restored" in messages
     assert "other hosts' trails were not searched" in messages
+
+
+def test_a_restore_is_recorded_even_if_no_user_was_ever_changed(tmp_path):
+    (tmp_path / "authentication").mkdir()
+    record_restore_point(tmp_path)
+    assert trails.read_restore_point(tmp_path).time
+
+
+def test_an_operation_includes_its_batches_and_other_forms(shell, data):
+    actions = ("Decrypt", "Keystead.DecryptBatch", "Keystead.Encrypt", "Keystead.EncryptBatch", "ReEncrypt")
+    blocks = [make_signed_block(number, LEAKED, action) for number, action in enumerate(actions, 20)]
+    write_audit_file(data / "module-1" / "audit", *blocks)
+    show = partial(shell.list_shown_requests, "--since", format_second(20), "--operation")
+    assert (show("Decrypt"), show("Encrypt"), show("Keystead.EncryptBatch")) == ([20, 21], [22, 23], [23])
+
+
+def test_an_unused_module_of_this_host_does_not_leave_an_archive_unverified(shell, data, archive):
+    (data / "module-2" / "audit" / "1.log").unlink()
+    assert "module-2: no records yet" in shell("verify", "--archive", str(archive))
 
 
 def test_a_copied_trail_must_belong_to_the_named_installation(shell, tmp_path):
@@ -745,7 +766,7 @@ def test_a_copied_trail_must_belong_to_the_named_installation(shell, tmp_path):
 def test_signers_that_were_not_checked_are_reported_as_such(archive, tmp_path, capsys, monkeypatch, options):
     monkeypatch.chdir(tmp_path)
     for source in (("--archive", str(archive)), ("--trail", "restored")):
-        assert run_cli(["audit", "verify", "--json", *source, *options]) == ExitStatus.DONE
+        assert run_cli(["audit", "verify", "--json", *source, *options]) == ExitStatus.WAITING
         output, messages = capsys.readouterr()
         assert {report["domain"] for report in json.loads(output)} == {""}
         assert {report["conclusion"]["verdict"] for report in json.loads(output)} == {"partial"}

@@ -107,6 +107,10 @@ ACCIDENTS = {
 }
 
 
+INTACT = 6
+"""Without a domain, the signers of an intact trail stay unchecked."""
+
+
 def verify(writer, *options):
     return run_cli(["audit", "verify", "--trail", str(writer.directory), *options])
 
@@ -123,7 +127,7 @@ def test_a_trail_goes_on_and_reports_the_break_until_it_is_acknowledged(writer, 
     ACCIDENTS[accident](writer.directory)
     left = count_records(writer)
     if not is_running:
-        assert verify(writer) != 0
+        assert verify(writer) not in {0, INTACT}
         writer.start()
     for _ in range(3):
         writer.record()
@@ -136,7 +140,7 @@ def test_a_trail_goes_on_and_reports_the_break_until_it_is_acknowledged(writer, 
     advised = shlex.split(capsys.readouterr().err.rpartition("then run keystead ")[2])
     assert run_cli(advised) == 0
     writer.record()
-    assert (writer.count_breaks(), verify(writer)) == (0, 0)
+    assert (writer.count_breaks(), verify(writer)) == (0, INTACT)
     assert "missing or damaged, acknowledged" in capsys.readouterr().out
 
     shutil.rmtree(writer.directory)
@@ -146,7 +150,7 @@ def test_a_trail_goes_on_and_reports_the_break_until_it_is_acknowledged(writer, 
 def test_an_identical_copy_is_no_break_and_gets_the_next_records(writer, tmp_path):
     shutil.copytree(writer.directory.rename(tmp_path / "moved"), writer.directory)
     writer.record()
-    assert (count_records(writer), writer.count_breaks(), verify(writer)) == (5, 0, 0)
+    assert (count_records(writer), writer.count_breaks(), verify(writer)) == (5, 0, INTACT)
 
 
 def test_a_break_that_is_acknowledged_before_the_start_stays_acknowledged(writer):
@@ -155,7 +159,7 @@ def test_a_break_that_is_acknowledged_before_the_start_stays_acknowledged(writer
     assert verify(writer, "--acknowledge") == 0
     writer.start()
     writer.record()
-    assert (writer.count_breaks(), verify(writer)) == (0, 0)
+    assert (writer.count_breaks(), verify(writer)) == (0, INTACT)
 
 
 def test_an_acknowledged_break_does_not_hide_forged_records_before_it(writer):
@@ -182,7 +186,7 @@ def test_deleting_an_archived_file_is_no_break(writer):
     writer.trail.remove_oldest_file(1, compute_file_digest(writer.log.read(1)))
     writer.stop()
     writer.start()
-    assert (writer.count_breaks(), verify(writer)) == (0, 0)
+    assert (writer.count_breaks(), verify(writer)) == (0, INTACT)
 
 
 def test_files_that_were_archived_before_a_period_do_not_make_its_search_incomplete(tmp_path):

@@ -499,7 +499,7 @@ def test_new_archives_are_compressed_from_level_7(world: World, levels, compress
         world.update()
     (files,) = world.list_archived_files().values()
     assert (files[0].suffix, files[-1].suffix) == suffixes
-    assert run_cli(["audit", "verify", "--trail", str(files[0].parent)]) == 0
+    assert run_cli(["audit", "verify", "--trail", str(files[0].parent)]) == 6  # intact, but no domain is named
     world.advance_past_retention()
     world.update()
     assert len(world.module.host.log.files) == 1

@@ -67,9 +67,14 @@ def check_store(url: str, signer: Signer, *, as_json: bool) -> int:
         print_lines(*_format_report(report))
     for name in report.buckets_left:
         print_message(f"could not delete the temporary bucket {name}; delete it with the store's own tools")
-    return (
-        ExitStatus.DONE if report.usable and CheckOutcome.UNSAFE not in report.features.values() else ExitStatus.FAILED
-    )
+    return choose_exit_status(report)
+
+
+def choose_exit_status(report: StoreReport) -> ExitStatus:
+    """Return DONE only if every feature was checked, and none is unsafe."""
+    if not report.usable or CheckOutcome.UNSAFE in report.features.values():
+        return ExitStatus.FAILED
+    return ExitStatus.WAITING if CheckOutcome.UNCHECKED in report.features.values() else ExitStatus.DONE
 
 
 def _check_url(url: str) -> None:

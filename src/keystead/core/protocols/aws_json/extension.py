@@ -659,6 +659,8 @@ class FoundKey(Shape, frozen=True, kw_only=True):
     """Only with IncludeRotation."""
     is_held: bool | None = None
     """True if the key is refused whatever its state says, because it is past its end date."""
+    restore_date: Timestamp | None = None
+    """When the key was last restored from a backup, which lacks the uses that came after it."""
 
 
 class SearchKeysResponse(Shape, frozen=True, kw_only=True):

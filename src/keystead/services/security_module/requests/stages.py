@@ -231,6 +231,7 @@ class RequestDependencies(msgspec.Struct):
     authorizer: Authorizer
     peers: ExternalPartyInterfaces
     hold_terms: HoldTerms = DEFAULT_HOLD_TERMS
+    restore_time: int = 0
 
 
 def authorize_and_execute_request(
@@ -266,6 +267,7 @@ def authorize_and_execute_request(
         part=part,
         permit_events=peers.permit_events,
         hold_terms=dependencies.hold_terms,
+        restore_time=dependencies.restore_time,
     )
     try:
         return perform_operation(opened.operation, context, opened.request, opened.keys)
