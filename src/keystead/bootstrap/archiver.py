@@ -24,6 +24,7 @@ from keystead.host.optional_packages import format_install_command
 from keystead.host.pem_files import load_certificate_chain, open_pem_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.volume_monitor import VolumeMonitor
+from keystead.host.volumes import find_missing_volume
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.tls import create_client_context
 from keystead.services.archiver.archiver import Archiver
@@ -111,7 +112,7 @@ def open_destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archi
 def open_archive(location: str, authorities: str = "") -> Archive:
     """Return the archive at an S3 URL or in a directory, which need not exist yet; raises OperatorError."""
     if "://" not in location:
-        return DirectoryArchive(Path(location), HostDisk)
+        return DirectoryArchive(Path(location), HostDisk, find_missing_volume)
     if not location.startswith(_S3_SCHEME):
         raise UsageError(f"{location} is neither an archive nor a log collector", _DOCUMENTATION_HINT)
     try:

@@ -41,13 +41,41 @@ def require_mounted(path: Path, system: Path = Path("/")) -> None:
 
 
 def find_missing_volume(path: Path, system: Path = Path("/")) -> Path | None:
-    """Return the mount point above a path that ``/etc/fstab`` lists and at which nothing is mounted, if any."""
-    mounted = {mount.point for mount in _read_mounts(system)}
-    if not mounted:  # there is no /proc, so nothing is known
+    """Return the mount point that ``/etc/fstab`` lists for a path's volume, if nothing is mounted there.
+
+    An unused line does not count if the path is on a volume that is mounted below it, as ``/mnt/backup`` is.
+    """
+    real, mounts = Path(os.path.realpath(path)), _read_mounts(system)
+    if not mounts:  # there is no /proc, so nothing is known
         return None
-    listed = [fields[1] for fields in _read_table(system / "etc/fstab") if fields[1:] and fields[1].startswith("/")]
-    points = {Path(os.path.realpath(point)) for point in listed} - mounted - {Path("/")}
-    return next(filter(Path(os.path.realpath(path)).is_relative_to, sorted(points)), None)
+    above = [mount for mount in mounts if real.is_relative_to(mount.point)]
+    volumes = [mount.point for mount in above if not _repeats_own_place(mount, above)]
+    missing = [point for point in _list_unmounted_points(mounts, system) if real.is_relative_to(point)]
+    return min((point for point in missing if not any(one.is_relative_to(point) for one in volumes)), default=None)
+
+
+def find_mount_point(path: Path, system: Path = Path("/")) -> Path:
+    """Return where the volume of a resolved path is mounted, or is to be. This does not touch that volume."""
+    mounts = _read_mounts(system)
+    points = {Path("/"), *(mount.point for mount in mounts), *_list_unmounted_points(mounts, system)}
+    return max(filter(path.is_relative_to, points))
+
+
+def _list_unmounted_points(mounts: list[_Mount], system: Path) -> set[Path]:
+    mounted = {Path("/"), *(mount.point for mount in mounts)}
+    rows = _read_table(system / "etc/fstab")
+    listed = {Path(fields[1]) for fields in rows if fields[1:] and fields[1].startswith("/")}
+    # Resolving the point of a mounted share would hang with that share.
+    return {Path(os.path.realpath(point)) for point in listed - mounted} - mounted
+
+
+def _repeats_own_place(mount: _Mount, others: list[_Mount]) -> bool:
+    """Whether a mount only shows the directory that is there anyway, as those of systemd's sandbox do."""
+    return any(
+        other.device_number == mount.device_number and other.root / mount.point.relative_to(other.point) == mount.root
+        for other in others
+        if other.point in mount.point.parents
+    )
 
 
 def is_in_memory(directory: Path, system: Path = Path("/")) -> bool:

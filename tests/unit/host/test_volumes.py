@@ -77,6 +77,18 @@ def test_a_volume_in_fstab_must_be_mounted(system: Path) -> None:
     require_mounted(DATA, system)
 
 
+def test_an_unused_line_above_a_mounted_volume_does_not_count(system: Path) -> None:
+    write(system / "etc/fstab", "/dev/xvdb /srv auto nofail")
+    assert volumes.find_missing_volume(DATA, system) == Path("/srv")
+    with (system / "proc/self/mountinfo").open("a") as table:  # as ReadWritePaths does
+        table.write(f"1 1 {NUMBERS['plain']} /srv/other /srv/other rw - ext4 /dev/plain rw\n")
+    assert volumes.find_missing_volume(Path("/srv/other"), system) == Path("/srv")
+    mount(system, DATA.parent, "luks")
+    assert volumes.find_missing_volume(DATA, system) is None
+    write(system / "etc/fstab", "/dev/xvdb /srv auto nofail\n/dev/lvm /srv/key\\040data/keystead ext4")
+    assert volumes.find_missing_volume(DATA, system) == DATA
+
+
 def test_subvolumes_of_btrfs_are_one_file_system_although_their_files_have_other_devices(system: Path) -> None:
     subvolumes = Path("/proc"), Path("/dev")  # two directories whose devices differ, and are not in the table
     assert not volumes.is_lost_with(*subvolumes, system)

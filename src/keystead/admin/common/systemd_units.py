@@ -5,6 +5,7 @@ possible.
 """
 
 import os
+import shlex
 import subprocess
 import sys
 from collections.abc import Iterable
@@ -13,12 +14,14 @@ from typing import Final
 
 import keystead
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
-from keystead.host import service_names
+from keystead.host import service_names, volumes
 from keystead.host.layout import format_unit_name as format_unit_name  # noqa: PLC0414 - exported with the units
 from keystead.host.system import HostDisk
 
 UNIT_DIRECTORY: Final = Path("/etc/systemd/system")
 TARGET_UNIT: Final = "keystead.target"
+ARCHIVE_DROP_IN: Final = UNIT_DIRECTORY / "keystead-audit.service.d" / "archive.conf"
+BACKUP_DROP_IN: Final = UNIT_DIRECTORY / "keystead-coordinator.service.d" / "continuous-backup.conf"
 _UNIT_DIRECTORY_IN_WHEEL: Final = Path(keystead.__file__).with_name("units")
 _UNIT_DIRECTORY_IN_SOURCE_TREE: Final = Path(keystead.__file__).parents[2] / "deploy" / "systemd"
 _DEFAULT_INSTALL_PREFIX: Final = "/opt/keystead/"
@@ -29,6 +32,7 @@ _SYSUSERS_AND_TMPFILES_PATHS: Final = {
 }
 _SANDBOX_HIDDEN_DIRECTORIES: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))  # noqa: S108 - no file is made there
 """Directories that units with ``ProtectHome`` and ``PrivateTmp`` cannot see."""
+_WRITE_ACCESS_COMMENT: Final = "# Names no mount point, so that a stale or late share stops nothing. For"
 _SYSTEMD_RUNTIME_DIRECTORY: Final = Path("/run/systemd/system")
 """Exists if the host was booted with systemd (sd_booted(3))."""
 
@@ -75,6 +79,8 @@ def install_units() -> None:
     create_users()
     for name, text in render_units().items():
         write_public_file(UNIT_DIRECTORY / name, text)
+    for drop_in in (ARCHIVE_DROP_IN, BACKUP_DROP_IN):
+        renew_write_access(drop_in)
 
 
 def create_users() -> None:
@@ -100,6 +106,36 @@ def quote_path(path: str) -> str:
         raise UsageError(f"the path {path!r} has a character that cannot be printed", "choose another directory")
     escaped = path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{escaped}"'
+
+
+def format_write_access(directory: Path) -> str:
+    """Return the lines that let a unit write to a directory, and start whatever the state of its volume.
+
+    systemd fails a unit that names a stale mount, and waits for one that hangs. So they name the directory above
+    the mount point, where the permissions of the unit's user still apply.
+    """
+    comment = f"{_WRITE_ACCESS_COMMENT} {quote_path(str(directory))}.\n"
+    directory = Path(os.path.realpath(directory))
+    point = volumes.find_mount_point(directory)
+    writable = directory if point == Path("/") else point.parent
+    if writable == Path("/"):  # which ReadWritePaths cannot make writable
+        return f"{comment}ProtectSystem=full\n"
+    return f"{comment}ReadWritePaths={quote_path(f'-{writable}')}\n"  # the dash lets it be missing
+
+
+def renew_write_access(drop_in: Path) -> None:
+    """Give a drop-in that Keystead 0.11 or older has written the access of ``format_write_access``."""
+    if not drop_in.exists() or _WRITE_ACCESS_COMMENT in (text := drop_in.read_text()):
+        return
+    lines = []
+    for line in text.splitlines(keepends=True):
+        name, _, value = line.partition("=")
+        if name == "ReadWritePaths":
+            paths = (word.removeprefix("-").replace("%%", "%") for word in shlex.split(value))
+            lines += [format_write_access(Path(path)) for path in paths]
+        elif name != "RequiresMountsFor":  # the unit stayed down after a mount had failed
+            lines.append(line)
+    write_public_file(drop_in, "".join(lines))
 
 
 def reload_systemd() -> None:

@@ -112,14 +112,18 @@ def decompress(content: bytes, size: int) -> bytes:
 class DirectoryArchive(Archive):
     """An archive in a directory, such as another disk or a network file system."""
 
-    def __init__(self, directory: Path, disk: Callable[[Path], Disk]) -> None:
-        """``disk`` returns a durable writer for a directory."""
+    def __init__(
+        self, directory: Path, disk: Callable[[Path], Disk], find_missing_volume: Callable[[Path], Path | None]
+    ) -> None:
+        """``disk`` returns a durable writer for a directory, and ``find_missing_volume`` its unused mount point."""
+        self._find_missing_volume = find_missing_volume
         self.name = str(directory)
         self._directory = directory
         self._disk = disk
 
     def list_trails(self) -> list[str]:
         """Return the names of all audit trails."""
+        self._require_mounted()
         return filter_valid_trail_names(path.name for path in self._directory.iterdir())
 
     def _iter_names(self, trail: str, _first: int) -> Iterator[str]:
@@ -141,7 +145,9 @@ class DirectoryArchive(Archive):
         return True
 
     def _require_mounted(self) -> None:
-        """Raise FileNotFoundError if the archive's directory is missing, as it is while its disk is not mounted."""
+        """Raise FileNotFoundError while the archive's disk is not mounted. Files below its mount point would vanish."""
+        if (point := self._find_missing_volume(self._directory)) is not None:
+            raise FileNotFoundError(errno.ENOENT, "the volume that /etc/fstab lists is not mounted", str(point))
         if not self._directory.is_dir():
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), self.name)
 

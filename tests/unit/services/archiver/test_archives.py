@@ -5,6 +5,7 @@ import re
 import shutil
 import ssl
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,8 @@ import pytest
 from keystead.bootstrap.archiver import open_archive, open_destinations
 from keystead.errors import OperatorError, PeerUnavailable, TrailBroken
 from keystead.host.config.schema import AuditConfiguration
+from keystead.host.system import HostDisk
+from keystead.host.volumes import find_missing_volume
 from keystead.identifiers import ModuleId
 from keystead.services.archiver import archives
 from keystead.services.archiver.archives import Archive, choose_next_trail_name
@@ -110,6 +113,18 @@ def test_a_failure_is_reported(call: Callable[[Archive], object], bucket: Bucket
     with pytest.raises(FileNotFoundError):
         call(archive)
     assert not (tmp_path / "archive").exists()
+
+
+def test_nothing_is_written_below_the_mount_point_of_a_volume_that_is_not_mounted(tmp_path: Path) -> None:
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "proc").symlink_to("/proc")
+    (tmp_path / "archive").mkdir()
+    archive = archives.DirectoryArchive(tmp_path / "archive", HostDisk, partial(find_missing_volume, system=tmp_path))
+    (tmp_path / "etc/fstab").write_text(f"server:/trails {tmp_path}/archive nfs nofail")
+    for call in (archive.list_trails, partial(archive.store, TRAIL_ID, 1, b"one")):
+        with pytest.raises(FileNotFoundError, match="not mounted"):
+            call()
+    assert not list((tmp_path / "archive").iterdir())
 
 
 @pytest.mark.parametrize("place", ["s3://", "s3://bucket?region=here", "https://bucket.example/"])

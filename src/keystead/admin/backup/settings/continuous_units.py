@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.common import systemd_units
-from keystead.admin.common.systemd_units import quote_path
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
 from keystead.errors import ForbiddenError, UsageError
@@ -17,7 +16,6 @@ from keystead.persistence.stores.sealed_file import format_sealed_file_name
 ENCRYPTED_STORE_COPY_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
 """Where systemd puts copies of the encrypted identity store and key store registry for the coordinator."""
 _COORDINATOR_UNIT: Final = "keystead-coordinator.service"
-_DROP_IN_FILE: Final = systemd_units.UNIT_DIRECTORY / f"{_COORDINATOR_UNIT}.d" / "continuous-backup.conf"
 _SANDBOX_HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108 - only compared
 _GENERATED_FILE_COMMENT: Final = "# Written by keystead backup continuous.\n"
 _NETWORK_ACCESS_DIRECTIVES: Final = "PrivateNetwork=no\nRestrictAddressFamilies=AF_INET AF_INET6\n"
@@ -112,10 +110,9 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
     The backup also needs the encrypted identity store and key store registry. If ``has_copies`` is true, extra systemd
     units provide the coordinator with readable copies of both.
     """
-    # The dash lets the coordinator start while the directory is missing.
-    access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={quote_path(f'-{directory}')}\n"
+    access = _NETWORK_ACCESS_DIRECTIVES if directory is None else systemd_units.format_write_access(directory)
     drop_in = f"{_GENERATED_FILE_COMMENT}[Service]\n{access}{_SUPPLEMENTARY_GROUPS_LINE if has_copies else ''}"
-    systemd_units.write_public_file(_DROP_IN_FILE, drop_in)
+    systemd_units.write_public_file(systemd_units.BACKUP_DROP_IN, drop_in)
     if has_copies:
         for name, service in OWNERS_OF_ENCRYPTED_FILES.items():
             runtime = (ENCRYPTED_STORE_COPY_DIRECTORY / service).relative_to("/run")
@@ -148,8 +145,8 @@ def uninstall_units() -> None:
     """Undo ``install_units``; raises OperatorError."""
     remove_units_that_copy_stores()
     _remove_unit(_WRITER_PATH_UNIT)
-    if _DROP_IN_FILE.exists():
-        _DROP_IN_FILE.unlink()
+    if systemd_units.BACKUP_DROP_IN.exists():
+        systemd_units.BACKUP_DROP_IN.unlink()
         _restart_coordinator()
 
 

@@ -47,14 +47,7 @@ NETWORK_DROP_IN: Final = """\
 PrivateNetwork=no
 RestrictAddressFamilies=AF_INET AF_INET6
 """
-_ARCHIVER_SYSTEMD_OVERRIDE_PATH: Final = "/etc/systemd/system/keystead-audit.service.d/archive.conf"
-_ARCHIVER_SYSTEMD_OVERRIDE: Final = """\
-# The archiver may write to these directories, and waits for their file systems.
-[Unit]
-RequiresMountsFor={directories}
-[Service]
-ReadWritePaths={directories}
-"""
+_ARCHIVER_SYSTEMD_OVERRIDE: Final = "# The archiver may write to its directories.\n[Service]\n"
 
 
 class DeploymentTarget(ABC):
@@ -413,14 +406,12 @@ def _write_configurations(options: HostOptions, settings: production.ProductionS
 
 def allow_archives(root: Path, destinations: Sequence[str], *, replaces: bool = False) -> None:
     """Let the archiver's user and unit write to the directories among its destinations, and reload systemd."""
-    directories = " ".join(systemd_units.quote_path(path) for path in destinations if "://" not in path)
+    access = "".join(systemd_units.format_write_access(Path(path)) for path in destinations if "://" not in path)
     archive_directories.prepare_directories(destinations, root)
     if replaces:
-        install_files.prepend_root_directory(root, Path(_ARCHIVER_SYSTEMD_OVERRIDE_PATH)).unlink(missing_ok=True)
-    if directories:
-        _write_drop_in(
-            root, _ARCHIVER_SYSTEMD_OVERRIDE_PATH, _ARCHIVER_SYSTEMD_OVERRIDE.format(directories=directories)
-        )
+        install_files.prepend_root_directory(root, systemd_units.ARCHIVE_DROP_IN).unlink(missing_ok=True)
+    if access:
+        _write_drop_in(root, str(systemd_units.ARCHIVE_DROP_IN), _ARCHIVER_SYSTEMD_OVERRIDE + access)
     if root == Path("/"):
         systemd_units.reload_systemd()
 

@@ -13,6 +13,7 @@ import msgspec
 import pytest
 from asyncpg import connect_utils
 
+from keystead.admin.common.systemd_units import format_write_access
 from keystead.admin.iam.principals import create_access_key, read_identity_store
 from keystead.admin.provision.setup.deployment_targets import (
     DEPLOYMENT_TARGETS,
@@ -616,7 +617,7 @@ def test_audit_trails_have_an_archiver_from_the_start(root: Path, tmp_path: Path
     key = OperatorKey.load((root / "var" / "lib" / "keystead" / "audit" / "operator_key").read_bytes())
     assert OperatorPublicKey.from_line((folder / "audit.pub").read_text()) == key.public_key
     drop_in = root / "etc" / "systemd" / "system" / "keystead-audit.service.d" / "archive.conf"
-    assert f'ReadWritePaths="{place}"\n' in drop_in.read_text()
+    assert drop_in.read_text().endswith(format_write_access(Path(place)))
 
 
 @pytest.mark.parametrize(
