@@ -18,6 +18,7 @@ from keystead.admin.domain.other_regions import warn_of_other_regions
 from keystead.admin.domain.peers import derive_domain_mark
 from keystead.admin.domain.requests import RequestOptions, write_request
 from keystead.admin.recovery import following
+from keystead.admin.recovery.current_backup import require_current_backup
 from keystead.admin.recovery.member import (
     RecoveryMember,
     create_recovery_member,
@@ -255,20 +256,18 @@ def write_offer(medium: RecoveryMemberFiles, source: DomainDocumentLocation, out
             following.find_learned_version(recovery, domain)
             offer = member.propose_sealing_key_without_following(domain)
         if offer is None:
-            _follow_running_domain(member, domain, yes=medium.yes)
+            _follow_running_domain(member, domain, source, yes=medium.yes)
             offer = member.propose_sealing_key()
         _write_response(output, offer, ("renew-holder", f"file:{output}"), as_json=as_json)
     return ExitStatus.DONE
 
 
-def _follow_running_domain(member: RecoveryMember, domain: DomainDirectory, *, yes: bool) -> None:
-    former_version = member.version
+def _follow_running_domain(
+    member: RecoveryMember, domain: DomainDirectory, source: DomainDocumentLocation, *, yes: bool
+) -> None:
+    if member.version < domain.state.version:
+        require_current_backup(source, domain.state.version, yes=yes)
     following.follow_domain(member, domain, yes=yes)
-    if member.version != former_version:
-        print_message(
-            f"warning: the medium no longer recovers backups from before version {member.version} of the domain",
-            "take a backup now, unless automatic backups have already followed the last change of the domain",
-        )
 
 
 def _read_domain_of_original(source: DomainDocumentLocation, *, yes: bool) -> DomainDirectory:
@@ -301,7 +300,7 @@ def write_destruction_confirmation(
     """
     domain = _read_domain_of_original(source, yes=medium.yes)
     with _open_recovery_member(medium, domain) as member:
-        _follow_running_domain(member, domain, yes=medium.yes)
+        _follow_running_domain(member, domain, source, yes=medium.yes)
         confirmation = member.confirm_sealing_keys_are_destroyed()
         request: tuple[str, ...] = ("record-destruction", f"file:{output}")
         if not member.has_outstanding_sealing_keys():
@@ -371,7 +370,6 @@ def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, 
         print_message(
             f"next: {format_start_command(data)}",
             "then mark the recovery member as offline again, with the command that status --check prints",
-            "backups from before that step have the root secrets by default, so resume them afterwards if you can",
         )
     else:
         print_message(f"next: {format_command('recovery', 'begin', data=data)}")

@@ -2,15 +2,16 @@
 
 import os
 import shutil
+import sqlite3
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import count
 from pathlib import Path
 
 import msgspec
 import pytest
 
-from keystead.admin.domain.documents import DomainDocumentLocation
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.domain.requests import RequestOptions
 from keystead.admin.provision.modules import add_module, remove_module
@@ -40,6 +41,7 @@ from keystead.host.service_names import read_module_list
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import ModuleId
 from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.persistence.engines import sqlite
 from tests.simulators.modules import ModuleDomain
 from tests.unit.admin.recovery.domain_with_member import RecoverySetup, load_current_member, make_passphrase
 
@@ -246,6 +248,7 @@ def region(recovery_setup: RecoverySetup, tmp_path: Path) -> Path:
         account_id="123456789012", region="us-east-1", domain=recovery_setup.domain.state.domain.hex()
     )
     DataDirectory(region).complete_initialization(decided)
+    sqlite.upgrade(region / "repository.sqlite")
     return region
 
 
@@ -296,7 +299,7 @@ def test_a_rejected_recovery_leaves_the_list_of_modules_alone(
     approved.write_bytes(recovery_setup.domain.make_approved_request(change))
     commands.finish_recovery(region, approved, medium, as_json=False)
     assert read_module_list(region) == ("module-3", "module-4")
-    assert "backups from before that step have the root secrets" in capsys.readouterr().err
+    assert "mark the recovery member as offline again" in capsys.readouterr().err
 
 
 def test_attesting_before_a_key_was_replaced_succeeds_with_a_note(
@@ -310,11 +313,26 @@ def test_attesting_before_a_key_was_replaced_succeeds_with_a_note(
 
 
 @pytest.mark.parametrize("write", [commands.write_offer, commands.write_destruction_confirmation])
-def test_a_medium_that_moves_on_asks_for_a_backup(region: Path, medium: RecoveryMemberFiles, capsys, write) -> None:
+def test_a_medium_moves_on_only_after_a_backup(region: Path, medium: RecoveryMemberFiles, write) -> None:
     """It refuses the backups from before, which may be all that there are."""
-    for name, is_moving_on in (("first", True), ("second", False)):
-        write(medium, DomainDocumentLocation(data=region), region / name, as_json=False)
-        assert ("take a backup now" in capsys.readouterr().err) is is_moving_on
+
+    def record_backup(version: int) -> None:
+        with closing(sqlite3.connect(region / "repository.sqlite")) as connection, connection:
+            connection.execute(
+                "INSERT INTO backups (id, taken, version) VALUES (?, ?, ?)", (bytes([version]), version, version)
+            )
+
+    source, before = DomainDocumentLocation(data=region), (medium.directory / "module.sealed").read_bytes()
+    version = read_domain(source).state.version
+    record_backup(version - 1)
+    with pytest.raises(ForbiddenError, match="the last backup is older"):
+        write(medium, source, region / "response", as_json=False)
+    copy = DomainDocumentLocation(data=region, directory=region / "domain", domain=read_domain(source).domain.hex())
+    with pytest.raises(ForbiddenError, match="Was the last backup taken after"):
+        write(medium, copy, region / "response", as_json=False)
+    assert (medium.directory / "module.sealed").read_bytes() == before
+    record_backup(version)
+    assert write(medium, source, region / "response", as_json=False) == 0
 
 
 def test_a_new_member_is_to_leave_the_host(region: Path, medium: RecoveryMemberFiles, capsys) -> None:

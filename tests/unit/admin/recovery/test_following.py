@@ -64,6 +64,7 @@ class Team:
         domain = self.setup.domain.state.domain.hex()
         installation = Installation(account_id="123456789012", region="us-east-1", domain=domain)
         DataDirectory(data).complete_initialization(installation)
+        sqlite.upgrade(data / "repository.sqlite")
 
     def approve(self, data, change, signer="officer"):
         domain, self.expires = read(data), self.expires + 1
@@ -209,7 +210,6 @@ def test_a_drill_uses_a_rehearsed_medium_without_a_question_or_a_change(team, re
     team.recover(team.restore("rehearsal"))
     team.setup.change(changes.AddDomainKey())
     before = (team.medium.directory / "module.sealed").read_bytes()
-    sqlite.upgrade(team.original / "repository.sqlite")
     open_keys = load_key_opener(team.medium.directory, team.medium.passphrase_file, None)
     assert open_keys(team.original, read(team.original)).proof == "proved"
     assert (team.medium.directory / "module.sealed").read_bytes() == before
