@@ -2,13 +2,12 @@
 
 import shutil
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.acceptance.service import REPOSITORY
 from tests.cluster.cluster import Cluster, run_cluster
-from tests.cluster.images import LAST_RELEASE, PROGRAM_0_2, Image, build_keystead_image, build_program_image
+from tests.cluster.images import LAST_RELEASE, PROGRAM_0_2, Image, build_keystead_image
 
 
 @pytest.fixture(scope="session")
@@ -24,7 +23,6 @@ def images(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Image]:
         "REGISTRY/keystead:LAST": last,
         "REGISTRY/keystead:TAG": present,
         "REGISTRY/keystead:NEW": present,
-        "REGISTRY/rclone:TAG": build_program_image(Path(shutil.which("rclone"))),
     }
 
 

@@ -30,7 +30,7 @@ FORWARDER = Path(__file__).with_name("forwarding.py")
 S3_COMMAND = "env $(cat bucket.env) aws s3"
 _ENFORCE_RESTRICTED_PODS = "kubectl label namespace kms pod-security.kubernetes.io/enforce=restricted"
 DEFAULT_CPU_REQUESTS = "--set coordinator.resources.requests.cpu=100m,link.resources.requests.cpu=50m"
-"""The requests of ``install_last_release`` can leave no room on the only node that can run the backup job."""
+"""The requests of ``install_last_release`` can leave no room on a node for added containers."""
 PLAIN_INIT = (
     "keystead init --layout kubernetes --root keystead-objects --no-strict --operator-key operator_key "
     "--credentials credentials --tls-name keystead.kms.svc --database postgresql://keystead@db.example/keystead"
@@ -147,39 +147,31 @@ def run_port_forwarder(cluster: Cluster, port: int, loopback_port: int) -> Itera
         yield
 
 
-def copy_recovery_files(cluster: Cluster, safe: Path) -> None:
-    """Copy the files that the guide has operators store outside the cluster, and a client's files."""
-    shutil.copytree(cluster.desk / "medium", safe / "medium")
-    for name in ("FILE.age", "recovery.key", "passphrase", "operator_key", "credentials", "sealed"):
-        shutil.copy(cluster.desk / name, safe)
+def create_claim(cluster: Cluster, **spec: str) -> None:
+    """Create the claim that the guide uses as a backup target."""
+    size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": size | spec}
+    cluster.type(f"echo '{json.dumps(claim)}' | {NAMESPACED_KUBECTL} create --filename -")
 
 
-def download_new_backup(cluster: Cluster) -> None:
-    """Run the backup job, which is already enabled."""
-    _keygen, _secret, _enable, *taking = read_section_commands("Back up without a bucket")
-    cluster.type(*taking)
+def back_up_to_volume(cluster: Cluster) -> None:
+    create_claim(cluster)
+    cluster.type(*pages.read_commands(pages.KUBERNETES, "Back up to a volume"))
 
 
-def make_recovery_member(cluster: Cluster) -> None:
-    (cluster.desk / "passphrase").write_text("six words that dice have chosen\n")
-    cluster.type(*read_section_commands("Back up without a bucket"), *read_section_commands("Make a recovery member"))
+def copy_backups(cluster: Cluster) -> None:
+    """Save the values, and copy the files of the backup volume to the directory ``backups``."""
+    cluster.type(read_section_commands("Remove")[0], *read_section_commands("Restore from a volume"))
 
 
-def restore(cluster: Cluster, safe: Path, values: str = "") -> None:
-    recover_data(cluster, safe)
-    install(cluster, values=values)
-    finish_restore(cluster)
+def restore_from_copy(cluster: Cluster) -> None:
+    """Restore from the directory ``backups``, with ``values.yaml``."""
+    restore, *installing = read_section_commands("Restore")
+    source = {"--from s3://BUCKET/backups --s3-settings s3.toml": "--from backups"}
+    cluster.type(pages.substitute(restore, source), *installing)
 
 
-def recover_data(cluster: Cluster, safe: Path) -> None:
-    shutil.copytree(safe, cluster.desk, dirs_exist_ok=True)
-    commands = read_section_commands("Restore a backup of the nightly job")
-    installing = read_section_commands("Run Keystead on Kubernetes")
-    start = commands.index(installing[0])
-    assert commands[start:-1] == installing, "the callers install with their own options"
-    cluster.type(*commands[:start])
-
-
-def finish_restore(cluster: Cluster) -> None:
-    (confirm,) = pages.find_commands(pages.KUBERNETES, "Finish the restore", "confirm-clock")
-    cluster.type(read_section_commands("Restore a backup of the nightly job")[-1], f"{confirm} --yes")
+def copy_recovery_files(cluster: Cluster, safe: Path, *names: str) -> None:
+    """Copy these files, those that the guide has operators store outside the cluster, and a client's files."""
+    safe.mkdir()
+    cluster.type(shlex.join(("cp", "-r", *names, "recovery.key", "operator_key", "credentials", "sealed", str(safe))))

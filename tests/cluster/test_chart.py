@@ -23,8 +23,7 @@ from tests.unit.bootstrap.pod.mounts import build_initial_files
 pytestmark = pytest.mark.slow
 SERVICES = ("archiver", "events", "fetcher", "identity", "kmip")
 OPTIONAL_FEATURE_VALUES = (
-    "backup.enabled=true",
-    "backup.upload.image=copier",
+    "backup.target=pvc://share",
     "coordinator.env[0].name=TZ",
     "metrics.enabled=true",
     "metrics.serviceMonitor=true",
@@ -37,10 +36,8 @@ MODULES = dict.fromkeys(("module-1", "module-2"), False)
 def collect_pod_specs(found: dict[tuple[str, str], dict[str, Any]]) -> list[tuple[dict[str, Any], set[str]]]:
     """Return the specifications of all pods, with the names of their lasting volumes."""
     made = []
-    for (kind, _), one in found.items():
+    for one in found.values():
         spec = one.get("spec", {})
-        if kind == "CronJob":
-            spec = spec["jobTemplate"]["spec"]
         if "template" in spec:
             claims = {claim["metadata"]["name"] for claim in spec.get("volumeClaimTemplates", [])}
             made.append((spec["template"]["spec"], claims))
@@ -96,13 +93,14 @@ def test_pods_mount_only_volumes_and_files_that_exist(values: tuple[str, ...], t
 
 
 def test_the_kmip_pods_are_probed_through_their_link_and_backed_up() -> None:
-    found = render_chart("kmip.enabled=true", "backup.enabled=true", "database.authority=PEM")
+    found = render_chart("kmip.enabled=true", "backup.target=s3://kept", "database.authority=PEM")
     (container,) = found["Deployment", "keystead-kmip"]["spec"]["template"]["spec"]["containers"]
     assert container["readinessProbe"]["httpGet"] == {"path": "/readyz/role", "port": 7602}
     assert {"tls", "database"} <= {mount["name"] for mount in container["volumeMounts"]}
     policy = found["NetworkPolicy", "keystead-kmip"]["spec"]
     assert [rule["ports"][0]["port"] for rule in (*policy["ingress"], *policy["egress"])] == [5696, 5432]
-    assert {"/data/kmip", "/data/hosts/keystead-kmip"} <= set(yaml.dump(found["CronJob", "keystead-backup"]).split())
+    coordinator = yaml.dump(found["StatefulSet", "keystead-coordinator"])
+    assert {"/objects/keystead-kmip", "/objects/keystead-kmip-link"} <= set(coordinator.split())
     with pytest.raises(ValueError, match="replicas"):
         render_chart("kmip.replicas=0")
 
@@ -153,7 +151,7 @@ def test_only_clients_of_the_database_mount_its_secrets() -> None:
         assert mounting == {"coordinator", "authentication", "cryptography", "kmip"}
 
 
-@pytest.mark.parametrize("value", ["postgresql://u:secret@db/k", "db.example", "postgresql://db/k,backup.enabled=true"])
+@pytest.mark.parametrize("value", ["postgresql://u:secret@db/k", "db.example"])
 def test_an_unusable_database_url_is_rejected(value: str) -> None:
     with pytest.raises(ValueError, match=r"database.url"):
         render_chart(f"database.url={value}")
@@ -172,7 +170,7 @@ def test_modules_are_updated_one_after_another() -> None:
 
 
 def test_every_pod_mounts_the_chosen_number_of_domain_config_maps() -> None:
-    found = collect_pod_specs(render_chart("domainConfigMaps=12", "backup.enabled=true", "backup.claim=own"))
+    found = collect_pod_specs(render_chart("domainConfigMaps=12"))
     for pod, _ in found:
         (volume,) = [volume for volume in pod["volumes"] if volume["name"] == "seed-domain"]
         names = [source["configMap"]["name"] for source in volume["projected"]["sources"]]
@@ -282,26 +280,47 @@ def test_unusable_settings_of_the_fetcher_are_rejected(values: str, message: str
         render_chart("fetcher.enabled=true", values)
 
 
-def test_the_backup_job_encrypts_with_the_keys_in_a_secret() -> None:
-    job = render_chart("backup.enabled=true", "backup.keysSecret=own")["CronJob", "keystead-backup"]
-    pod = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]
-    assert pod["containers"][0]["args"][-2:] == ["--encrypt-with", "/keys/backup.keys"]
-    assert {"name": "keys", "mountPath": "/keys", "readOnly": True} in pod["containers"][0]["volumeMounts"]
-    assert {"name": "keys", "secret": {"secretName": "own"}} in pod["volumes"]
+def test_only_the_coordinator_and_its_writer_mount_a_volume_that_is_the_target() -> None:
+    found = render_chart("backup.target=pvc://share")
+    mounts = {
+        container["name"]: mount
+        for pod, _ in collect_pod_specs(found)
+        for container in pod["containers"] + pod["initContainers"]
+        for mount in container["volumeMounts"]
+        if mount["name"] == "backup-target"
+    }
+    expected = {"name": "backup-target", "mountPath": "/backups/share", "subPath": "keystead"}
+    assert mounts == {"coordinator": expected, "backup": expected}
+    pod = found["StatefulSet", "keystead-coordinator"]["spec"]["template"]["spec"]
+    assert {"name": "backup-target", "persistentVolumeClaim": {"claimName": "share"}} in pod["volumes"]
+    (values,) = [entry["value"] for entry in pod["containers"][-1]["env"] if entry["name"] == "BACKUP_VALUES"]
+    assert json.loads(values)["target"] == "/backups/share"
+
+
+@pytest.mark.parametrize(("target", "may_upload"), [("", False), ("pvc://share", False), ("s3://kept", True)])
+def test_only_a_bucket_adds_network_access(target: str, *, may_upload: bool) -> None:
+    assert (("NetworkPolicy", "keystead-bucket") in render_chart(f"backup.target={target}")) == may_upload
+
+
+def test_the_values_of_the_nightly_job_only_keep_its_claim_from_being_pruned() -> None:
+    found = render_chart("backup.enabled=true,backup.keysSecret=own,backup.upload.image=copier,backup.storage.size=3Gi")
+    claim = found.pop(("PersistentVolumeClaim", "keystead-backups"))
+    assert claim["spec"]["resources"] == {"requests": {"storage": "3Gi"}}
+    assert found == render_chart()
 
 
 @pytest.mark.parametrize(
-    ("values", "warnings"),
+    ("values", "text"),
     [
-        ("backup.enabled=false", ["Backups are off"]),
-        ("backup.enabled=true", ["NOT ENCRYPTED"]),
-        ("backup.enabled=true,backup.keysSecret=own", []),
+        ("backup.target=", "Backups are off.\n"),
+        ("backup.enabled=true", "Backups are off, because the chart no longer has the nightly job"),
+        ("backup.target=s3://kept", "need the secret keystead-bucket and a recovery key"),
+        ("backup.target=pvc://share", "need a recovery key"),
     ],
 )
-def test_helm_warns_unless_backups_are_encrypted(values: str, warnings: list[str]) -> None:
+def test_helm_says_what_the_backups_need(values: str, text: str) -> None:
     command = (find_program("helm"), "install", "keystead", CHART, "--dry-run=client", "--set", f"image=k,{values}")
-    notes = subprocess.check_output(command, text=True).partition("NOTES:")[2]
-    assert [text for text in ("Backups are off", "NOT ENCRYPTED") if text in notes] == warnings
+    assert text in subprocess.check_output(command, text=True).partition("NOTES:")[2]
 
 
 def test_every_archiver_gets_the_authority_of_its_bucket() -> None:

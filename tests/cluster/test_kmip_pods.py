@@ -47,8 +47,9 @@ def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_
     assert "already has" in cluster.attempt(write_objects).stderr
     check_both_pods(cluster)
     check_rsa_certificate_in_secret(cluster)
-    restore_copy = "keystead restore --from FILE.age --recovery-key recovery.key --accept-gap --data copy"
-    cluster.type(*read_section_commands("Back up without a bucket"), restore_copy)
+    operating.back_up_to_volume(cluster)
+    operating.copy_backups(cluster)
+    cluster.type("keystead restore --from backups --recovery-key recovery.key --data copy")
     for name, directory in (("kmip", "kmip"), ("keystead-kmip", "hosts/keystead-kmip")):
         cluster.type(f"cmp kmip-objects/{name}.pub copy/{directory}/operator_key.pub")
 

@@ -18,7 +18,6 @@ from tests.cluster.cluster import DATABASE_SERVICE, Cluster, run_cluster
 from tests.cluster.control_plane import API_PORT, ISSUER_HOST, poll_until
 from tests.cluster.images import LAST_RELEASE, PROGRAM_0_2
 from tests.cluster.operating import (
-    BUCKET_ENVIRONMENT,
     BUCKET_PORT,
     NAMESPACED_KUBECTL,
     PLAINTEXT,
@@ -123,51 +122,70 @@ def make_eviction_command(pod: str) -> str:
     return f"echo '{asked}' | kubectl create --raw /api/v1/namespaces/kms/pods/{pod}/eviction --filename -"
 
 
-def test_a_scheduled_backup_is_restored_from_a_bucket_into_an_empty_cluster(tmp_path: Path, images) -> None:
-    """With a user, a key and a domain key that the secrets of the first cluster never had."""
-    with run_cluster(tmp_path / "lost", images) as lost, operating.running_bucket(lost):
-        install(lost)
-        lost.type(*read_section_commands("Run commands"))
+def test_a_volume_as_the_target_outlives_the_namespace_and_restores_later_keys(cluster: Cluster) -> None:
+    install(cluster)
+    operating.back_up_to_volume(cluster)
+    encrypt(cluster)  # with a key that the full backup lacks
+    assert "the drill succeeded" in cluster.type(f"{read_section_commands('Back up to a volume')[-1]} 2>&1")
+    operating.copy_backups(cluster)  # as for a rehearsal
+    volume = operating.list_volumes(cluster)["backups"]
+    patch = f"kubectl patch persistentvolume {volume} --patch"
+    cluster.type(
+        f"""{patch} '{{"spec": {{"persistentVolumeReclaimPolicy": "Retain"}}}}'""",
+        "rm -r backups",
+        "kubectl delete namespace kms",
+    )
+    cluster.database.query("DROP DATABASE keystead WITH (FORCE)")
+    cluster.database.query("CREATE DATABASE keystead")
+
+    cluster.type(f"""{patch} '{{"spec": {{"claimRef": null}}}}'""", "kubectl create namespace kms")
+    operating.create_claim(cluster, volumeName=volume)
+    cluster.type(*read_section_commands("Restore from a volume"))
+    operating.restore_from_copy(cluster)
+    assert decrypt(cluster) == PLAINTEXT
+    cluster.type("keystead --namespace kms backup now", read_section_commands("Back up to a volume")[-1])
+    assert len(list((cluster.nodes.disks / volume / "keystead").iterdir())) == 2, "one directory for each installation"
+
+
+def test_a_file_of_the_last_releases_nightly_job_is_restored_into_an_empty_cluster(tmp_path: Path, images) -> None:
+    """With a user and a key that the secrets of the first cluster never had, and with the old values."""
+    with run_cluster(tmp_path / "lost", images) as lost:
+        operating.install_last_release(lost, values=operating.DEFAULT_CPU_REQUESTS)
         encrypt(lost)
         policy = json.dumps({"Statement": {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*"}})
         lost.type(f"echo '{policy}' | {PRINCIPAL_COMMAND} put user/ada --policy /dev/stdin")
         as_ada = lost.type(f"{PRINCIPAL_COMMAND} key user/ada")
-        operating.make_recovery_member(lost)
-
-        upload = {
-            "image": "REGISTRY/rclone:TAG",
-            "command": [
-                "rclone",
-                "copy",
-                "/backups",
-                ":s3,env_auth:kept/keystead",
-                "--include",
-                "/keystead-*",
-                "--s3-no-check-bucket",
-            ],
-            "env": [
-                {"name": "RCLONE_S3_PROVIDER", "value": "Other"},
-                {"name": "RCLONE_S3_ENDPOINT", "value": BUCKET_ENVIRONMENT["AWS_ENDPOINT_URL_S3"]},
-            ],
-            "envFrom": [{"secretRef": {"name": "bucket"}}],
-        }
-        values = {"backup": {"upload": upload}, "networkPolicy": {"upload": {"port": BUCKET_PORT}}}
-        (lost.desk / "bucket.json").write_text(json.dumps(values))
-        upgrade = f"{UPGRADE_COMMAND} --values bucket.json"
-        lost.type(CREATE_BUCKET_SECRET_COMMAND, f"{upgrade} --set backup.schedule='* * * * *' --set backup.keep=1")
-        listed = poll_until(
-            lambda: lost.attempt(f"{S3_COMMAND} ls s3://kept/keystead/").stdout, "a backup in the bucket"
+        (lost.desk / "passphrase").write_text("six words that dice have chosen\n")
+        lost.type(
+            "export PYTHONPATH=$PWD/program",
+            *read_section_commands("Make a recovery member"),
+            "keystead backup keygen --recovery-key recovery.key --output backup.keys",
+            f"{NAMESPACED_KUBECTL} create secret generic backup-keys --from-file backup.keys",
+            "helm upgrade keystead chart/keystead --namespace kms --reset-then-reuse-values "
+            "--set backup.enabled=true,backup.keysSecret=backup-keys",
+            f"{NAMESPACED_KUBECTL} create job --from=cronjob/keystead-backup backup-now",
+            f"{NAMESPACED_KUBECTL} wait job/backup-now --for=condition=Complete --timeout=10m",
         )
-        newest = listed.split()[-1]
-        lost.type(f"{S3_COMMAND} cp s3://kept/keystead/{newest} FILE.age")
-        operating.copy_recovery_files(lost, tmp_path / "safe")
+        assert "backup.enabled=false" in expect_failure(lost, read_section_commands("Upgrade")[0])
+        operating.copy_backups(lost)
+        lost.type("mv backups/keystead-*.age FILE.age")
+        operating.copy_recovery_files(lost, tmp_path / "safe", "FILE.age", "medium", "passphrase")
 
     with run_cluster(tmp_path / "empty", images) as empty:
-        operating.recover_data(empty, tmp_path / "safe")
+        shutil.copytree(tmp_path / "safe", empty.desk, dirs_exist_ok=True)
+        commands = read_section_commands("Restore a backup of the nightly job")
+        installing = read_section_commands("Run Keystead on Kubernetes")
+        start = commands.index(installing[0])
+        assert commands[start:-1] == installing
+        empty.type(*commands[:start])
         install_long_lived_domain(empty)
-        operating.finish_restore(empty)
+        (confirm,) = pages.find_commands(pages.KUBERNETES, "Finish the restore", "confirm-clock")
+        empty.type(commands[-1], f"{confirm} --yes")
         assert decrypt(empty) == decrypt(empty, as_ada) == PLAINTEXT
         encrypt(empty)
+        checked = empty.attempt("keystead --namespace kms status --check")
+        assert checked.returncode != 0
+        assert "backup" in checked.stdout + checked.stderr
 
 
 def install_long_lived_domain(cluster: Cluster) -> None:
@@ -177,11 +195,11 @@ def install_long_lived_domain(cluster: Cluster) -> None:
     *preparing, helm, delete = read_section_commands("Run Keystead on Kubernetes")
     cluster.type(*preparing)
     (advice,) = re.findall(r"--set domainConfigMaps=\d+", expect_failure(cluster, helm))
-    cluster.type(f"{helm} {advice}", delete)
+    cluster.type(f"{helm} {advice} --set backup.enabled=true", delete)
 
 
 def test_the_last_release_is_upgraded_while_it_serves_and_then_fetches_keys_through_a_proxy(cluster: Cluster) -> None:
-    values = "--set backup.enabled=true,fetcher.enabled=true,metrics.enabled=true"
+    values = "--set fetcher.enabled=true,metrics.enabled=true"
     operating.install_last_release(cluster, "--issuer-host login.example", values)
     encrypt(cluster)
     before = operating.list_volumes(cluster)
@@ -194,8 +212,6 @@ def test_the_last_release_is_upgraded_while_it_serves_and_then_fetches_keys_thro
     assert set(list_image_tags(cluster).values()) == {"NEW"}
     assert operating.list_volumes(cluster) == before
     check_readiness_metrics(cluster, MODULES[0])
-    operating.download_new_backup(cluster)
-    cluster.type("keystead restore FILE.age --data copy")  # the values of that release mean unencrypted files
     with (
         run_https_proxy(API_PORT) as (url, tunnels),
         operating.run_port_forwarder(cluster, PROXY_PORT, urlsplit(url).port),
@@ -251,12 +267,18 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         ]
         cluster.type(read_section_commands("Upgrade")[-1])
         assert decrypt(cluster) == PLAINTEXT
-        operating.make_recovery_member(cluster)
-        operating.download_new_backup(cluster)
-        operating.copy_recovery_files(cluster, tmp_path / "safe")
+        operating.back_up_to_volume(cluster)
+        operating.copy_backups(cluster)
+        operating.copy_recovery_files(cluster, tmp_path / "safe", "backups", "values.yaml")
 
     with run_cluster(tmp_path / "empty", images) as empty:
-        operating.restore(empty, tmp_path / "safe", "--set authentication.replicas=1")
+        shutil.copytree(tmp_path / "safe", empty.desk, dirs_exist_ok=True)
+        values = yaml.safe_load((empty.desk / "values.yaml").read_text())
+        values["database"] = {"authority": (empty.desk / "database.crt").read_text()}
+        (empty.desk / "values.yaml").write_text(yaml.dump(values))
+        empty.type("kubectl create namespace kms")
+        operating.create_claim(empty)
+        operating.restore_from_copy(empty)
         assert decrypt(empty) == PLAINTEXT
 
 
@@ -351,7 +373,7 @@ def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(t
             f"--database postgresql://keystead@{DATABASE_SERVICE}/keystead",
             "--events --audit-archive syslog+tls://bucket.example --issuer-host login.example",
         )
-        enabled = ",".join(f"{name}.enabled=true" for name in ("archiver", "backup", "events", "metrics"))
+        enabled = ",".join(f"{name}.enabled=true" for name in ("archiver", "events", "metrics"))
         values = f"--values policies.yaml --values fetcher.yaml --set {enabled} $({print_options})"
         install(cluster, " ".join(founding), values, prepared=[assign_range, read_range])
         encrypt(cluster)
@@ -359,10 +381,9 @@ def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(t
         check_readiness_metrics(cluster, MODULES[0])
         poll_until(lambda: list(cluster.nodes.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
 
-        cluster.type(
-            *read_section_commands("Back up without a bucket"),
-            "keystead restore --from FILE.age --recovery-key recovery.key --accept-gap --data copy",
-        )
+        operating.back_up_to_volume(cluster)
+        operating.copy_backups(cluster)
+        cluster.type("keystead restore --from backups --recovery-key recovery.key --data copy")
         owners = {path.stat().st_uid for path in cluster.nodes.disks.rglob("*") if path.is_file()}
         assert owners <= {*range(first_user, first_user + 100)}
         check_restarts(cluster)

@@ -77,6 +77,26 @@ def test_new_values_get_their_defaults_and_chosen_values_are_kept(run, archive, 
         assert "limits" not in module["resources"]
 
 
+def test_an_upgrade_with_the_nightly_job_changes_nothing_and_says_what_to_set(run, tmp_path):
+    shutil.unpack_archive(REPOSITORY / "tests/releases/11/chart.tar.xz", tmp_path)
+    run("kubectl", "create", "configmap", "keystead-configuration", "--from-literal=installation.toml=")
+    run("helm", "install", "keystead", tmp_path / "keystead", "--set=backup.enabled=true")
+    with pytest.raises(AssertionError, match="no longer has the nightly job") as refusal:
+        upgrade(run, CHART, "--reset-then-reuse-values")
+    assert len(yaml.safe_load(run("helm", "history", "keystead", "--output=yaml"))) == 1
+    (advice,) = re.findall(r"add --set (\S+TARGET)", str(refusal.value))
+
+    with pytest.raises(AssertionError, match="has no claim absent"):
+        upgrade(run, CHART, "--reset-then-reuse-values", "--set", advice.replace("TARGET", "pvc://absent"))
+    upgrade(run, CHART, "--reset-then-reuse-values", "--set", advice.replace("TARGET", "s3://kept"))
+    assert run("kubectl", "get", "cronjobs", "--output=name") == ""
+    assert run("kubectl", "get", "pvc/keystead-backups", "--output=jsonpath={.metadata.deletionTimestamp}") == ""
+
+    moved = upgrade(run, CHART, "--reset-then-reuse-values", "--set=backup.target=pvc://keystead-backups")
+    assert ("NetworkPolicy", "keystead-bucket") in moved, "the coordinator must mark the bucket as left"
+    assert ("NetworkPolicy", "keystead-bucket") not in upgrade(run, CHART, "--reset-then-reuse-values")
+
+
 def test_a_value_of_a_future_chart_gets_its_default(run, tmp_path):
     run("helm", "install", "keystead", CHART)
     future = shutil.copytree(CHART.parents[1], tmp_path / "deploy", symlinks=True) / "helm" / "keystead"

@@ -94,7 +94,6 @@ class BackupPods:
             host.data, state_files.SETTINGS_FILE, state_files.BackupSettings
         )
         host.stream = self.site.target / host.settings.place.stream_id
-        host.stream.mkdir(exist_ok=True)
         host.start_coordinator()
         host.trigger.serve = self.writer.run_round
         host.ship()

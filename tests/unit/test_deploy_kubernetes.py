@@ -303,13 +303,3 @@ def test_the_writers_memory_volume_holds_two_copies_of_the_largest_backup() -> N
     template = Path(__file__).parents[2] / "deploy/helm/keystead/templates/_backup.tpl"
     (mebibytes,) = re.findall(r"sizeLimit: (\d+)Mi", template.read_text())
     assert int(mebibytes) << 20 > 2 * (4 * MAX_MESSAGE_BYTES + MAX_HISTORY_BYTES)
-
-
-def test_the_reader_of_the_newest_backup_runs_under_the_account_of_the_job(tmp_path: Path) -> None:
-    kubectl = tmp_path / "kubectl"
-    kubectl.write_text('#!/bin/sh\ncase "$*" in *serviceAccountName*) echo chosen ;; *create*) cat ;; esac\n')
-    kubectl.chmod(0o755)
-    script = Path(__file__).parents[2] / "deploy/helm/newest-backup"
-    environment = {"PATH": f"{tmp_path}:{os.defpath}"}
-    result = subprocess.run([script, "kms"], env=environment, check=True, capture_output=True, text=True)
-    assert yaml.safe_load(result.stderr)["spec"]["serviceAccountName"] == "chosen"

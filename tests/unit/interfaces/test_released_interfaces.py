@@ -13,7 +13,19 @@ from tools.describe_interfaces import CONFIGURATIONS, LOWER_BOUNDS, UPPER_BOUNDS
 RESTRICTIONS = {"required", "enum", "pattern", *LOWER_BOUNDS, *UPPER_BOUNDS}
 """Facts that reject input. They may disappear but not appear. For all other facts, it is the other way round."""
 GROWING_LISTS = {"type", "enum", "errors", "parameters"}
-ACCEPTED_CHANGES: set[tuple[str, str]] = set()
+ACCEPTED_CHANGES: set[tuple[str, str]] = {
+    ("chart/backup/annotations", "default"),
+    ("chart/backup/claim", "default"),
+    ("chart/backup/deadlineSeconds", "default"),
+    ("chart/backup/enabled", "default"),
+    ("chart/backup/env", "default"),
+    ("chart/backup/keysSecret", "default"),
+    ("chart/backup/schedule", "default"),
+    ("chart/backup/storage/size", "default"),
+    ("chart/backup/storage/storageClassName", "default"),
+    ("chart/backup/upload", "default"),
+    ("chart/backup/target", "pattern"),
+}
 """Each changed entry and fact. The breaking changes of this version must list them all."""
 
 

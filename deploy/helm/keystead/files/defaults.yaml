@@ -142,29 +142,15 @@ events:
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
 
 backup:
-  # s3://BUCKET/PREFIX, which gets every change within seconds, and a tested full backup every day.
+  # The target gets every change within seconds, and a tested full backup every day. It is either s3://BUCKET/PREFIX,
+  # or pvc://CLAIM for the directory "keystead" on an existing claim, whose volume must outlive the cluster.
   target: ""
   # A secret with the bucket's credentials in s3.toml, as for --s3-settings, and with any ca_bundle that this file names.
   bucketSecret: keystead-bucket
-  # This many full backups are always kept. In the target, so are all of the last keepDays days.
+  # This many full backups are always kept, and so are all of the last keepDays days.
   keep: 14
   keepDays: 14
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1Gi}}
-
-  # The rest is for a nightly job, which needs no bucket. Its backups open keys only with a recovery member.
-  enabled: false
-  schedule: "17 2 * * *"
-  # A secret whose key backup.keys is the output of "keystead backup keygen". Without it, backups are not encrypted.
-  keysSecret: ""
-  # A job that takes longer is terminated, because no other job starts while it runs.
-  deadlineSeconds: 21600
-  # The volume claim for backups. Without a name, the chart creates one with this storage, which outlives the release.
-  claim: ""
-  storage: {size: 10Gi, storageClassName: ""}
-  # A container that runs after each backup, for instance to copy /backups to a bucket: its image, command and envFrom.
-  upload: {}
-  annotations: {}
-  env: []
 
 # A container in each pod serves the metrics of its processes at port 9464.
 metrics:

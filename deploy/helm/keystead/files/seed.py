@@ -161,6 +161,3 @@ if component == "authentication":
     write_authentication_record(role)
 if settings := os.environ.get("FETCHER_SETTINGS"):
     configure_fetcher(**json.loads(settings))
-if staging := os.environ.get("STAGING_DIRECTORY"):
-    # A kubelet would create it with the mode of the volume, which may let every user write.
-    Path(staging).mkdir(mode=0o700, exist_ok=True)

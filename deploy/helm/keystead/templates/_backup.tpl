@@ -28,7 +28,7 @@ See src/keystead/admin/backup/pods.
     - {name: domain, mountPath: /var/lib/keystead/coordinator, subPath: coordinator}
     - {name: backup-scratch, mountPath: /tmp, subPath: private}
     - {name: backup-writer, mountPath: /etc/keystead-backup-writer, readOnly: true}
-    - {name: bucket, mountPath: /etc/keystead-bucket, readOnly: true}
+    {{- include "keystead.backups.targetMount" .root | nindent 4 }}
     {{- include "keystead.database.mount" .root | nindent 4 }}
     - {name: seed-configuration, mountPath: /objects/keystead-configuration, readOnly: true}
     {{- range include "keystead.backups.secrets" .root | fromJsonArray }}
@@ -44,9 +44,23 @@ See src/keystead/admin/backup/pods.
 {{/* What the coordinator needs to upload. It ships the identity store only if that service has a directory. */}}
 {{- define "keystead.backups.mounts" -}}
 {{- if and .root.Values.backup.target (eq .component "coordinator") }}
-- {name: bucket, mountPath: /etc/keystead-bucket, readOnly: true}
+{{ include "keystead.backups.targetMount" .root }}
 - {name: sockets, mountPath: /var/lib/keystead/authentication, subPath: authentication, readOnly: true}
 - {name: backup-scratch, mountPath: /tmp, subPath: coordinator} # SQLite sorts large tables there
+{{- end }}
+{{- end }}
+
+{{/* The claim that backup.target names, if any; call with the root. */}}
+{{- define "keystead.backups.claim" -}}
+{{- if hasPrefix "pvc://" (toString .Values.backup.target) }}{{ trimPrefix "pvc://" .Values.backup.target }}{{ end }}
+{{- end }}
+
+{{/* The volume, or the bucket's credentials; call with the root. The subPath hides any unencrypted files of the former nightly job. */}}
+{{- define "keystead.backups.targetMount" -}}
+{{- with include "keystead.backups.claim" . -}}
+- {name: backup-target, mountPath: /backups/{{ . }}, subPath: keystead}
+{{- else -}}
+- {name: bucket, mountPath: /etc/keystead-bucket, readOnly: true}
 {{- end }}
 {{- end }}
 
@@ -71,8 +85,13 @@ See src/keystead/admin/backup/pods.
 # A missing Secret must stop only the backups, which "keystead status" then reports.
 - name: backup-writer
   secret: {secretName: keystead-backup-writer, optional: true}
+{{- with include "keystead.backups.claim" .root }}
+- name: backup-target
+  persistentVolumeClaim: {claimName: {{ . | quote }}}
+{{- else }}
 - name: bucket
   secret: {secretName: {{ .root.Values.backup.bucketSecret | quote }}, optional: true}
+{{- end }}
 {{- range include "keystead.backups.secrets" .root | fromJsonArray }}
 - name: {{ . }}
   secret: {secretName: {{ . }}, optional: true}
@@ -104,6 +123,6 @@ See src/keystead/admin/backup/pods.
 
 {{- define "keystead.backups.values" -}}
 {{- $backup := .Values.backup }}
-{{- $values := dict "namespace" .Release.Namespace "target" $backup.target "keep" (int $backup.keep) "keep_days" (int $backup.keepDays) }}
+{{- $values := dict "namespace" .Release.Namespace "target" (replace "pvc://" "/backups/" $backup.target) "keep" (int $backup.keep) "keep_days" (int $backup.keepDays) }}
 {{- set $values "services" (include "keystead.backups.services" . | fromJsonArray) | toJson }}
 {{- end }}

@@ -14,7 +14,7 @@ metadata:
 automountServiceAccountToken: false
 {{- end }}
 ---
-# For the backup job, and for pods of version 0.5 that restart during an upgrade.
+# For pods of version 0.5 that restart during an upgrade.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -29,4 +29,21 @@ metadata:
   name: keystead-database
 data:
   authority.crt: {{ . | quote }}
+{{- end }}
+{{- $seesCluster := lookup "v1" "ConfigMap" .Release.Namespace "keystead-configuration" }}
+{{- if and .Values.backup.enabled (not .Values.backup.claim) (not $seesCluster) }}
+---
+# The volume of the former nightly job. Helm keeps it by itself, but Argo CD prunes whatever is not rendered.
+{{- $storage := .Values.backup.storage | default dict }}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: keystead-backups
+  annotations: {helm.sh/resource-policy: keep, argocd.argoproj.io/sync-options: Prune=false}
+spec:
+  accessModes: [ReadWriteOnce]
+  {{- with $storage.storageClassName }}
+  storageClassName: {{ . }}
+  {{- end }}
+  resources: {requests: {storage: {{ $storage.size | default "10Gi" }}}}
 {{- end }}

@@ -25,7 +25,7 @@ metadata:
 spec:
   podSelector:
     matchExpressions:
-      - {key: keystead/role, operator: In, values: [coordinator, authentication, cryptography, backup]}
+      - {key: keystead/role, operator: In, values: [coordinator, authentication, cryptography]}
   policyTypes: [Egress]
   egress:
     - {{- include "keystead.egress" (list .Values.networkPolicy.database "TCP") | nindent 6 }}
@@ -44,7 +44,9 @@ spec:
   egress:
     - {{- include "keystead.egress" (list .Values.networkPolicy.archive "TCP") | nindent 6 }}
 {{- end }}
-{{- if .Values.backup.target }}
+{{- /* After a move from a bucket to a volume, the coordinator must still record in the bucket that it has left. */}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace "keystead-coordinator" | dig "spec" dict | toJson }}
+{{- if and .Values.backup.target (contains "s3://" (print .Values.backup.target $installed)) }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -53,19 +55,6 @@ metadata:
 spec:
   podSelector:
     matchLabels: {keystead/role: coordinator}
-  policyTypes: [Egress]
-  egress:
-    - {{- include "keystead.egress" (list .Values.networkPolicy.upload "TCP") | nindent 6 }}
-{{- end }}
-{{- if and .Values.backup.enabled .Values.backup.upload }}
----
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: keystead-upload
-spec:
-  podSelector:
-    matchLabels: {app.kubernetes.io/name: keystead, app.kubernetes.io/component: backup}
   policyTypes: [Egress]
   egress:
     - {{- include "keystead.egress" (list .Values.networkPolicy.upload "TCP") | nindent 6 }}

@@ -1,6 +1,8 @@
 {{- include "keystead.defaults" . -}}
-{{- if and .Values.database.url .Values.backup.enabled }}
-{{- fail "the job of backup.enabled would back up the database of keystead init, not database.url: remove one of these values" }}
+{{- /* An installation goes on, because it may be a restore with saved values. Its check fails without a target. */}}
+{{- if and .Values.backup.enabled .Release.IsUpgrade }}
+{{- $values := empty .Values.backup.target | ternary "backup.enabled=false,backup.target=TARGET, where TARGET is s3://BUCKET/PREFIX or pvc://CLAIM" "backup.enabled=false" }}
+{{- fail (printf "the chart no longer has the nightly job of backup.enabled: add --set %s. The job's volume and its files stay. See \"Replace the nightly job\" in docs/how-to/kubernetes-upgrade.md" $values) }}
 {{- end }}
 
 {{- /* Rejects changes that would stop pods. These checks need a cluster, so "helm template" skips them. */}}
@@ -20,6 +22,11 @@
 {{- $secrets := get $firstFiles "keystead-authentication.pieces.json" | b64dec | default "[]" | fromJsonArray | len | add1 }}
 {{- if and $.Release.IsInstall (gt (int $secrets) (int ($.Values.firstFilesSecrets | default 1))) }}
 {{- fail (printf "the identity store fills %d Secrets: add --set firstFilesSecrets=%d" $secrets $secrets) }}
+{{- end }}
+{{- with include "keystead.backups.claim" $ }}
+{{- if not (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace .) }}
+{{- fail (printf "the coordinator could not start, because the namespace has no claim %s for backup.target: create it first, or choose another target. See \"Back up to a volume\" in docs/how-to/kubernetes-backup.md" .) }}
+{{- end }}
 {{- end }}
 {{- if and $.Values.archiver.enabled (not (or $.Values.archiver.destinations (hasKey . "audit.toml"))) }}
 {{- fail "the archiver has no destination: set archiver.destinations" }}

@@ -99,7 +99,7 @@ class Cluster(msgspec.Struct, frozen=True):
 
     def list_current_and_terminating_pods(self) -> tuple[list[Pod], list[Pod]]:
         """Return the pods of the services. A StatefulSet replaces a terminating pod only once that has ended."""
-        selector = f"{_ROLE_LABEL},{_ROLE_LABEL}!=backup"
+        selector = f"{_ROLE_LABEL},{_ROLE_LABEL}!=backup"  # an earlier chart's nightly job leaves its pods behind
         items = msgspec.json.decode(self.run("get", "pods", "--selector", selector, "--output", "json"))["items"]
         if not items:
             raise NotFoundError(

@@ -52,6 +52,7 @@ class _Failure(Message, frozen=True):
 class PodDirectory(msgspec.Struct, frozen=True):
     """The data directory of a pod, or a directory in it."""
 
+    cluster: Cluster
     pod: Pod
     pipe: Pipe
     path: PurePath = PurePath()
@@ -63,7 +64,7 @@ class PodDirectory(msgspec.Struct, frozen=True):
 
     def __truediv__(self, name: str) -> "PodDirectory":
         """Return a subdirectory."""
-        return PodDirectory(self.pod, self.pipe, self.path / name)
+        return PodDirectory(self.cluster, self.pod, self.pipe, self.path / name)
 
 
 Directory: TypeAlias = Path | PodDirectory
@@ -78,7 +79,7 @@ def open_pod_directory(cluster: Cluster, pod: Pod) -> Iterator[PodDirectory]:
             raise UnreachableError(
                 f"{pod.name} has Keystead {version}, but this computer has {__version__}", "use the same version"
             )
-        yield PodDirectory(pod, pipe)
+        yield PodDirectory(cluster, pod, pipe)
 
 
 def call_at(directory: Directory, function: Callable[Concatenate[Path, P], T], *args: P.args, **kwargs: P.kwargs) -> T:

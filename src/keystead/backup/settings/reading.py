@@ -78,6 +78,17 @@ def add_settings_to_copy(data: Path, copy: Path) -> None:
     value.write_settings_file(copy, settings)
 
 
+def explain_unreadable_settings(data: Path) -> str:
+    """Return why ``add_settings_to_copy`` leaves out the settings of a production host; empty if it does not."""
+    directory = production.find_configuration_directory(data)
+    if directory is not None and (directory / f"{names.FRONT_END_SERVICE}.toml").exists():
+        try:
+            read_settings(directory.parents[1])
+        except (OperatorError, OSError) as error:
+            return str(error)
+    return ""
+
+
 def _read_service(root: Path, name: str, configuration: msgspec.Struct, host: str) -> ServiceSettings:
     files = {}
     for field, paths in list_operator_files(name, configuration).items():

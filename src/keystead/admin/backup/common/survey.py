@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.backup.full import encrypted_file
 from keystead.backup.full.encrypted_file import Description, OpenedHeader
 from keystead.backup.state import full_files
@@ -200,12 +200,12 @@ def _list_directories(source: ReplayOptions, survey: Survey) -> Iterator[tuple[s
         file = Path(source.target).resolve()
         yield "", DirectorySnapshot(open_target(str(file.parent), None, ""), [file.name])
         return
-    target = open_target(source.target, source.s3, "", MAX_S3_ATTEMPTS)
+    target = source.open_directory("")
     children = sorted(target.list_children())
     root = DirectorySnapshot(target, [name for name in children if name.endswith(full_files.CIPHERTEXT_SUFFIX)])
     yield "", root
     for child in filter(full_files.STREAM_ID_PATTERN.fullmatch, children):
-        directory = open_target(source.target, source.s3, child, MAX_S3_ATTEMPTS)
+        directory = source.open_directory(child)
         try:
             snapshot = DirectorySnapshot(directory, list(directory.list_names("")))
         except (OSError, PeerUnavailable) as error:

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 
 from keystead.admin.backup.common import proof, writer
+from keystead.admin.backup.common.omissions import Contents
 from keystead.admin.backup.common.proof import ProofResult
 from keystead.admin.backup.pods import objects
 from keystead.admin.backup.pods.channel import Part, PartRequest, open_channel
@@ -23,14 +24,6 @@ from keystead.errors import KeysteadError, PeerUnavailable
 from keystead.host import service_names
 from keystead.host.config import pods, production, toml_io
 from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, SQLITE_FILE
-
-
-class Contents(msgspec.Struct, frozen=True):
-    """The facts that make a backup outdated, besides those that the coordinator knows."""
-
-    objects_digest: bytes = b""
-    lacking: dict[str, ProofResult] = {}
-    """Why the backup has no part of a service."""
 
 
 class Assembly:

@@ -2,14 +2,16 @@
 
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import cast
 
 from keystead.admin.backup.common.memory_check import DRILL_IN_POD, DRILL_WITH_CLUSTER, MemoryCheck
 from keystead.admin.backup.common.proof import KeyOpener
-from keystead.admin.backup.common.replay_options import ReplayOptions, open_target_of_other_host
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
+from keystead.admin.backup.common.volume_target import open_target_of_pods
 from keystead.admin.backup.restore import drill
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.region import HostKnowledge
@@ -83,13 +85,14 @@ def run_drill(
     with cluster.connect(pod, pods.BACKUP_SERVICE if has_writer else service_names.COORDINATOR_SERVICE) as pipe:
         expected = _ask_for_expectation(pipe, "" if source is None else source.target, dialog)
     known = {expected.domain: expected.knowledge}
+    open_own_target = partial(open_target_of_pods, cluster, expected.target, expected.s3, expected.certificates)
     with (
         ResultBuilder(dialog) as builder,
-        open_target_of_other_host(expected.target, expected.s3, expected.certificates) as own,
+        nullcontext(source) if source else open_own_target() as opened,
     ):
         memory = MemoryCheck(DRILL_WITH_CLUSTER, dialog)
         options = RestoreOptions(
-            source=source or own, recovery_key=recovery_key, backups=backups, open_keys=open_keys, memory=memory
+            source=opened, recovery_key=recovery_key, backups=backups, open_keys=open_keys, memory=memory
         )
         drilled = drill.drill_target(options, identity, known, expected.domain, builder)
         if drilled and (expected.knowledge.uploaded or not expected.target):
@@ -109,7 +112,7 @@ def _ask_for_expectation(pipe: Pipe, target: str, dialog: Dialog) -> _Expectatio
 def send_expectation(pipe: Pipe, data: Path, command_data: Path, request: DrillRequest, dialog: Dialog) -> None:
     """Answer a ``DrillRequest`` in the writer's container. Only ``command_data`` has the coordinator's sockets."""
     domain, target = require_installation(data).domain, request.target
-    if target and read_policy(data) is None:  # the chart's job takes the backups
+    if target and read_policy(data) is None:  # backups are off, but a drill can still test a file
         # This is the coordinator's container, which has no room to copy the database for a comparison.
         pipe.send(_Expectation(domain, HostKnowledge(is_expected=False), "", None, None))
         return

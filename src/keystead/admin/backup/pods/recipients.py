@@ -153,11 +153,11 @@ def _finish_with_backup(cluster: Cluster, pod: str, secret: keys.WriterSecret, *
         raise UnreachableError(f"no backup was taken: {problem}", "correct that, and repeat this command")
     status = run_in_pod(cluster, service_names.COORDINATOR_SERVICE, ["backup", "now", *["--json"] * as_json], (), "")
     # After a failure, the operator may believe that the old key still opens new backups.
-    if secret.is_changing and status == ExitStatus.DONE:
+    if secret.is_changing and status in {ExitStatus.DONE, ExitStatus.WAITING}:  # the latter only lacks a pod
         cluster.apply([objects.build_writer_secret(dataclasses.replace(secret, is_changing=False))])
         if _deliver_secret(cluster, pod, WaitRequest(digest, is_finished=True)):
             delay = "the change is finished, but the status says so only once the kubelet has updated the Secret"
-            return Result(remarks=[Remark(delay)])
+            return Result(remarks=[Remark(delay)], status=ExitStatus(status))
     return Result(status=ExitStatus(status) if status in set(ExitStatus) else ExitStatus.FAILED)
 
 

@@ -89,6 +89,8 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
             *_build_first_files(data, modules, builder),
         ]
         commands = list(_list_next_commands(destination, data, modules, kubernetes.list_mount_options(items)))
+        if isinstance(source, Path) or destination.s3_settings is not None:  # the backups may be in a bucket
+            commands.insert(0, _format_bucket_command(destination))
         _fill_database(data, destination.database, dialog)  # last, because it is the only change
         builder.add(_describe_objects(destination, items, stored, commands))
     return builder.result
@@ -115,16 +117,20 @@ def _describe_objects(
     return Result(report={"apiVersion": "v1", "kind": "List", "items": items}, remarks=remarks)
 
 
-def _list_next_commands(
-    destination: Destination, data: Path, modules: tuple[str, ...], mount_options: list[str]
-) -> Iterator[str]:
-    """Yield the rest of the restore. ``status`` says when the first files can be deleted."""
-    cluster, settings = destination.cluster, destination.s3_settings or Path("s3.toml")
+def _format_bucket_command(destination: Destination) -> str:
+    settings = destination.s3_settings or Path("s3.toml")
     files = ["--from-file", f"s3.toml={settings}"]
     with suppress(OperatorError):  # the operator may write the file later
         if (s3 := read_s3_settings(settings)) and s3.ca_bundle:
             files += ["--from-file", s3.ca_bundle]
-    yield cluster.format_command("create", "secret", "generic", "keystead-bucket", *files)
+    return destination.cluster.format_command("create", "secret", "generic", "keystead-bucket", *files)
+
+
+def _list_next_commands(
+    destination: Destination, data: Path, modules: tuple[str, ...], mount_options: list[str]
+) -> Iterator[str]:
+    """Yield the rest of the restore. ``status`` says when the first files can be deleted."""
+    cluster = destination.cluster
     options = shlex.join("--kube-context" if word == "--context" else word for word in cluster.options)
     values = shlex.join(["--values", "values.yaml", "--set", f"modules.count={len(modules)}", *mount_options])
     install = f"helm install keystead deploy/helm/keystead {options} {values}"

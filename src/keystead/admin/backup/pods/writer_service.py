@@ -10,11 +10,13 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import predecessors, writer
+from keystead.admin.backup.common.omissions import CONTENTS_FILE, describe_lacking_parts, read_last_contents
 from keystead.admin.backup.common.result_builder import report_remarks
 from keystead.admin.backup.pods import keys, objects
-from keystead.admin.backup.pods.assembly import Assembly, Contents
-from keystead.admin.backup.settings import target_identity
+from keystead.admin.backup.pods.assembly import Assembly
+from keystead.admin.backup.settings import notices, target_identity
 from keystead.admin.backup.settings.continuous import read_s3_settings
+from keystead.admin.backup.settings.stream_directory import create_stream_directory
 from keystead.backup.full import create, parts, recovery_keys
 from keystead.backup.full.scratch import Scratch
 from keystead.backup.shipping.shipper import run_in_thread
@@ -25,9 +27,11 @@ from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.locations import open_stream
 from keystead.backup.target.targets import parse_segment_number
 from keystead.core.backup.catalog import BackupPolicy, Proof
+from keystead.core.backup.notices import BackupChoices
 from keystead.core.failures import FailureCode
 from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.errors import KeysteadError, NotFoundError, OperatorError
+from keystead.host import service_names
 from keystead.host.advice import format_command, select_cluster
 from keystead.host.config import pods, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY
@@ -39,7 +43,6 @@ from keystead.transport.unix import UnixNetwork
 
 _SECRET_FILE: Final = Path("etc/keystead-backup-writer", keys.SECRET_FILE)
 _BUCKET_FILE: Final = Path("etc/keystead-bucket/s3.toml")
-_CONTENTS_FILE: Final = "full-backups.contents"
 _POLL_INTERVAL_SECONDS: Final = 1.0
 _RETRY_INTERVAL_SECONDS: Final = 10.0
 
@@ -49,6 +52,7 @@ class BackupValues(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     namespace: str
     target: str
+    """A URL, or the directory at which a volume is mounted."""
     keep: int
     keep_days: int
     services: tuple[str, ...]
@@ -86,7 +90,7 @@ class WriterService:
                 if secret.is_changing:
                     self._report(keys.UNFINISHED_CHANGE, FailureCode.RECOVERY_KEYS_CHANGING)
                 else:
-                    self._report(self._describe_lacking_parts())
+                    self._report(describe_lacking_parts(self._data))
                 return True
         return False
 
@@ -123,6 +127,9 @@ class WriterService:
     def _apply_settings(self, settings: BackupSettings, secret: keys.WriterSecret) -> None:
         former = continuous_files.read_state_file(self._data, state_files.SETTINGS_FILE, BackupSettings)
         remarks: list[Remark] = []
+        if settings.s3 is None:  # a pod starts only with its volumes, so this is no empty mount point
+            coordinator = self._data / service_names.COORDINATOR_SERVICE
+            create_stream_directory(Path(settings.target), settings.place.stream_id, coordinator)
         if former is not None:
             settings, remarks = target_identity.identify_target(self._data, former, settings)
             if dataclasses.replace(former, written=settings.written) == settings:
@@ -136,8 +143,20 @@ class WriterService:
             except OperatorError as error:
                 advice = "give a test copy another backup.target, or stop the original and restore again"
                 raise OperatorError(error.problem, advice) from None
+            self._record_move(former, settings)
         continuous_files.write_state_file(self._data, state_files.SETTINGS_FILE, settings)
         report_remarks(self._log, remarks)
+
+    def _record_move(self, former: BackupSettings | None, settings: BackupSettings) -> None:
+        """Mark the former target as left, so that a restore from it does not pass for complete."""
+        # On a new volume, the coordinator would take the notice of an earlier move for a sign of a rollback.
+        if former is None and notices.find_newer_notice(self._data, settings) is None:
+            return
+        if notices.record_choices(self._data, former, settings, BackupChoices(settings.target)) and former is not None:
+            self._log.report_progress(
+                f"warning: {former.target} may not show that the backups have moved, and lacks all later keys",
+                "delete it after a drill of the new target",
+            )
 
     def _apply_policy(self, secret: keys.WriterSecret) -> None:
         public = secret.public_keys
@@ -160,7 +179,7 @@ class WriterService:
 
     def _is_outdated(self, secret: keys.WriterSecret) -> bool:
         """Whether a Secret has changed since the last backup, or a pod that it lacks has returned."""
-        last = next(iter(self._read_last_contents().values()), None)
+        last = next(iter(read_last_contents(self._data).values()), None)
         if last is None:
             return False
         absent = [service for service, result in last.lacking.items() if not result.unreadable]
@@ -171,20 +190,6 @@ class WriterService:
         if absent and self._has_pod_returned:
             return True
         return last.objects_digest != objects.read_mounted_objects(self._root).digest
-
-    def _read_last_contents(self) -> dict[str, Contents]:
-        """Return the contents of the last backup that reached the target, by its ID."""
-        catalog = continuous_files.read_catalog(self._data)
-        recorded = continuous_files.read_state_file(self._data, _CONTENTS_FILE, dict[str, Contents]) or {}
-        entries = () if catalog is None else catalog.entries[-1:]
-        return {entry.id: recorded.get(entry.id, Contents()) for entry in entries}
-
-    def _describe_lacking_parts(self) -> str:
-        lacking = [item for contents in self._read_last_contents().values() for item in contents.lacking.items()]
-        if not lacking:
-            return ""
-        reasons = ", ".join(f"{service} ({result.problem})" for service, result in lacking)
-        return f"the last backup lacks {reasons}. If that pod is ready, run {format_command('backup', 'setup')}"
 
     def _write_backup(
         self, data: Path, backup_id: str, request: WriterRequest, database: IO[bytes], directory_fd: int
@@ -204,8 +209,8 @@ class WriterService:
         report = writer.write_backup(data, backup_id, request, database, directory_fd, source)
         if report.entry is None:
             return report
-        contents = self._read_last_contents() | {backup_id: assembly.contents}
-        continuous_files.write_state_file(data, _CONTENTS_FILE, contents)
+        contents = read_last_contents(self._data) | {backup_id: assembly.contents}
+        continuous_files.write_state_file(data, CONTENTS_FILE, contents)
         self._has_pod_returned = False
         return replace(report, entry=replace(report.entry, keys_digest=secret.public_keys.digest))
 

@@ -10,8 +10,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice, survey
-from keystead.admin.backup.common.replay_options import ReplayOptions, open_target_of_other_host
+from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
+from keystead.admin.backup.common.volume_target import open_target_of_pods
 from keystead.admin.backup.restore.drill import require_own_target
 from keystead.admin.backup.restore.unpacking import Unpacker
 from keystead.admin.cluster.pod_directory import Directory, call_at
@@ -99,7 +100,7 @@ def _explain_missing_keys(missing: Sequence[KeyId], target: str, coverage: Cover
 def _open_own_target(data: Directory) -> AbstractContextManager[ReplayOptions]:
     if isinstance(data, Path):
         return nullcontext(require_own_target(data))
-    return open_target_of_other_host(*call_at(data, _describe_own_target))
+    return open_target_of_pods(data.cluster, *call_at(data, _describe_own_target))
 
 
 def _describe_own_target(data: Path) -> tuple[str, S3Settings | None, str | None]:

@@ -5,10 +5,16 @@ from base64 import b64decode
 import msgspec
 import pytest
 
+from keystead.admin.backup.common.survey import survey_target
+from keystead.admin.backup.common.volume_target import open_target_of_pods
 from keystead.admin.backup.pods import keys
+from keystead.admin.cluster.kubectl import Cluster
+from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.backup.state import copy_mark
 from keystead.backup.state.continuous_files import read_policy
+from keystead.backup.target.targets import DirectoryTarget
 from keystead.bootstrap.pod.volumes import write_files
+from keystead.errors import PeerUnavailable
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import get_postgresql_server
 from tests.simulators.backup_host import site
@@ -85,6 +91,20 @@ def test_a_missing_key_is_fetched_through_the_coordinators_pod(pods, site):
     assert read_rows(host) == before
     site.run_command(*fetch, "unknown", status=ExitStatus.NOT_FOUND)
     assert "keystead --namespace kms repository losses" in site.messages
+
+
+def test_a_volume_that_only_the_coordinators_pod_has_is_read_through_that_pod(pods, site, monkeypatch):
+    pods.start()
+    pods.host.create_key()
+    pods.host.ship()
+    monkeypatch.setattr(DirectoryTarget, "list_names", None)  # the pod's agent is another process
+    with open_target_of_pods(Cluster("kms"), str(site.target), None, None) as source:
+        (stream,) = survey_target(source, read_recovery_key(site.folder / "recovery.key")).streams
+        (backup,) = stream.backups
+        assert b"".join(backup.directory.download(backup.description.name)) == (site.target / backup.path).read_bytes()
+        assert stream.last_segment.link.number == stream.last_number > backup.number
+        with pytest.raises(PeerUnavailable, match="No such file"):
+            source.open_directory("absent").list_names("")
 
 
 def test_pods_get_no_path_of_the_operators_computer(pods, site):

@@ -6,8 +6,10 @@ import shutil
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.backup.common.omissions import describe_omissions
 from keystead.admin.backup.pods import keys
 from keystead.errors import PeerUnavailable
+from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostDisk
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from tests.simulators.backup_host import forge_domain, site
@@ -33,11 +35,13 @@ def test_backups_go_on_without_a_volume_and_include_it_when_it_returns(pods, sit
     pods.unpin(service)
     pods.start()
     assert f"the last backup lacks {service} " in pods.writer.problem
+    assert describe_omissions(pods.host.data).status is ExitStatus.WAITING
     assert site.drill()["proof"] == "proved"
     assert len(pods.run_round()) == 1
     pods.pin(service)
     pods.run_round()
     assert (len(pods.run_round()), pods.writer.problem) == (2, "")
+    assert describe_omissions(pods.host.data).status is ExitStatus.DONE
 
 
 def test_a_module_whose_files_open_nothing_is_left_out(pods, site):
@@ -146,3 +150,33 @@ def test_nothing_is_written_that_the_previous_version_could_not_restore(pods):
     writer = pods.create_writer()
     assert not writer.run_round()
     assert "keystead --namespace kms upgrade status" in writer.problem
+
+
+def move_backups(pods, site, name):
+    site.target = site.folder / name
+    site.target.mkdir(exist_ok=True)
+    pods.start()
+    pods.host.create_key()
+    pods.host.ship()
+
+
+def test_a_target_that_was_left_does_not_pass_for_complete(pods, site):
+    pods.start()
+    first = site.target
+    move_backups(pods, site, "second")
+    assert site.drill()["opened_keys"] == 2
+    site.target = first
+    (gap,) = site.restore("--dry-run", "--accept-gap")["gaps"]
+    assert f"went on with later backups in {site.folder / 'second'}" in gap
+
+    move_backups(pods, site, first.name)
+    assert site.drill()["opened_keys"] == 3
+
+
+def test_a_new_coordinator_volume_continues_in_a_target_to_which_the_backups_have_moved(pods, site):
+    pods.start()
+    move_backups(pods, site, "second")
+    pods.lose_coordinator_volume()
+    pods.host.create_key()
+    pods.start()
+    assert site.drill()["opened_keys"] == 3
