@@ -105,7 +105,8 @@ def run_control_plane(folder: Path, address: str, *, watches_nodes: bool = False
     controllers = f"{_CONTROLLERS},nodelifecycle,podgc" if watches_nodes else _CONTROLLERS
     assert Path("/proc/thread-self/ns/net").readlink() != _MACHINE_NETWORK, "the control plane needs its own network"
     folder.mkdir()
-    names = (LOCALHOST, x509.DNSName(ISSUER_HOST), x509.IPAddress(ip_address(address)))
+    addresses = map(ip_address, (address, "10.96.0.1", "fd00:96::1"))  # with those of the Service "kubernetes"
+    names = (LOCALHOST, x509.DNSName(ISSUER_HOST), *map(x509.IPAddress, addresses))
     certificate, key = create_localhost_certificate(folder, *names)
     token, configuration, signing = secrets.token_hex(), folder / "kubeconfig", folder / "service-accounts.key"
     (folder / "tokens").write_text(f"{token},admin,admin,system:masters\n")

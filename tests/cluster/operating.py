@@ -31,6 +31,8 @@ S3_COMMAND = "env $(cat bucket.env) aws s3"
 _ENFORCE_RESTRICTED_PODS = "kubectl label namespace kms pod-security.kubernetes.io/enforce=restricted"
 DEFAULT_CPU_REQUESTS = "--set coordinator.resources.requests.cpu=100m,link.resources.requests.cpu=50m"
 """The requests of ``install_last_release`` can leave no room on a node for added containers."""
+DELETE_FIRST_FILES = f"{NAMESPACED_KUBECTL} delete secret --selector app.kubernetes.io/component=first-files"
+"""Released charts have no job that does this."""
 PLAIN_INIT = (
     "keystead init --layout kubernetes --root keystead-objects --no-strict --operator-key operator_key "
     "--credentials credentials --tls-name keystead.kms.svc --database postgresql://keystead@db.example/keystead"
@@ -70,7 +72,7 @@ def install_last_release(cluster: Cluster, founding: str = "", values: str = "")
         # On a busy machine, that release's probes time out with the coordinator's default share of the CPU.
         "--set coordinator.resources.requests.cpu=400m,link.resources.requests.cpu=150m "
         f"--set image=REGISTRY/keystead:LAST --set-file database.authority=database.crt {values}",
-        f"{NAMESPACED_KUBECTL} delete secret --selector app.kubernetes.io/component=first-files",
+        DELETE_FIRST_FILES,
     )
 
 
@@ -156,7 +158,7 @@ def create_claim(cluster: Cluster, **spec: str) -> None:
 
 def back_up_to_volume(cluster: Cluster) -> None:
     create_claim(cluster)
-    cluster.type(*pages.read_commands(pages.KUBERNETES, "Back up to a volume"))
+    cluster.type(*pages.read_commands(pages.KUBERNETES, "Back up without a bucket"))
 
 
 def copy_backups(cluster: Cluster) -> None:

@@ -35,7 +35,7 @@ def apply_template(cluster: Cluster, values: str = "modules.count=2") -> None:
 
 
 def install_from_template(cluster: Cluster) -> None:
-    """Install without a copy of the password, and forget to delete the first files."""
+    """Install without a copy of the password."""
     cluster.type(operating.PLAIN_INIT, *operating.APPLY_OBJECTS, *CREATE_DATABASE_SECRETS)
     apply_template(cluster)
     cluster.type(WAIT)
@@ -204,8 +204,8 @@ def test_an_upgrade_repairs_volumes_that_the_last_release_has_lost(cluster: Clus
 
 def test_lost_changes_are_recovered_and_a_shredded_key_gets_a_receipt(cluster: Cluster) -> None:
     install_from_template(cluster)
-    (delete_first_files,) = re.findall("kubectl .* delete secret .*", cluster.type(f"{KEYSTEAD} status"))
-    cluster.type(delete_first_files, f"{KEYSTEAD} access grant app --job admin", "keystead access import app.profile")
+    cluster.type(operating.read_section_commands("Run Keystead on Kubernetes")[-1])
+    cluster.type(f"{KEYSTEAD} access grant app --job admin", "keystead access import app.profile")
     lose_new_key(cluster)
     recover = f"{KEYSTEAD} repository recover"
     poll_until(lambda: recover in cluster.attempt(f"{KEYSTEAD} status").stdout, "the report of the loss")

@@ -34,11 +34,11 @@ MODULES = dict.fromkeys(("module-1", "module-2"), False)
 
 
 def collect_pod_specs(found: dict[tuple[str, str], dict[str, Any]]) -> list[tuple[dict[str, Any], set[str]]]:
-    """Return the specifications of all pods, with the names of their lasting volumes."""
+    """Return the specifications of the services' pods, with the names of their lasting volumes."""
     made = []
-    for one in found.values():
-        spec = one.get("spec", {})
-        if "template" in spec:
+    for (kind, _), one in found.items():
+        if kind in {"StatefulSet", "Deployment"}:
+            spec = one["spec"]
             claims = {claim["metadata"]["name"] for claim in spec.get("volumeClaimTemplates", [])}
             made.append((spec["template"]["spec"], claims))
     return made
@@ -183,6 +183,21 @@ def test_a_pod_mounts_the_chosen_number_of_secrets_with_first_files() -> None:
     assert [source["secret"]["name"] for source in volume["projected"]["sources"]] == [
         f"keystead-authentication{host}-first-files{number}" for host in ("", "-1") for number in ("", "-2", "-3")
     ]
+
+
+def test_the_job_that_deletes_the_first_files_may_touch_nothing_else() -> None:
+    found = render_chart("authentication.replicas=1", "firstFilesSecrets=2")
+    pods = ["keystead-authentication-0", "keystead-module-1", "keystead-module-2"]
+    hosts = ("authentication", "authentication-1", "module-1", "module-2")
+    secrets = [f"keystead-{host}-first-files{number}" for host in hosts for number in ("-2", "")]
+    rules = found["Role", "keystead-first-files"]["rules"]
+    assert [(*rule["verbs"], *rule["resources"], rule["resourceNames"]) for rule in rules] == [
+        ("get", "pods", pods),
+        ("delete", "secrets", secrets),
+    ]
+    (job,) = [one["spec"]["template"] for (kind, _), one in found.items() if kind == "Job"]
+    assert job["spec"]["containers"][0]["args"] == [",".join(pods), ",".join(secrets)]
+    assert not {"Job", "Role"} & {kind for kind, _ in render_chart("serviceAccount.create=false")}
 
 
 def read_last_egress_rule(policy: str, *values: str) -> dict[str, Any]:

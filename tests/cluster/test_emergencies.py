@@ -11,7 +11,15 @@ import pytest
 from tests.acceptance.aging import StoppedDomain
 from tests.cluster import operating
 from tests.cluster.cluster import Cluster
-from tests.cluster.operating import BUCKET_PORT, PLAINTEXT, S3_COMMAND, decrypt, encrypt, list_image_tags
+from tests.cluster.operating import (
+    BUCKET_PORT,
+    DELETE_FIRST_FILES,
+    PLAINTEXT,
+    S3_COMMAND,
+    decrypt,
+    encrypt,
+    list_image_tags,
+)
 from tests.hosts import pages
 from tests.life.story import retry_slowly
 
@@ -37,9 +45,9 @@ def read_commands(heading: str, page: str = pages.KUBERNETES) -> list[str]:
 
 
 def install(cluster: Cluster, tag: str, *preparing: str) -> None:
-    *creating, helm, delete = read_commands("Run Keystead on Kubernetes")
+    *creating, helm, _ = read_commands("Run Keystead on Kubernetes")
     helm = pages.substitute(helm, {"TAG": tag})
-    cluster.type(*preparing, *creating, f"{helm} --set networkPolicy.upload.port={BUCKET_PORT}", delete)
+    cluster.type(*preparing, *creating, f"{helm} --set networkPolicy.upload.port={BUCKET_PORT}", DELETE_FIRST_FILES)
     encrypt(cluster)
     wait_for_passed_check(cluster, *preparing)
 

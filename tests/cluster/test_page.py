@@ -126,7 +126,7 @@ def test_a_volume_as_the_target_outlives_the_namespace_and_restores_later_keys(c
     install(cluster)
     operating.back_up_to_volume(cluster)
     encrypt(cluster)  # with a key that the full backup lacks
-    assert "the drill succeeded" in cluster.type(f"{read_section_commands('Back up to a volume')[-1]} 2>&1")
+    assert "the drill succeeded" in cluster.type(f"{read_section_commands('Back up without a bucket')[-1]} 2>&1")
     operating.copy_backups(cluster)  # as for a rehearsal
     volume = operating.list_volumes(cluster)["backups"]
     patch = f"kubectl patch persistentvolume {volume} --patch"
@@ -143,7 +143,7 @@ def test_a_volume_as_the_target_outlives_the_namespace_and_restores_later_keys(c
     cluster.type(*read_section_commands("Restore from a volume"))
     operating.restore_from_copy(cluster)
     assert decrypt(cluster) == PLAINTEXT
-    cluster.type("keystead --namespace kms backup now", read_section_commands("Back up to a volume")[-1])
+    cluster.type("keystead --namespace kms backup now", read_section_commands("Back up without a bucket")[-1])
     assert len(list((cluster.nodes.disks / volume / "keystead").iterdir())) == 2, "one directory for each installation"
 
 

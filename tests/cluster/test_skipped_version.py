@@ -20,12 +20,12 @@ def test_a_reinstalled_chart_skips_a_version_and_keeps_the_keys(tmp_path: Path, 
     with run_cluster(tmp_path / "cluster", images | {"REGISTRY/keystead:OLD": old_image}) as cluster:
         for name in ("chart", "program"):
             shutil.unpack_archive(OLD_RELEASE / f"{name}.tar.xz", cluster.desk / name)
-        init, *applying, helm, delete = operating.read_section_commands("Run Keystead on Kubernetes")
+        init, *applying, helm, _ = operating.read_section_commands("Run Keystead on Kubernetes")
         cluster.type(
             f"PYTHONPATH=$PWD/program {init}",
             *applying,
             pages.substitute(helm, {"deploy/helm": "chart", ":TAG": ":OLD"}),
-            delete,
+            operating.DELETE_FIRST_FILES,
         )
         operating.encrypt(cluster)
         volumes = operating.list_volumes(cluster)
