@@ -10,6 +10,7 @@ from keystead.admin.common import systemd_units
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
 from keystead.errors import ForbiddenError, UsageError
+from keystead.host import compose
 from keystead.host.config import production
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
 
@@ -77,16 +78,16 @@ WantedBy=keystead-{role}.service keystead-coordinator.service
 
 
 def check_whether_systemd_runs_services(data: Path) -> bool:
-    """Return True if systemd runs the services, and False if the command ``keystead up`` runs them.
+    """Return True if systemd runs the services, and False if ``keystead up`` or Compose runs them.
 
-    Raises ForbiddenError for other deployments, such as containers, which do not support continuous backup.
+    Raises ForbiddenError for other deployments, in which no backup writer runs.
     """
-    if production.find_configuration_directory(data) is None:
+    if production.find_configuration_directory(data) is None or compose.has_shipped_file():
         return False
     if data.resolve() != production.STATE_DIRECTORY or not systemd_units.are_units_installed():
         raise ForbiddenError(
-            "continuous backup requires 'keystead up' or a running systemd host; containers are not supported",
-            "schedule encrypted backups instead; see docs/how-to/containers.md or docs/how-to/kubernetes-backup.md",
+            "automatic backups require 'keystead up', a running systemd host, or the Compose file of this version",
+            "run the command there; see docs/how-to/containers.md or docs/how-to/kubernetes-backup.md",
         )
     return True
 

@@ -12,13 +12,13 @@ import msgspec
 
 from keystead.admin.backup.pods.objects import load_recovery_key, prepare_backups
 from keystead.admin.common import kubernetes, systemd_units
-from keystead.admin.provision import up
+from keystead.admin.provision import existing_host, up
 from keystead.admin.provision.setup import archive_directories, install_files, storage_setup
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
 from keystead.core.database_urls import split_database_url
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
-from keystead.host import cores, data_directory, endpoint, service_names, terminal
+from keystead.host import compose, cores, data_directory, endpoint, service_names, terminal
 from keystead.host.advice import format_command
 from keystead.host.certificate_store import publish_trust
 from keystead.host.config import production, toml_io
@@ -64,9 +64,7 @@ class DeploymentTarget(ABC):
 
     def read_accounts(self, root: Path) -> production.UnixUsersAndGroups:  # noqa: ARG002 - only systemd uses the host's accounts
         """Return the users and groups that own the files; raises NotFoundError."""
-        return production.UnixUsersAndGroups(
-            production.CONTAINER_USER_AND_GROUP_IDS, production.CONTAINER_USER_AND_GROUP_IDS
-        )
+        return production.CONTAINER_ACCOUNTS
 
     def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:  # noqa: ARG002 - only systemd uses both
         """Return the number of security modules for a new host.
@@ -181,14 +179,7 @@ class SystemdTarget(_SingleHostTarget):
 
     def check_options(self, options: HostOptions) -> None:
         """Raise OperatorError for options that the units do not support."""
-        if any(
-            "://" not in destination and not Path(destination).is_absolute() for destination in options.audit_archives
-        ):
-            raise UsageError(
-                "a relative archive path does not work, because the archiver runs in another directory",
-                "specify an absolute path",
-            )
-        up.check_archives(options.audit_archives, warns=False)
+        _check_archives(options.audit_archives)
         archive_directories.check_directories(options.audit_archives, options.root)
         if options.object_store is not None:
             storage_setup.check_object_store(options.object_store)
@@ -225,11 +216,12 @@ class ContainerTarget(_SingleHostTarget):
 
     def check_options(self, options: HostOptions) -> None:
         """Raise OperatorError for options that the containers do not support."""
-        if options.audit_archives:
-            raise UsageError(
-                "the container layout does not support archiving audit trails",
-                "omit --audit-archive, and see docs/how-to/containers.md",
-            )
+        _check_archives(options.audit_archives)
+        for destination in options.audit_archives:
+            if "://" in destination:
+                compose.require_network()
+            else:
+                compose.require_visible(Path(destination))
         super().check_options(options)
 
     def install_host_files(
@@ -250,8 +242,10 @@ class ContainerTarget(_SingleHostTarget):
         return super().install_host_files(incoming, installation, settings, options)
 
     def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
-        """Create the socket directories, which the containers share."""
+        """Create the socket directories, which the containers share, and prepare the archives."""
         install_files.create_runtime_directories(options.root, settings, self.read_accounts(options.root))
+        if options.root == Path("/"):
+            archive_directories.prepare_directories(options.audit_archives, options.root)
 
 
 class KubernetesTarget(DeploymentTarget):
@@ -331,6 +325,15 @@ class KubernetesTarget(DeploymentTarget):
         )
 
 
+def _check_archives(destinations: Sequence[str]) -> None:
+    if any("://" not in destination and not Path(destination).is_absolute() for destination in destinations):
+        raise UsageError(
+            "a relative archive path does not work, because the archiver runs in another directory",
+            "specify an absolute path",
+        )
+    up.check_archives(destinations, warns=False)
+
+
 def _check_kubernetes_tls_options(options: HostOptions) -> None:
     for name, server in select_tls_servers(options).items():
         if server.port != SERVICES[name].tls_port:
@@ -408,6 +411,9 @@ def allow_archives(root: Path, destinations: Sequence[str], *, replaces: bool = 
     """Let the archiver's user and unit write to the directories among its destinations, and reload systemd."""
     access = "".join(systemd_units.format_write_access(Path(path)) for path in destinations if "://" not in path)
     archive_directories.prepare_directories(destinations, root)
+    if existing_host.is_in_containers(root):
+        install_files.create_audit_socket_directories(root, production.CONTAINER_ACCOUNTS)
+        return
     if replaces:
         install_files.prepend_root_directory(root, systemd_units.ARCHIVE_DROP_IN).unlink(missing_ok=True)
     if access:

@@ -625,7 +625,7 @@ def test_audit_trails_have_an_archiver_from_the_start(root: Path, tmp_path: Path
     [
         ({"audit_archives": ("archive",)}, "absolute path"),
         ({"audit_archives": ("ftp://example",)}, "neither an archive"),
-        ({"audit_archives": ("/archive",), "layout": DeploymentLayout.CONTAINERS}, "does not support archiving"),
+        ({"audit_archives": ("archive",), "layout": DeploymentLayout.CONTAINERS}, "absolute path"),
         (
             {"audit_archives": ("/archive",), "layout": DeploymentLayout.KUBERNETES, "database": "postgresql://db/a"},
             "cannot be a directory",
