@@ -10,7 +10,7 @@ import pytest
 
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
-from tests.cluster.control_plane import find_program, run_background_process
+from tests.cluster.control_plane import run_background_process
 from tests.containers.engine import Engine
 from tests.containers.operating import (
     CD_COMMAND,
@@ -90,6 +90,12 @@ def test_a_start_after_a_restore_is_a_rehearsal_until_its_advice_is_followed(eng
     follow_refusal(engine, setup)
     engine.type(CD_COMMAND, setup, *DESTROY_COMMANDS)
 
+    failing = "keystead restore --from /mnt/archive --recovery-key recovery.key --data /var/lib/keystead/incoming"
+    assert engine.attempt(CD_COMMAND, failing).returncode
+    refusal = engine.attempt(CD_COMMAND, "keystead init").stderr
+    assert "did not succeed" in refusal
+    engine.type(CD_COMMAND, refusal.rpartition("instead, run: ")[2].splitlines()[0])
+
     # From another directory, through a link, with files that are neither there nor in /mnt.
     elsewhere = ("ln -sf $PWD/keystead ~/disks/keystead", "key=$PWD/recovery.key", "cd ~/disks/srv")
     restoring = "../keystead restore --from /media/backup --recovery-key $key --data /var/lib/keystead/incoming"
@@ -134,7 +140,7 @@ def test_a_bucket_gets_the_backups_once_the_network_is_allowed(engine: Engine, t
 @contextmanager
 def run_prometheus(folder: Path) -> Iterator[None]:
     (folder / "prometheus.yml").write_text(json.dumps(PROMETHEUS_CONFIGURATION))
-    with run_background_process(folder / "log", find_program("prometheus"), *(
+    with run_background_process(folder / "log", "prometheus", *(
         f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}", "--web.listen-address=127.0.0.1:9090"
     )):  # fmt: skip
         yield

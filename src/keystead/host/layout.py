@@ -54,6 +54,10 @@ class Layout(ABC):
         """Return the program and options that precede the words of a command."""
         return "keystead"
 
+    def format_removal(self, *files: Path) -> str:
+        """Return the command that deletes files of the installation."""
+        return shlex.join(("rm", *map(str, files)))
+
     def find_internal_address(self, _url: SplitResult, /) -> str | None:
         """Return the ``HOST:PORT`` behind a URL for clients, if commands cannot connect as clients do."""
         return None
@@ -119,6 +123,11 @@ class ComposeLayout(Layout):
             if url.port == published:
                 return f"cryptography:{internal}"
         return None
+
+    def format_removal(self, *files: Path) -> str:
+        program = "import os, sys; list(map(os.remove, sys.argv[1:]))"  # the image has no rm
+        python = ("run", "--rm", "--no-deps", "--entrypoint", "python", "init")
+        return format_compose_command(*python, "-c", program, *map(str, files))
 
     def advise_start(self, service: str = "") -> str:
         return format_compose_command("up", "--detach", *service.split())

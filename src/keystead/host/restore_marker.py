@@ -4,12 +4,12 @@ The ``keystead up`` or ``keystead init`` that follows would otherwise create a n
 """
 
 import os
-import shlex
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from keystead.errors import ForbiddenError
+from keystead.host.advice import get_layout
 from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE, LOST_AND_FOUND_DIRECTORY
 from keystead.host.safe_paths import write_new_file
@@ -61,9 +61,10 @@ def require_no_unfinished_restore(data: Path) -> None:
     # Path.exists would raise for a directory that this user may not search, which the caller reports.
     markers = list(filter(os.path.exists, _list_markers(data.resolve())))
     if markers and not (data / INSTALLATION_FILE).exists():
+        removal = get_layout().format_removal(*markers)
         raise ForbiddenError(
             f"the restore into {data} did not succeed, so this host would get a new domain without your keys",
-            f"run keystead restore again. To set up an empty host instead, run: rm {shlex.join(map(str, markers))}",
+            f"run keystead restore again. To set up an empty host instead, run: {removal}",
         )
 
 

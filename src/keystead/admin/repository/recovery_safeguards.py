@@ -107,6 +107,8 @@ def suggest_deleting(saved: Path) -> None:
         container = (f"{pods.format_host_name(COORDINATOR_SERVICE)}-0", "--container", COORDINATOR_SERVICE)
         program = f'import os; os.remove("{saved}")'  # the image has no rm
         details.append(format_kubectl_command("exec", *container, "--", "python", "-c", program))
+    elif get_layout().name is LayoutName.COMPOSE:
+        details.append(get_layout().format_removal(saved))
     print_message(
         f"the replaced records are kept in {saved}: delete that file once you have checked the keys", *details
     )
