@@ -24,6 +24,10 @@ Commands print their results to standard output, or JSON with `--json`. Errors g
 step to take, and set the exit status. Commands that run until they are stopped have no `--json`. Tables are not
 truncated when the output is not a terminal. Every command accepts `--help` or `-h`.
 
+A command does not guess. An option without effect, an empty value, or two values for an option that takes one are
+usage errors, and so is a change that could mean two installations: name one with `--data`. Give each `NAME=VALUE`
+separately. If a value itself contains `,NAME=`, put a backslash before that comma.
+
 A command asks before a step at which something is at stake. Without a terminal, the answer is no, and the exit
 status says so. A script answers with `--yes`, or with `--fingerprint` if the question is about one.
 
@@ -31,7 +35,9 @@ Output can contain names, errors and other text from untrusted sources. Characte
 the terminal are escaped as in JSON: for example, ESC is printed as `\\u001b`.
 
 Text files, such as policies, keys and configuration, may be in UTF-8 or UTF-16, with or without a byte-order mark.
-They can have up to 4 MiB. Keys, certificates and signatures may also be wrapped, indented, on one line or below a
+They can have up to 4 MiB, as can passphrase files, and JSON and TOML may be nested 100 levels deep. Files that you
+encrypt, decrypt or sign, and backups, are streamed, and have no limit.
+Keys, certificates and signatures may also be wrapped, indented, on one line or below a
 title. Certificates, and the public key and signature for `keystead verify`, may be in binary, Base64 or hexadecimal.
 Passphrases, sealed keys, and the files that you encrypt or sign are never reformatted.
 

@@ -163,9 +163,11 @@ class Service:
         self.data = data
         self.lines: list[str] = []
         self._queue: queue.Queue[str | None] = queue.Queue()
-        command = [*get_service_command(), "up", "--data", str(data), "--port", "0"]
+        given = {str(argument).partition("=")[0] for argument in arguments}
+        defaults = {"--port": "0", "--cores": "2"}  # the same processes on every machine
+        added = [word for option in defaults.items() if option[0] not in given for word in option]
         self._process = subprocess.Popen(
-            [*command, "--cores", "2", *quotas, *arguments],  # the same processes on every machine
+            [*get_service_command(), "up", "--data", str(data), *added, *quotas, *arguments],
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

@@ -8,7 +8,6 @@ import typer
 
 from keystead.cli.options import DataOption, JsonOption, RegionOption, is_data_option_typed
 from keystead.errors import UsageError
-from keystead.host.advice import is_cluster_selected
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
@@ -84,15 +83,7 @@ def _open_store(
     from keystead.admin.iam.host_lookup import LookupOptions
     from keystead.admin.iam.host_store import HostStore
 
-    store = HostStore(LookupOptions(data=data, region=connection.region, ca_bundle=ca_bundle))
-    if not _is_installation_typed(invocation):
-        store.warn_of_other_installation("add --iam")
-    return store
-
-
-def _is_installation_typed(invocation: typer.Context) -> bool:
-    """Return whether the command line names the installation. A variable such as KEYSTEAD_DATA is easily forgotten."""
-    return is_data_option_typed(invocation) or is_cluster_selected()
+    return HostStore(LookupOptions(data=data, region=connection.region, ca_bundle=ca_bundle))
 
 
 @app.command()
@@ -216,7 +207,6 @@ def revoke(  # noqa: PLR0913, options of a command
 
 @app.command()
 def who(
-    invocation: typer.Context,
     key: Annotated[str, typer.Argument(help="Name, ID or ARN of the key, or a prefix such as 'tenant/*'.")],
     *,
     read_as: ReadAsOption = None,
@@ -230,12 +220,9 @@ def who(
     It also says who can assume each listed role, but not who can give themselves access through IAM or on the host.
     """
     from keystead.admin.iam.host_lookup import LookupOptions
-    from keystead.admin.iam.host_store import HostStore
     from keystead.admin.iam.who_can import find_key_access
 
     options = LookupOptions(data=data, region=region, ca_bundle=ca_bundle, read_as=read_as)
-    if not _is_installation_typed(invocation):
-        HostStore(options).warn_of_other_installation("run this on its host")
     raise typer.Exit(print_result(find_key_access(key, options), as_json=as_json))
 
 

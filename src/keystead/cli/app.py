@@ -39,7 +39,7 @@ from keystead.cli import (
     upgrade,
 )
 from keystead.cli.connection_options import add_connection_options
-from keystead.cli.ignored_options import parse_levels, warn_about_ignored_options
+from keystead.cli.ignored_options import parse_levels, refuse_ignored_options
 from keystead.cli.options import (
     DataOption,
     JsonOption,
@@ -462,7 +462,11 @@ def _point_out_misplaced_options(root: TyperGroup, arguments: list[str]) -> None
 
 def run_cli(arguments: list[str]) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
-    cluster, arguments = split_cluster_options(arguments)
+    try:
+        cluster, arguments = split_cluster_options(arguments)
+    except UsageError as error:
+        print_message(error.problem, error.next_step)
+        return ExitStatus.USAGE
     # In a pod, the agent has selected the cluster.
     cluster_options = tuple(word for option in cluster.items() for word in option) or get_cluster_options()
     with select_cluster(cluster_options), remember_arguments(arguments):
@@ -474,7 +478,7 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
     try:
         commands = build_cli(*arguments[:1])
         _suggest_missing_group(commands, *arguments[:1])
-        warn_about_ignored_options(commands, arguments)
+        refuse_ignored_options(commands, arguments)
         if cluster:
             from keystead.cli.cluster import run_on_cluster
 

@@ -1,38 +1,45 @@
-"""Tells the user about options that have no effect.
+"""Refuses a command line in which an option would have no effect, or a value would be lost."""
 
-These are warnings and not errors, because scripts that pass such options must keep working.
-"""
-
+import os
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from copy import copy
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import typer
 
+from keystead.errors import UsageError
+from keystead.host.advice import format_arguments, is_among
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import print_message
 
-_SERVICE_OPTIONS: Final = {"--audit-keep": ("--audit-archive",)}
+_SSH_OPTIONS: Final = ("--ssh", "--remote-command")
 NEEDED_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
-    "up": {
-        "--storage-port": ("--storage",),
-        "--weed": ("--storage",),
-        "--identity-port": ("--identity", "--dev"),
-        **_SERVICE_OPTIONS,
-    },
-    "init": _SERVICE_OPTIONS,
-    "join": _SERVICE_OPTIONS,
+    "up": {"--storage-port": ("--storage",), "--weed": ("--storage",), "--identity-port": ("--identity", "--dev")},
+    **{command: {"--audit-keep": ("--audit-archive",)} for command in ("init", "join")},
+    **{command: dict.fromkeys(_SSH_OPTIONS, ("--via",)) for command in ("rotation", "shred finish")},
+    "host trust": dict.fromkeys(_SSH_OPTIONS, ("hosts",)),
+    "inspect": dict.fromkeys(("--profile", "--region", "--data"), ("--outdated",)),
+    "access retire": {"--ca-bundle": ("--iam",)},
 }
-"""By command, each option that has an effect only together with one of some others."""
+"""By command or group, each option that has an effect only together with one of some others."""
 OVERRIDING_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     "login": {"--port": ("--device",), "--redirect-uri": ("--device",)},
-    **{command: {"--data": ("--trail",)} for command in ("audit show", "usage")},
+    "audit show": {"--data": ("--trail",)},
+    "usage": {"--data": ("--trail",), "--csv": ("--json",)},
     **{
         command: {"--data": ("--domain-directory",)}
         for command in ("domain show", "domain history", "operator show", "operator gather", "shred verify")
     },
+    "rotation": {"--key": ("--agent",)},
     "": {"--output": ("--sign-with",), "--data": ("--via",)},
 }
-"""By command, each option that has no effect together with one of some others. ``""`` stands for all commands."""
+"""By command or group, each option that has no effect together with one of some others. ``""`` stands for all."""
+OPTIONS_THAT_MAY_BE_EMPTY: Final = frozenset(
+    {"--description", "--comment", "--note", "--default-key", "--join-options", "--scope", "--client-secret"}
+)
+"""For all others, an empty value is most likely a shell variable that was not set."""
 
 
 def list_given_options(context: typer.Context) -> frozenset[str]:
@@ -56,12 +63,6 @@ def format_given_options(context: typer.Context, omitted: Collection[str]) -> st
     return shlex.join(words)
 
 
-def warn_about_ignored_options(root: Any, arguments: Sequence[str]) -> None:  # noqa: ANN401 - typer keeps the type private
-    """Print a warning for each option in a command line that will have no effect."""
-    for warning in find_ignored_options(root, arguments):
-        print_message(f"warning: {warning}")
-
-
 class Level(NamedTuple):
     """The part of a command line that belongs to one group or command."""
 
@@ -70,42 +71,111 @@ class Level(NamedTuple):
     values: Mapping[str, object]
     typed: list[Any]
     """The options in the order in which they were typed, with repetitions."""
+    words: list[str]
+    """The command line after ``path``."""
 
 
-def parse_levels(root: Any, arguments: Sequence[str]) -> Iterator[Level]:  # noqa: ANN401
+def parse_levels(root: Any, arguments: Sequence[str]) -> Iterator[Level]:  # noqa: ANN401 - typer keeps the type private
     """Split a command line, without checking its values or running anything."""
-    command, remaining = root, list(arguments)
+    command, words = root, list(arguments)
     path: tuple[str, ...] = ()
     while command is not None:
-        # A command remembers its help option, so the context needs the settings that name it.
-        context = typer.Context(command, resilient_parsing=True, **root.context_settings)
-        values, remaining, order = command.make_parser(context).parse_args(remaining)
-        yield Level(path, command, values, [option for option in order if option.opts[0].startswith("-")])
-        name = remaining.pop(0) if remaining else ""
+        values, remaining, order = _parse(root, command, words)
+        yield Level(path, command, values, [option for option in order if option.opts[0].startswith("-")], words)
+        name, *words = remaining or [""]
         command = getattr(command, "commands", {}).get(name)
         path += (name,)
 
 
-def find_ignored_options(root: Any, arguments: Sequence[str]) -> Iterator[str]:  # noqa: ANN401
-    """Yield the warnings for a command line. The parser reports invalid ones later."""
-    in_front: list[Any] = []
-    for path, command, values, typed in parse_levels(root, arguments):
-        yield from (f"{option.opts[0]} has no effect in front of {path[-1]}" for option in in_front)
-        for option in dict.fromkeys(typed):
-            if typed.count(option) > 1 and not option.multiple and not option.is_flag:
-                yield f"{option.opts[0]} was given {typed.count(option)} times, and only the last value is used"
-            if values.get(option.name) == "" and option.default == "" and not option.envvar:
-                yield f"{option.opts[0]} has no effect, because its value is empty"
-        yield from _find_options_without_effect(" ".join(path), [option.opts[0] for option in typed])
-        is_also_a_command = bool(path) and getattr(command, "invoke_without_command", False)
-        in_front = typed if is_also_a_command else []
+def _parse(root: Any, command: Any, words: Sequence[str]) -> Any:  # noqa: ANN401
+    # A command remembers its help option, so the context needs the settings that name it.
+    context = typer.Context(command, resilient_parsing=True, **root.context_settings)
+    return command.make_parser(context).parse_args(list(words))
 
 
-def _find_options_without_effect(command: str, typed: Sequence[str]) -> Iterator[str]:
-    for option, others in NEEDED_OPTIONS.get(command, {}).items():
-        if option in typed and not any(other in typed for other in others):
-            yield f"{option} has no effect without {others[0]}"
-    for option, others in {**OVERRIDING_OPTIONS[""], **OVERRIDING_OPTIONS.get(command, {})}.items():
-        for other in others:
-            if option in typed and other in typed:
-                yield f"{option} has no effect together with {other}"
+class Mistake(NamedTuple):
+    """An option that would have no effect, or lose a value."""
+
+    option: str
+    problem: str
+    next_step: str
+
+
+def refuse_ignored_options(root: Any, arguments: Sequence[str]) -> None:  # noqa: ANN401
+    """Raise UsageError for the first option that would have no effect. The parser reports invalid ones later."""
+    levels = list(parse_levels(root, arguments))
+    if any("--help" in option.opts for level in levels for option in level.typed):
+        return
+    for mistake in _find_mistakes(root, levels):
+        if not _is_repeated_by_restart(levels[-1], mistake.option):
+            raise UsageError(f"nothing was done, because {mistake.problem}", mistake.next_step)
+        print_message(mistake.problem, mistake.next_step)
+
+
+def _is_repeated_by_restart(level: Level, option: str) -> bool:
+    """Return whether the last ``keystead up`` had an option that now does nothing. Earlier versions accepted it."""
+    if level.path != ("up",) or option not in NEEDED_OPTIONS["up"]:
+        return False
+    from keystead.host.config.supervised_settings import read_last_options
+
+    data = level.values.get("data") or os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY
+    last = {word.partition("=")[0] for word in read_last_options(Path(str(data)))}
+    return option in last and last.isdisjoint(NEEDED_OPTIONS["up"][option])
+
+
+def _find_mistakes(root: Any, levels: Sequence[Level]) -> Iterator[Mistake]:  # noqa: ANN401
+    for level in levels:
+        yield from _find_lost_values(root, level)
+        yield from _find_options_without_effect(level)
+        # Such a group is also a command, and its options belong to that command alone.
+        if level.path and level.typed and level is not levels[-1] and level.command.invoke_without_command:
+            yield _describe_misplaced_options(level, levels[-1])
+
+
+def _find_lost_values(root: Any, level: Level) -> Iterator[Mistake]:  # noqa: ANN401
+    values = _collect_all_values(root, level)
+    for option in dict.fromkeys(level.typed):
+        name, given = option.opts[0], values.get(option.name, ())
+        if len(set(given)) > 1 and not option.multiple:  # the values are not shown, because one may be secret
+            names = " or ".join([name, *option.secondary_opts])
+            yield Mistake(name, f"{names} was given {len(given)} times, but takes one value", "keep only one of them")
+        if "" in given and name not in OPTIONS_THAT_MAY_BE_EMPTY:
+            yield Mistake(name, f"{name} is empty", "give it a value, or omit it")
+
+
+def _collect_all_values(root: Any, level: Level) -> Mapping[str, Sequence[object]]:  # noqa: ANN401
+    """Return every value of each option. The parser keeps only the last one, unless the option can be repeated."""
+    command = copy(level.command)
+    command.params = list(map(copy, command.params))
+    for option in command.params:
+        option.multiple = True
+    values: Mapping[str, Sequence[object]] = _parse(root, command, level.words)[0]
+    return values
+
+
+def _find_options_without_effect(level: Level) -> Iterator[Mistake]:
+    typed = {option.opts[0] for option in level.typed} | ({"hosts"} if level.values.get("hosts") else set())
+    for option, others in _select_rules(NEEDED_OPTIONS, level.path):
+        if option in typed and typed.isdisjoint(others):
+            yield Mistake(option, f"{option} has no effect without {others[0]}", f"add {others[0]}, or omit {option}")
+    for option, others in _select_rules(OVERRIDING_OPTIONS, level.path):
+        for other in typed.intersection(others) if option in typed else ():
+            yield Mistake(option, f"{option} has no effect together with {other}", "omit one of them")
+
+
+def _select_rules(
+    table: Mapping[str, Mapping[str, tuple[str, ...]]], path: Sequence[str]
+) -> Iterator[tuple[str, tuple[str, ...]]]:
+    for beginning, rules in table.items():
+        if not beginning or is_among(" ".join(path), (beginning,)):
+            yield from rules.items()
+
+
+def _describe_misplaced_options(group: Level, command: Level) -> Mistake:
+    name, subcommand = group.typed[0].opts[0], command.path[len(group.path) :]
+    problem = f"{name} has no effect in front of {' '.join(subcommand)}"
+    known = {option.opts[0] for option in command.command.params}
+    if unknown := [option.opts[0] for option in group.typed if option.opts[0] not in known]:
+        return Mistake(name, problem, f"omit {unknown[0]}, which {' '.join(command.path)} does not take")
+    in_front = group.words[: -len(subcommand) - len(command.words)]
+    return Mistake(name, problem, f"run: {format_arguments([*command.path, *in_front, *command.words])}")

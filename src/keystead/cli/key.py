@@ -98,6 +98,7 @@ def import_(  # noqa: PLR0913 - one for each option
     rotate: Annotated[
         bool, typer.Option("--rotate", help="Rotate an imported symmetric key to this material.")
     ] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Import even a key that is obviously not random.")] = False,
     policy: PolicyOption = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
@@ -109,11 +110,11 @@ def import_(  # noqa: PLR0913 - one for each option
     if rotate:
         if any((description, tag, spec, usage, policy)):
             raise UsageError("with --rotate, the options for a new key do not apply", "omit them")
-        raise typer.Exit(rotate_to_material(connection, name, file, encoding, as_json=as_json))
+        raise typer.Exit(rotate_to_material(connection, name, file, encoding, yes=yes, as_json=as_json))
     tags = parse_unique_pairs(tag, "--tag")
     text = None if policy is None else read_policy_file(policy)
     key = CreateKeyOptions(name=name, description=description, spec=spec, usage=usage, tags=tags, policy=text)
-    raise typer.Exit(import_key(connection, key, file, encoding, as_json=as_json))
+    raise typer.Exit(import_key(connection, key, file, encoding, yes=yes, as_json=as_json))
 
 
 @app.command("list")

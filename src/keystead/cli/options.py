@@ -7,7 +7,8 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli import shell_selection
-from keystead.host.advice import is_cluster_selected
+from keystead.errors import UsageError
+from keystead.host.advice import IAM_COMMANDS, format_repetition, is_among, is_cluster_selected
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.directory_stamp import require_stamp
@@ -15,6 +16,7 @@ from keystead.host.state_volume import require_state_volume
 from keystead.host.terminal import print_message
 
 DEFAULT_REQUEST_LIFETIME: Final = "7d"
+_ACCESS_COMMANDS: Final = ("access", "kmip", "principal", "signer")
 
 
 def is_data_directory_named(context: typer.Context) -> bool:
@@ -40,16 +42,29 @@ def _require_named_or_own(context: typer.Context, data: Path) -> Path:
 
 
 def resolve_data_directory(context: typer.Context, data: Path) -> Path:
-    """Return the named data directory, or else that of the shell, the working directory or the production host."""
+    """Return the named data directory, or else that of the shell, the working directory or the production host.
+
+    Raises UsageError for a change that could mean another installation.
+    """
     if is_cluster_selected() or context.params.get("iam"):
         return data
-    if not is_data_directory_named(context) and shell_selection.read_shell_selection():
-        command = context.command_path.removeprefix(context.find_root().command_path).strip()
-        if selected := shell_selection.find_redirection(command):
-            shell_selection.check_redirection(command, selected)
-            return selected
-    _require_named_or_own(context, data)
+    command = context.command_path.removeprefix(context.find_root().command_path).strip()
+    data = _choose_data_directory(context, command, data)
+    # A variable such as KEYSTEAD_DATA is easily forgotten, so it does not settle who loses or gains access.
+    is_about_access = is_among(command, _ACCESS_COMMANDS)
+    is_chosen = is_data_directory_named(context) or shell_selection.read_shell_selection()
+    is_guessed_trial = not is_chosen and os.path.realpath(data) != str(STATE_DIRECTORY)
+    if not is_data_option_typed(context) and (is_about_access or is_guessed_trial):
+        _compare_with_aws_configuration(command, data)
+    return data
+
+
+def _choose_data_directory(context: typer.Context, command: str, data: Path) -> Path:
     is_explicit = is_data_directory_named(context)
+    if not is_explicit and (selected := shell_selection.find_redirection(command)):
+        shell_selection.check_redirection(command, selected)
+        return selected
+    _require_named_or_own(context, data)
     # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.
     exists = os.path.exists(data)  # noqa: PTH110
     if data == STATE_DIRECTORY or not (is_explicit or exists):
@@ -59,11 +74,32 @@ def resolve_data_directory(context: typer.Context, data: Path) -> Path:
     if not exists:
         return STATE_DIRECTORY
     if os.path.realpath(data) != str(STATE_DIRECTORY):
-        print_message(
-            f"warning: using {data} in the current directory, not the production host",
-            f"for that, add --data {STATE_DIRECTORY}",
-        )
+        alternative = f"the production host, add --data {STATE_DIRECTORY}"
+        _refuse_ambiguous_change(command, data, "this is a production host", alternative)
     return data
+
+
+def _compare_with_aws_configuration(command: str, data: Path) -> None:
+    """Raise UsageError for a change if the AWS configuration, which clients follow, names another installation."""
+    if is_among(command, shell_selection.READ_ONLY_COMMANDS) and not is_among(command, _ACCESS_COMMANDS):
+        return
+    from keystead.client.local_host import find_other_endpoint
+
+    if url := find_other_endpoint(data):
+        remedy = "add --iam" if is_among(command, IAM_COMMANDS) else "run this on its host"
+        _refuse_ambiguous_change(command, data, f"your AWS configuration names {url}", f"that one, {remedy}")
+
+
+def _refuse_ambiguous_change(command: str, data: Path, reason: str, alternative: str) -> None:
+    """Raise UsageError, or for a command that changes nothing, say which installation answers."""
+    if is_among(command, shell_selection.READ_ONLY_COMMANDS):
+        print_message(f"warning: this acts on {data.absolute()}, but {reason}", f"for {alternative}")
+        return
+    raise UsageError(
+        f"nothing was changed, because this would act on {data.absolute()}, but {reason}",
+        f"for this directory, run: {format_repetition('--data', data)}",
+        details=(f"for {alternative}",),
+    )
 
 
 DataOption = Annotated[

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from keystead.cli import shell_selection
 from keystead.cli.ignored_options import parse_levels
+from keystead.errors import UsageError
 from keystead.host.advice import Selection, is_among
 from keystead.host.config import production
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
@@ -27,18 +28,24 @@ _COMMANDS_FOR_CLONES: Final = (
 
 
 def split_cluster_options(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
-    """Return the options in front of a command that select a Kubernetes namespace, and the other arguments."""
-    options, remaining = {}, list(arguments)
+    """Return the options in front of a command that select a Kubernetes namespace, and the other arguments.
+
+    Raises UsageError if they name two.
+    """
+    options: dict[str, str] = {}
+    remaining = list(arguments)
     while remaining and remaining[0].partition("=")[0] in {"--namespace", "--context"}:
         name, sign, value = remaining.pop(0).partition("=")
-        options[name] = value if sign or not remaining else remaining.pop(0)
+        value = value if sign or not remaining else remaining.pop(0)
+        if options.setdefault(name, value) != value:
+            raise UsageError(f"nothing was done, because {name} was given twice", "keep only one of them")
     return options, remaining
 
 
 def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: ANN401 - typer keeps the type private
     """Return the selection of a command line. The parser reports invalid ones later.
 
-    Raises ForbiddenError if the command would change the production host against the shell's selection.
+    Raises UsageError if the command would change the production host against the shell's selection.
     """
     path, options = _read_options(root, arguments)
     if options.get("--iam"):
@@ -96,7 +103,7 @@ def _select_identity_service(options: Mapping[str, str]) -> Selection:
 
 def _follow_shell(path: Sequence[str], options: Mapping[str, str]) -> Path | None:
     if path[0] in {"access", "policy"} and options.get("--region") == "":
-        shell_selection.warn_about_further_region()
+        shell_selection.warn_about_further_region(" ".join(path))
     return shell_selection.find_redirection(" ".join(path))
 
 

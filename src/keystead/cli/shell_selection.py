@@ -8,8 +8,14 @@ import shlex
 from pathlib import Path
 from typing import Final
 
-from keystead.errors import ForbiddenError
-from keystead.host.advice import COMMANDS_FOR_ALL_REGIONS, is_among, is_cluster_selected
+from keystead.errors import UsageError
+from keystead.host.advice import (
+    COMMANDS_FOR_ALL_REGIONS,
+    format_repetition,
+    get_arguments,
+    is_among,
+    is_cluster_selected,
+)
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE, find_main_data_directory
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY, SHELL_DATA_VARIABLE
@@ -20,6 +26,7 @@ READ_ONLY_COMMANDS: Final = (
     *("domain status", "host fingerprints", "kmip list-clients", "operator gather", "operator show", "policy explain"),
     *("principal check", "principal issuer list", "principal list", "principal show", "repository losses"),
     *("operator sign", "rotation status", "shred verify", "status", "upgrade status", "usage"),
+    *("backup verify", "env", "shred receipt"),
 )
 """Every other command counts as a change."""
 
@@ -45,10 +52,10 @@ def find_redirection(command: str) -> Path | None:
 
 
 def check_redirection(command: str, selected: Path) -> None:
-    """Raise ForbiddenError for a change while the default is another installation, and announce other surprises."""
+    """Raise UsageError for a change while the default is another installation, and announce other surprises."""
     default = choose_default_directory()
     if _is_ambiguous_change(command, selected, default):
-        raise ForbiddenError(
+        raise UsageError(
             f"this shell has selected {selected}, but {default} is another installation, so nothing was changed",
             f"add --data {shlex.quote(str(selected))} or --data {default}, or run: unset {SHELL_DATA_VARIABLE}",
         )
@@ -57,19 +64,26 @@ def check_redirection(command: str, selected: Path) -> None:
 
 
 def check_host_command(command: str) -> None:
-    """Raise ForbiddenError if a command would change the production host while another installation is selected."""
+    """Raise UsageError if a command would change the production host while another installation is selected."""
     selected = read_shell_selection()
     if selected is not None and _is_ambiguous_change(command, selected, STATE_DIRECTORY):
-        raise ForbiddenError(
+        raise UsageError(
             f"this shell has selected {selected}, but '{command}' acts on the production host, so nothing was changed",
             f"if you mean the production host, first run: unset {SHELL_DATA_VARIABLE}",
         )
 
 
-def warn_about_further_region() -> None:
-    """Say that a command for all regions does not look up key names in the selected one."""
+def warn_about_further_region(command: str) -> None:
+    """Say that a command for all regions does not look up key names in the selected one; raises UsageError."""
     selected = read_shell_selection()
     if selected is not None and selected != find_main_data_directory(selected):
+        if command in {"access grant", "access revoke"} and "--key" in {
+            word.partition("=")[0] for word in get_arguments()
+        }:
+            raise UsageError(
+                f"nothing was changed, because this shell has selected {selected.name}, which is not the first region",
+                f"name the region of the keys; for that one, run: {format_repetition('--region', selected.name)}",
+            )
         print_message(f"warning: for keys in {selected.name}, this command needs --region {selected.name}")
 
 

@@ -1,5 +1,6 @@
 """The subcommands of ``keystead key`` that create or change a key."""
 
+import io
 import json
 import sys
 import warnings
@@ -35,6 +36,7 @@ from keystead.host.advice import format_command, format_remote_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import create_output_file, require_unused_path
 from keystead.host.questions import require_yes
+from keystead.host.small_files import MAX_FILE_BYTES, read_small_stream
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
 from keystead.primitives.digest import sha256
@@ -347,9 +349,12 @@ def ask_passphrase(file: Path) -> bytes:
 
 
 def _read_piped_passphrase() -> str:
-    content = sys.stdin.buffer.readline()
+    line = io.BytesIO(sys.stdin.buffer.readline(MAX_FILE_BYTES + 1))
+    content = read_small_stream(line, "standard input")
     if is_utf16(content):
-        content += sys.stdin.buffer.read()  # the byte of a line feed is only half a character
+        content += read_small_stream(
+            sys.stdin.buffer, "standard input"
+        )  # the byte of a line feed is only half a character
     else:
         # A byte-order mark stays, because OpenSSL makes it part of the passphrase. Both spellings are tried.
         for encoding in ("utf-8", sys.stdin.encoding):
@@ -393,14 +398,11 @@ def _format_key_description(client: "KmsClient", key: str, key_id: str) -> str:
 def _infer_usage(spec: str | None) -> str | None:
     """Return the only usage of a key spec; None if the service must judge the spec. Raises UsageError."""
     usages = list(specs.ALGORITHMS.get(spec or "", ()))
-    if specs.ENCRYPT_DECRYPT in usages and len(usages) > 1:
-        print_message(
-            "the key will encrypt and decrypt, which cannot be changed",
-            f"for a key that signs, repeat this with another name and --usage {specs.SIGN_VERIFY}",
-        )
-        return specs.ENCRYPT_DECRYPT
     if len(usages) > 1:
-        raise errors.UsageError(f"the spec {spec} has several usages", f"add --usage {' or --usage '.join(usages)}")
+        raise errors.UsageError(
+            f"the spec {spec} has several usages, and a key's usage cannot be changed",
+            f"add --usage {' or --usage '.join(usages)}",
+        )
     return next(iter(usages), None)
 
 

@@ -20,6 +20,7 @@ from keystead.core.keys import specs
 from keystead.core.text import decode_text
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.questions import require_yes
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
 
@@ -32,6 +33,8 @@ _SECRET_SIZES: Final[Mapping[str, range]] = {
 }
 _MAX_BYTES_WITHOUT_PRIVATE_KEY: Final = 47
 """The shortest private key, Ed25519 in DER, has one more."""
+_MIN_DISTINCT_BYTES: Final = 9
+"""Of the shortest random keys, fewer than one in 2**90 has fewer different bytes."""
 _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
     "hex": bytes.fromhex,
     "base64": decode_any_base64,
@@ -39,7 +42,13 @@ _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
 
 
 def import_key(
-    options: ConnectionOptions, key: key_changes.CreateKeyOptions, file: Path, encoding: str | None, *, as_json: bool
+    options: ConnectionOptions,
+    key: key_changes.CreateKeyOptions,
+    file: Path,
+    encoding: str | None,
+    *,
+    yes: bool,
+    as_json: bool,
 ) -> int:
     """Import material into a new key, or into an existing one that lacks its material, and print the ARN."""
     content = read_file(file)
@@ -49,7 +58,8 @@ def import_key(
             _require_waiting_for_material(existing, key)
             key = replace(key, spec=existing["KeySpec"])
         spec, material = _parse_file(file, content, key.spec, encoding)
-        if existing is None:
+        if existing is None:  # an existing key may need the very material that it had
+            _require_random_material(file, material, yes=yes)
             send = partial(_send_material, client, material)
             key = key_changes.complete_key_options(replace(key, spec=spec))
             return key_changes.create_named_key(client, key, import_material=send, as_json=as_json)
@@ -63,9 +73,12 @@ def import_key(
     return ExitStatus.DONE
 
 
-def rotate_to_material(options: ConnectionOptions, key: str, file: Path, encoding: str | None, *, as_json: bool) -> int:
+def rotate_to_material(
+    options: ConnectionOptions, key: str, file: Path, encoding: str | None, *, yes: bool, as_json: bool
+) -> int:
     """Import the next material of an imported key, and rotate the key to it."""
     _, material = _parse_file(file, read_file(file), specs.SYMMETRIC_DEFAULT, encoding)
+    _require_random_material(file, material, yes=yes)
     finish = f"to rotate to the pending material, run {format_command('key', 'rotate', key)}"
     with connect(options) as client:
         metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
@@ -86,6 +99,13 @@ def rotate_to_material(options: ConnectionOptions, key: str, file: Path, encodin
             print_message("the material is imported, but the rotation failed", finish)
             raise
     return key_changes.print_result(arn, "rotated", f"{key} is rotated to the material in {file}", as_json=as_json)
+
+
+def _require_random_material(file: Path, material: bytes, *, yes: bool) -> None:
+    """Ask before importing an obvious placeholder, such as zeros; raises ForbiddenError."""
+    if len(set(material)) < _MIN_DISTINCT_BYTES:
+        question = f"The key in {file} repeats a few bytes, so anyone can guess it. Import it anyway?"
+        require_yes(question, yes=yes, outcome="nothing was imported", otherwise="a key needs random bytes")
 
 
 def _parse_file(file: Path, content: bytes, spec: str | None, encoding: str | None) -> tuple[str, bytes]:

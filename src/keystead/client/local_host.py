@@ -1,9 +1,10 @@
 """Reads the data directory of a Keystead on this computer. This is the only part of the client that needs Linux."""
 
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from keystead import errors
-from keystead.client.profile import suggest_setup
+from keystead.client.profile import LOOPBACK_HOSTS, is_same_address, list_configured_endpoints, suggest_setup
 from keystead.host import endpoint
 from keystead.host.safe_paths import require_own_directory
 from keystead.host.terminal import print_message
@@ -12,6 +13,18 @@ from keystead.host.terminal import print_message
 def read_url(data: Path) -> str:
     """Return the URL of the KMS API; raises OperatorError."""
     return endpoint.read_endpoint_file(data).url
+
+
+def find_other_endpoint(data: Path) -> str | None:
+    """Return a URL in the user's AWS configuration that is not the one of this directory."""
+    try:
+        own_url = read_url(data)
+    except (OSError, errors.OperatorError):  # no service has ever run there, and this must not prevent a revocation
+        return None
+    others = [url for url in list_configured_endpoints() if not is_same_address(url, own_url)]
+    # A load balancer has the name that the host gives to its clients, and may have another port.
+    own_name = urlsplit(own_url).hostname
+    return next((url for url in others if urlsplit(url).hostname != own_name or own_name in LOOPBACK_HOSTS), None)
 
 
 def read_root_credentials(

@@ -5,6 +5,7 @@ Errors name the line, the column and the character.
 
 import codecs
 import re
+from itertools import accumulate
 from typing import Final
 
 from keystead.errors import FormatError
@@ -18,6 +19,26 @@ _NON_ASCII_OR_CONTROL_PATTERN: Final = re.compile(r"[^\t\n\r -~]")
 _CONFUSABLE_UNICODE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Zs", "Zl", "Zp", "Pd", "Pi", "Pf"})
 """Unicode categories of characters that are invisible or resemble ASCII characters: control and format characters,
 spaces, dashes and typographic quotes."""
+MAX_NESTING: Final = 100
+_STRING_OR_COMMENT_PATTERN: Final = re.compile(
+    r"""
+    "{3} (?:[^"\\] | \\. | "(?!""))*+ "{0,5}
+    | '{3} (?:[^'] | '(?!''))*+ '{0,5}
+    | " (?:[^"\\] | \\.)*+ "?
+    | ' [^']*+ '?
+    | \# [^\n]*+
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+_DEEP_DOTTED_KEY_PATTERN: Final = re.compile(rf"(?:\.[\w \t-]*+){{{MAX_NESTING}}}")
+
+
+def check_nesting(text: str) -> None:
+    """Raise FormatError for JSON or TOML that is nested so deeply that a parser could exhaust its stack or memory."""
+    structure = _STRING_OR_COMMENT_PATTERN.sub("", text)
+    depths = accumulate(1 if bracket[0] in "[{" else -1 for bracket in re.finditer(r"[][{}]", structure))
+    if any(depth > MAX_NESTING for depth in depths) or _DEEP_DOTTED_KEY_PATTERN.search(structure):
+        raise FormatError(f"the text is nested more than {MAX_NESTING} levels deep")
 
 
 def decode_text(content: bytes) -> str:

@@ -176,13 +176,32 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
     return f"{get_layout().format_program(words)} {shlex.join(map(str, arguments))}"
 
 
+def get_arguments() -> tuple[str, ...]:
+    """Return the running command line, without the options that select a cluster."""
+    return _ARGUMENTS.get()
+
+
 def format_repetition(*options: object) -> str:
     """Return the running command line with further options, quoted for a shell."""
-    words = _ARGUMENTS.get()
+    words = get_arguments()
     index = words.index("--") if "--" in words else len(words)
     if words[: len(_COMMAND_WITH_LEADING_OPTIONS)] == _COMMAND_WITH_LEADING_OPTIONS:
         index = len(_COMMAND_WITH_LEADING_OPTIONS)
-    arguments = [*words[:index], *map(str, options), *words[index:]]
+    return format_arguments([*words[:index], *map(str, options), *words[index:]])
+
+
+def format_replacement(argument: str, replacement: str) -> str:
+    """Return the running command line with another value for a positional argument."""
+    words = list(get_arguments())
+    places = [index for index, word in enumerate(words) if word == argument]
+    # The same word may also be the value of an option.
+    for index in sorted(places, key=lambda index: words[index - 1].startswith("--"))[:1]:
+        words[index] = replacement
+    return format_arguments(words)
+
+
+def format_arguments(arguments: Sequence[str]) -> str:
+    """Return a corrected version of the user's command line, which already selects the installation."""
     return f"{get_layout().format_program(arguments)} {shlex.join(arguments)}"
 
 

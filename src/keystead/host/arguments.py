@@ -1,15 +1,18 @@
 """Parses the kinds of values that the options of several commands take."""
 
+import re
+import shlex
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
 from keystead.errors import UsageError
 from keystead.host.clock import HostClock
-from keystead.host.terminal import print_message
 
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _MAX_CLOCK_SKEW_MS: Final = 300_000
+_COMMA_BEFORE_PAIR: Final = r",(?=[^,=]+=)"
+"""The AWS CLI separates pairs like this. Here a backslash must say that the comma is part of one value."""
 
 
 def parse_pairs(values: Iterable[str] | None, option: str) -> list[tuple[str, str]]:
@@ -19,19 +22,28 @@ def parse_pairs(values: Iterable[str] | None, option: str) -> list[tuple[str, st
         name, sign, value = text.partition("=")
         if not name or not sign:
             raise UsageError(f"{text!r} is not a valid value for {option}", "write NAME=VALUE")
-        pairs.append((name, value))
+        if len(parts := re.split(rf"(?<!\\){_COMMA_BEFORE_PAIR}", value)) > 1:
+            separate = shlex.join((f"{name}={parts[0]}", *parts[1:]))
+            raise UsageError(
+                f"{text!r} in {option} looks like several pairs",
+                f"give each pair separately ({separate}), or for one value, write {format_pair(name, value)}",
+            )
+        pairs.append((name, re.sub(rf"\\{_COMMA_BEFORE_PAIR}", ",", value)))
     return pairs
 
 
-def parse_unique_pairs(values: Iterable[str] | None, option: str, *, last_wins: bool = False) -> dict[str, str]:
-    """Like ``parse_pairs``, but a name with two different values raises UsageError, or warns if the last wins."""
+def format_pair(name: str, value: str) -> str:
+    """Return the argument that ``parse_pairs`` reads as this pair, quoted for a shell."""
+    escaped = re.sub(_COMMA_BEFORE_PAIR, r"\\,", value)
+    return shlex.quote(f"{name}={escaped}")
+
+
+def parse_unique_pairs(values: Iterable[str] | None, option: str) -> dict[str, str]:
+    """Like ``parse_pairs``, but a name with two different values raises UsageError."""
     pairs: dict[str, str] = {}
     for name, value in parse_pairs(values, option):
         if pairs.setdefault(name, value) != value:
-            if not last_wins:
-                raise UsageError(f"{name!r} appears twice in {option}", "remove one of the two")
-            print_message(f"warning: {name!r} appears twice in {option}, so only {value!r} is used")
-            pairs[name] = value
+            raise UsageError(f"{name!r} appears twice in {option}", "remove one of the two")
     return pairs
 
 

@@ -36,6 +36,7 @@ from keystead.host.optional_packages import format_install_command
 from keystead.host.plan import ProcessSpec
 from keystead.host.seaweedfs_executable import SeaweedFsBuild, inspect_build, require_compatible_volumes
 from keystead.host.seaweedfs_volumes import trim_interrupted_writes
+from keystead.host.small_files import read_small_file
 from keystead.host.synchronous_files import are_writes_synchronous, enable_synchronous_writes
 from keystead.host.system import HostDisk
 from keystead.primitives.server_certificates import create_server_certificate
@@ -124,7 +125,7 @@ def require_packages(*, is_complete: bool = True) -> None:
 def load_request_signer(file: Path, region: str) -> Signer:
     """Return a request signer for the object store credentials in a file; raises OperatorError."""
     try:
-        access_key_id, secret = to_utf8(file.read_bytes()).decode("ascii").split()
+        access_key_id, secret = to_utf8(read_small_file(file)).decode("ascii").split()
     except OSError as error:
         raise OperatorError(f"cannot read {file}: {error.strerror}", "check the path and its permissions") from None
     except ValueError:

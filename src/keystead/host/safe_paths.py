@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 
 from keystead.errors import ForbiddenError, NotFoundError
+from keystead.host.small_files import read_small_stream
 
 EXCLUSIVE_CREATE_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 """Flags that create a new file, and never follow a symbolic link."""
@@ -142,11 +143,11 @@ def _require_trusted_symlink_owner(path: Path, link: os.stat_result) -> None:
         )
 
 
-def read_regular_file(path: Path, directory: int | None = None) -> bytes:
+def read_regular_file(path: Path, directory: int | None = None, *, is_small: bool = False) -> bytes:
     """Read a regular file; raises OSError. Raises ForbiddenError if it is a symbolic link owned by another user.
 
     If other users could replace the parent directory with a link, pass an open descriptor of the parent as
-    ``directory``.
+    ``directory``. With ``is_small``, the limits of ``read_small_stream`` apply.
     """
     name = path if directory is None else path.name
     try:
@@ -157,7 +158,7 @@ def read_regular_file(path: Path, directory: int | None = None) -> bytes:
             raise
         _require_trusted_symlink_owner(path, status)
         descriptor = _open_for_reading(name, directory)
-    return _read_and_close(descriptor, path)
+    return _read_and_close(descriptor, path, is_small=is_small)
 
 
 def read_shared_file(path: Path) -> bytes:
@@ -173,12 +174,12 @@ def _open_for_reading(name: Path | str, directory: int | None = None, flags: int
     return os.open(name, os.O_RDONLY | os.O_NONBLOCK | flags, dir_fd=directory)
 
 
-def _read_and_close(descriptor: int, path: Path) -> bytes:
+def _read_and_close(descriptor: int, path: Path, *, is_small: bool = False) -> bytes:
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
         raise OSError(errno.EINVAL, "the path is not a regular file", str(path))
     with os.fdopen(descriptor, "rb") as file:
-        return file.read()
+        return read_small_stream(file, str(path)) if is_small else file.read()
 
 
 def write_new_file(path: Path, content: bytes, mode: int = 0o600, *, is_temporary: bool = False) -> None:

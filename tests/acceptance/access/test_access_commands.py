@@ -235,10 +235,11 @@ def test_revoke_says_what_remains(run, kms, key: str, user: str) -> None:
     assert grant in remaining
 
 
-def test_a_name_that_differs_only_in_case_is_pointed_out(run, key: str, user: str) -> None:
-    assert "different principals" not in run(f"access grant {user} --key {key}")
-    for command in (f"access grant {{}} --key {key}", "access revoke {}", "principal put user/{}"):
-        assert f"user/{user} are different principals" in run(command.format(user.upper()))
+def test_a_new_name_that_differs_only_in_case_is_refused(run, key: str, user: str) -> None:
+    run(f"access grant {user} --key {key}")
+    for command in (f"access grant {{}} --key {key}", "principal put user/{}"):
+        assert "differs only in case" in run(command.format(user.upper()), ExitStatus.REFUSED)
+    assert f"user/{user}?" in run(f"access revoke {user.upper()}", ExitStatus.NOT_FOUND)
 
 
 def test_a_key_that_shuts_out_the_root_user_is_reported_as_unread(run, kms, key: str, user: str) -> None:
@@ -422,9 +423,17 @@ def test_revoking_a_prefix_says_what_remains(run, user: str) -> None:
     assert user not in run("principal list --json")
 
 
-def test_the_advice_for_a_key_that_signs_works_after_the_key_exists(run, key: str) -> None:
-    options = run(f"key create first-{key} --spec RSA_2048").partition("another name and ")[2].splitlines()[0]
-    assert "SIGN_VERIFY" in run(f"key create second-{key} --spec RSA_2048 {options} --json")
+def test_the_usage_of_an_rsa_key_is_not_guessed(run, key: str) -> None:
+    option = run(f"key create rsa-{key} --spec RSA_2048", ExitStatus.USAGE).rpartition(" or ")[2].strip()
+    assert "SIGN_VERIFY" in run(f"key create rsa-{key} --spec RSA_2048 {option} --json")
+
+
+def test_zeros_are_imported_only_with_consent(run, key: str) -> None:
+    Path("zeros").write_bytes(bytes(32))
+    refusal = run(f"key import zeros-{key} zeros", ExitStatus.REFUSED)
+    run(refusal.rpartition("run: keystead ")[2])
+    Path("ones").write_text("ff" * 32)
+    assert "anyone can guess it" in run(f"key import zeros-{key} ones --rotate", ExitStatus.REFUSED)
 
 
 def test_a_denial_names_the_command_that_explains_it(run, key: str, user: str) -> None:

@@ -132,7 +132,7 @@ def test_an_inactive_slot_blocks_the_drop_with_its_cure_but_a_wal_archiver_does_
 
 def test_one_command_leads_to_receipts_and_to_a_backup_of_the_other_keys(host):
     host.set_up_backups()
-    (host.folder / "raw").write_bytes(bytes(32))
+    (host.folder / "raw").write_bytes(bytes(range(200, 232)))
     client = host.service.create_client()
     client.delete_imported_key_material(KeyId=host.run("key import emptied raw").strip())
     host.shred("emptied")
@@ -448,7 +448,7 @@ def test_erasures_of_a_second_region_need_no_data_option(tmp_path):
         host = Host(service)
         host.run("shred finish")
         assert "no erasure is pending in us-east-1, eu-west-1" in host.messages
-        (tmp_path / "raw").write_bytes(bytes(32))
+        (tmp_path / "raw").write_bytes(bytes(range(200, 232)))
         host.run("key import t2 raw --region eu-west-1")
         assert host.messages.count("acting as the root user") == 1
         replicable = service.create_client().create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]

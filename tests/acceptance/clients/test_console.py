@@ -615,3 +615,18 @@ def test_a_tag_that_the_policy_needs_has_a_warning_before_its_removal(page, kms)
         expect(dialog.get_by_role("button", name="Remove tag")).to_be_enabled()
         expect(dialog.get_by_text("lock everybody out")).to_have_count(warnings)
         dialog.get_by_role("button", name="Cancel").click()
+
+
+def test_a_tag_that_triggers_a_lockout_is_added_only_on_the_second_attempt(page, kms):
+    key = kms.create_key()["KeyMetadata"]["KeyId"]
+    kms.put_key_policy(KeyId=key, Policy=build_policy(allow(), allow(require_tag("frozen"), Effect="Deny")))
+    open_view(page, f"#/keys/{key}")
+    page.get_by_role("button", name="Add tag", exact=True).click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Name").fill("frozen")
+    dialog.get_by_label("Value").fill("red")
+    dialog.get_by_role("button", name="Add tag").click()
+    expect(dialog.get_by_text("everybody may be locked out")).to_be_visible()
+    assert kms.list_resource_tags(KeyId=key)["Tags"] == []
+    dialog.get_by_role("button", name="Add tag").click()
+    expect(page.locator("#announcement")).to_have_text("The tag is added.")

@@ -11,7 +11,7 @@ import pytest
 from keystead.cli import options, shell_selection
 from keystead.cli.app import build_cli, run_cli
 from keystead.cli.selection import read_selection
-from keystead.errors import ForbiddenError
+from keystead.errors import UsageError
 from keystead.host.data_directory import DataDirectory
 from keystead.host.directory_stamp import write_stamp
 from keystead.host.endpoint import Endpoint, write_endpoint_file
@@ -65,7 +65,7 @@ def test_commands_and_their_advice_follow_the_shell(selected, line):
 def test_a_change_is_refused_while_the_default_is_another_installation(selected, other, capsys):
     default = install(other)
     for line in ("backup --to file", "domain request add-domain-key", "access revoke app"):
-        assert run_cli(line.split()) == ExitStatus.REFUSED
+        assert run_cli(line.split()) == ExitStatus.USAGE
         advice = re.search(r"add (--data .*) or (--data .*),", capsys.readouterr().err).groups()
         assert [choose(f"access revoke app {option}") for option in advice] == [selected, default]
     assert choose("access list") == selected
@@ -75,7 +75,7 @@ def test_a_change_is_refused_while_the_default_is_another_installation(selected,
 @pytest.mark.parametrize("line", ["host cores 2", "host trust switch", "upgrade host"])
 def test_the_production_host_is_not_changed_against_the_selection(line):
     install("production")
-    with pytest.raises(ForbiddenError, match="unset KEYSTEAD_SHELL_DATA"):
+    with pytest.raises(UsageError, match="unset KEYSTEAD_SHELL_DATA"):
         read_selection(build_cli(line.split()[0]), line.split())
 
 
@@ -85,6 +85,8 @@ def test_a_selected_region_leaves_users_in_the_main_directory(selected, monkeypa
     assert [choose(line) for line in ("rotation begin", "env", "access revoke app")] == [region, region, selected]
     read_selection(build_cli("access"), ["access", "who", "orders"])
     assert "--region eu-west-1" in capsys.readouterr().err
+    assert run_cli(["access", "grant", "app", "--key", "orders"]) == ExitStatus.USAGE
+    assert "keystead access grant app --key orders --region eu-west-1" in capsys.readouterr().err
 
 
 def test_the_older_variable_wins(monkeypatch):

@@ -1,11 +1,12 @@
 """The values that the options of several commands take."""
 
+import shlex
 from datetime import UTC
 
 import pytest
 
 from keystead.errors import UsageError
-from keystead.host.arguments import parse_pairs, parse_time, parse_unique_pairs
+from keystead.host.arguments import format_pair, parse_pairs, parse_time, parse_unique_pairs
 
 
 def test_a_value_may_be_empty_or_contain_the_sign():
@@ -33,3 +34,16 @@ def test_a_time_without_a_zone_needs_a_default():
     assert parse_time("1970-01-02", UTC) == 86_400_000
     with pytest.raises(UsageError, match="has no time zone"):
         parse_time("1970-01-02")
+
+
+@pytest.mark.parametrize("value", ["sales,level=secret", "a, b=c,d=", r"a\b,c=d", "a,b,c=d"])
+def test_pairs_as_the_aws_cli_joins_them_are_refused_and_the_advice_gives_one_value(value):
+    with pytest.raises(UsageError, match="looks like several pairs") as refusal:
+        parse_pairs([f"team={value}"], "--context")
+    advised = shlex.split(refusal.value.next_step.rpartition("write ")[2])
+    assert parse_pairs(advised, "--context") == [("team", value)]
+
+
+@pytest.mark.parametrize("value", ["a,b", "a=b,c", r"a\,b", r"a\,b=c"])
+def test_every_value_can_be_written(value):
+    assert parse_pairs(shlex.split(format_pair("team", value)), "--context") == [("team", value)]

@@ -30,6 +30,7 @@ ASKING_COMMANDS = {
     "client/access/profiles.py": ["access retire"],
     "client/key_changes.py": ["key shred", "key suspend"],
     "client/key_deletion.py": ["key delete"],
+    "client/key_import.py": ["key import"],
     "client/key_labels.py": ["key tag", "key name"],
 }
 """The files that ask through ``host.questions``, and their commands."""

@@ -1,6 +1,5 @@
 """Lets the access commands read and write the identity store of this host."""
 
-import shlex
 from collections.abc import Iterable
 
 from msgspec.structs import replace
@@ -10,7 +9,6 @@ from keystead.admin.iam.principals import lock_identity_store, read_access_key_u
 from keystead.admin.iam.profile_trust import collect_certificates
 from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.store import Change, Outcome, Part
-from keystead.client.profile import is_same_address, list_configured_endpoints
 from keystead.client.profile_file import Profile
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.identities import principals
@@ -18,7 +16,6 @@ from keystead.core.identities.principals import AccessKey, Identities, Identity,
 from keystead.errors import NotFoundError, OperatorError
 from keystead.host.advice import get_cluster_options
 from keystead.host.system import HostClock
-from keystead.host.terminal import print_message
 from keystead.output.coverage import Unread
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.access_key_generation import generate_access_key
@@ -89,19 +86,6 @@ class HostStore:
                 now = HostClock().now()
                 credentials.revoke_sessions(before.unique_id, now, now)
         return Outcome(before, key, self._name_installation(), ends_sessions)
-
-    def warn_of_other_installation(self, remedy: str) -> None:
-        """Warn if the user's AWS configuration, which other commands follow, names another installation."""
-        own_url = self._read_url()
-        if not own_url:  # no service has ever run there
-            return
-        for url in list_configured_endpoints():
-            if not is_same_address(url, own_url):
-                print_message(
-                    f"warning: this acts on {self._name_installation()}, but your AWS configuration names {url}",
-                    f"for that one, {remedy}; to silence this warning, add --data {shlex.quote(str(self._data))}",
-                )
-                return
 
     def _name_installation(self) -> str:
         if options := get_cluster_options():

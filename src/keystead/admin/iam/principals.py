@@ -243,7 +243,7 @@ def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -
         expires=now + options.seconds * 1000,
         second_factor=options.second_factor,
         policies=policies,
-        tags=parse_unique_pairs(options.attachments.tags, "--tag", last_wins=True),
+        tags=parse_unique_pairs(options.attachments.tags, "--tag"),
     )
     check_session(session, identity)
     with (

@@ -165,7 +165,7 @@ def _prepare_update(options: PrincipalUpdate) -> Callable[[Identity, IdentitySto
     """Read the files that the options name, and return a function that applies the options to an identity."""
     policies = tuple(load_policy(path, PolicyKind.IDENTITY) for path in options.policies)
     added = [load_policy(path, PolicyKind.IDENTITY) for path in options.added_policies]
-    tags = parse_unique_pairs(options.tags, "--tag", last_wins=True)
+    tags = parse_unique_pairs(options.tags, "--tag")
     trust = None if options.trust is None else load_policy(options.trust, PolicyKind.TRUST)
     fields: dict[str, object] = {}
     for field in options.removed_fields:

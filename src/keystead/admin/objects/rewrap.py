@@ -27,6 +27,7 @@ from keystead.core.text import to_utf8
 from keystead.errors import FormatError, NotFoundError, OperatorError, ServiceError, UnreachableError, UsageError
 from keystead.host import system, terminal
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.small_files import read_small_file
 from keystead.output.coverage import Unread, report_unfinished
 from keystead.output.formatting import format_command
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
@@ -210,7 +211,7 @@ def _load_progress(progress: Path | None, initial: RewrapProgress) -> RewrapProg
     if progress is None or not progress.exists():
         return initial
     try:
-        saved = msgspec.json.decode(to_utf8(progress.read_bytes()), type=RewrapProgress)
+        saved = msgspec.json.decode(to_utf8(read_small_file(progress)), type=RewrapProgress)
     except (msgspec.DecodeError, FormatError):
         raise UsageError(f"{progress} is not a progress file", "choose another file with --progress") from None
     if (saved.bucket, saved.prefix, saved.key_id) != (initial.bucket, initial.prefix, initial.key_id):

@@ -42,6 +42,7 @@ from keystead.core.protocols.module_session.messages import (
 from keystead.core.text import decode_text, find_lookalike
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, Refusal, UsageError
 from keystead.host import data_directory, safe_paths, service_names, system
+from keystead.host.small_files import read_small_file
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import format_command
@@ -123,7 +124,7 @@ def _prompt_for_passphrase(question: str) -> str:
 
 def _read_passphrase_file(file: Path) -> bytes:
     try:
-        return file.read_bytes()
+        return read_small_file(file)
     except OSError as error:
         raise NotFoundError(
             f"cannot read the passphrase in {file}: {error.strerror}", _PASSPHRASE_FILE_ADVICE

@@ -163,7 +163,7 @@ def write_secret_file(path: Path, content: bytes) -> None:
 def read_writer_keys(path: Path) -> WriterKeys:
     """Return the writer's settings, which are empty if the file is missing; raises OperatorError, OSError."""
     try:
-        return msgspec.json.decode(read_regular_file(path), type=WriterKeys)
+        return msgspec.json.decode(read_regular_file(path, is_small=True), type=WriterKeys)
     except FileNotFoundError:
         return WriterKeys()
     except msgspec.DecodeError:

@@ -1,7 +1,6 @@
 """Turns what ``keystead access grant`` and ``revoke`` have done and found into their results."""
 
 import json
-import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
@@ -23,6 +22,7 @@ from keystead.core.identities.iam_steps import EMPTY_TRUST_POLICY
 from keystead.core.identities.principals import Identity
 from keystead.core.keys.kmip import KMIP_POLICY_NAME
 from keystead.host.advice import format_command
+from keystead.host.arguments import format_pair
 from keystead.output.coverage import Coverage
 from keystead.output.result import Remark, Result
 
@@ -100,8 +100,6 @@ def explain_credentials(identity: Identity, name: str) -> Iterator[Remark]:
         yield Remark(f"the user's access key stays valid; for another one, run: {issue}")
     elif not identity.trust or json.loads(identity.trust) == json.loads(EMPTY_TRUST_POLICY):
         yield Remark("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
-    if identity.kind == "role" and "/" not in name:
-        yield Remark(f"warning: {name} is a role, so all who can assume it get this access; a user is user/{name}")
 
 
 def describe_revocation(
@@ -264,7 +262,7 @@ def format_access(access: Access, names: Mapping[str, str]) -> list[str]:
 
 def format_jobs(jobs: Iterable[str], context: Iterable[tuple[str, str]]) -> str:
     """Return jobs with their encryption context."""
-    pairs = shlex.join(f"{name}={value}" for name, value in sorted(context))
+    pairs = " ".join(format_pair(name, value) for name, value in sorted(context))
     return ", ".join(jobs) + (f" with the context {pairs}" if pairs else "")
 
 

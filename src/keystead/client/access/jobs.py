@@ -19,6 +19,7 @@ from keystead.client.access.store import AccessStore, Change
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, CREATE_JOB, ContextPairs, Scope, is_prefix
 from keystead.core.identities.principals import Identities, Identity
+from keystead.host.advice import format_replacement
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.formatting import format_command
 from keystead.output.result import Remark, Result, Table
@@ -55,6 +56,11 @@ def grant_access(
     identities = store.read_identities(name, "inline policies", "access keys")
     arn = _expand_principal(identities, name)
     existing = _find_or_default(identities, Identity(arn, ""))
+    if existing.kind == "role" and "/" not in name:
+        raise errors.UsageError(
+            f"nothing was granted, because {name} is a role, and all who can assume it would get this access",
+            f"for a user, write user/{name}; for the role, run: {format_replacement(name, f'role/{name}')}",
+        )
     lookup = store.open_lookup(existing.account)
     granted = _choose_jobs(options, context, lookup)
     if output is None and existing.kind == "user" and not any(key.active for key in existing.keys):

@@ -181,6 +181,11 @@ def put_identity(identities: Identities, identity: Identity) -> Identities:
             raise ForbiddenError(
                 f"{existing.arn} already has this name", "choose another name: names must be unique across paths"
             )
+    for existing in identities:  # only for a new name, because earlier versions have stored such pairs
+        if tuple(map(str.lower, existing.name)) == tuple(map(str.lower, identity.name)):
+            raise ForbiddenError(
+                f"{existing.arn} has a name that differs only in case", "use its spelling, or choose another name"
+            )
     return (*identities, identity)
 
 

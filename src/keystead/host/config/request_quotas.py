@@ -6,7 +6,7 @@ from typing import Final
 from keystead.core.identities.request_quotas import DEFAULT_RATES as IDENTITY_RATES
 from keystead.core.operations.quotas import SHARED_QUOTA_RATES
 from keystead.errors import UsageError
-from keystead.host.arguments import parse_pairs
+from keystead.host.arguments import parse_unique_pairs
 
 ALL_QUOTAS: Final = "all"
 """The quota name that sets the rate of every quota that is not named individually."""
@@ -16,7 +16,7 @@ _DOCUMENTATION_HINT: Final = "see docs/reference/request-quotas.md"
 def parse_options(options: Iterable[str]) -> dict[str, float]:
     """Parse ``NAME=RATE`` options; raises UsageError."""
     configured = {}
-    for name, rate in parse_pairs(options, "--request-quota"):
+    for name, rate in parse_unique_pairs(options, "--request-quota").items():
         try:
             configured[name] = float(rate)
         except ValueError:

@@ -1,5 +1,6 @@
 """What an operator has chosen for ``keystead up``, as a backup carries it (``spec/installation-settings.md``)."""
 
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -12,6 +13,7 @@ from keystead.host.config.service_table import SERVICES
 from keystead.host.config.shared_fields import SHARED_FIELDS
 from keystead.host.config.toml_io import load, select_non_default_fields
 from keystead.host.data_directory import RUN_DIRECTORY
+from keystead.host.small_files import read_small_file
 from keystead.host.system import HostDisk
 
 SUPERVISED_SETTINGS_FILE: Final = "up-settings.json"
@@ -41,6 +43,14 @@ def read_restored_settings(data: Path) -> SupervisedSettings | None:
         return msgspec.json.decode(HostDisk(data).read(SUPERVISED_SETTINGS_FILE) or b"", type=SupervisedSettings)
     except msgspec.DecodeError:
         return None
+
+
+def read_last_options(data: Path) -> list[str]:
+    """Return the options of the last start, each as ``--name`` or ``--name=value``; nothing if they are unknown."""
+    try:
+        return shlex.split(read_small_file(data / RUN_DIRECTORY / OPTIONS_FILE).decode())
+    except (OSError, ValueError):
+        return []
 
 
 def collect_supervised_settings(data: Path) -> SupervisedSettings:

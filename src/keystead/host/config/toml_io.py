@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from keystead.core.text import decode_text, get_character_name
+from keystead.core.text import check_nesting, decode_text, get_character_name
 from keystead.errors import FormatError, NotFoundError, OperatorError
 from keystead.host.small_files import read_small_file
 
@@ -78,6 +78,7 @@ def _parse_toml(content: bytes) -> dict[str, Any]:
     """Parse TOML in any encoding that ``decode_text`` accepts; raises TOMLDecodeError with the position."""
     try:
         text = decode_text(content)
+        check_nesting(text)
     except FormatError as error:
         raise tomllib.TOMLDecodeError(str(error)) from None
     try:

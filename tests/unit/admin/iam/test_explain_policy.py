@@ -48,7 +48,8 @@ def files(tmp_path: Path) -> Path:
 
 
 def _explain(files: Path, *more: str, who: str = USER, policy: str = "key") -> int:
-    options = ("--principal", who, "--action", "kms:Decrypt", "--key", KEY)
+    defaults = {"--principal": who, "--action": "kms:Decrypt", "--key": KEY}
+    options = [word for option in defaults.items() if option[0] not in more for word in option]
     return run_cli(["policy", "explain", str(files / policy), *options, *more])
 
 

@@ -12,18 +12,24 @@ from keystead.admin.iam import who_can
 from keystead.admin.iam.host_lookup import LookupOptions
 from keystead.admin.iam.host_store import HostStore
 from keystead.cli.app import run_cli
+from keystead.cli.options import resolve_data_directory
+from keystead.cli.shell_selection import READ_ONLY_COMMANDS
 from keystead.client.access.store import Change
 from keystead.client.connection import read_profile
 from keystead.core.access.keys import KeyFacts
 from keystead.core.protocols.aws_json.shapes import KeyMetadata
 from keystead.host.advice import select_cluster
+from keystead.host.directory_stamp import write_stamp
 from keystead.host.endpoint import Endpoint, write_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
+from tests.questions import find_repetition
 from tests.unit.admin.iam.principal_shell import ACCOUNT, data, shell
+from tests.unit.interfaces.commands import COMMANDS_BY_PATH
+from tests.unit.interfaces.test_every_command import FAILURES, MISSING_DATA_OPTIONS
 
 __all__ = ["data", "shell"]
 
@@ -81,10 +87,14 @@ def test_revoking_everything_names_the_kmip_certificates_that_remain(access, dat
     assert "KMIP" not in access("revoke", "nas").err
 
 
-def test_a_grant_says_that_a_bare_name_was_taken_for_a_role(access, shell):
-    shell.run_for_json("put", "role/billing")
-    assert "all who can assume" in access("grant", "billing", "--job", "view").err
-    assert "all who can assume" not in access("grant", "role/billing", "--job", "view").err
+def test_a_grant_takes_no_bare_name_for_a_role(access, shell, data, capsys):
+    shell.run_for_json("put", "role/view")
+    assert run_cli(["access", "grant", "--job", "view", "view", "--data", str(data)]) == ExitStatus.USAGE
+    advised = find_repetition(capsys.readouterr().err)
+    assert not shell.run_for_json("show", "role/view")["policies"]
+    assert run_cli(advised) == ExitStatus.DONE
+    assert shell.run_for_json("show", "role/view")["policies"]
+    access("revoke", "view")
 
 
 def test_a_profile_is_replaced_only_once_it_is_revoked(access, data, tmp_path):
@@ -114,12 +124,13 @@ def aws_profile(data, tmp_path, monkeypatch):
     return configure
 
 
+TRIAL = Path("keystead-data")
 ELSEWHERE = "endpoint_url = https://keys.invalid\n"
 OWN_URL = {"AWS_ENDPOINT_URL_KMS": "http://127.0.0.1:1"}
 
 
 @pytest.mark.parametrize(
-    ("configuration", "variables", "warns"),
+    ("configuration", "variables", "is_other"),
     [
         (f"[profile sam]\n{ELSEWHERE}", {"AWS_PROFILE": "sam"}, True),
         (f"[profile sam]\n{ELSEWHERE}", {"AWS_PROFILE": "sam", **OWN_URL}, True),
@@ -134,19 +145,40 @@ OWN_URL = {"AWS_ENDPOINT_URL_KMS": "http://127.0.0.1:1"}
         ("", {"AWS_PROFILE": "missing"}, False),
     ],
 )
-def test_a_profile_of_another_installation_gets_a_warning_first(
-    aws_profile, data, capsys, configuration, variables, warns
+def test_a_change_is_refused_while_the_profile_names_another_installation(
+    aws_profile, data, capsys, configuration, variables, is_other
 ):
     aws_profile(configuration, **variables)
     grant = ["access", "grant", "role/app", "--job", "view"]
-    capsys.readouterr()
+    if is_other:
+        assert run_cli(grant) == ExitStatus.USAGE
+        refusal = capsys.readouterr().err
+        assert "names https://keys.invalid" in refusal
+        grant = find_repetition(refusal)
     assert run_cli(grant) == ExitStatus.DONE
-    printed = capsys.readouterr().err
-    assert ("names https://keys.invalid" in printed.splitlines()[0]) == warns
-    assert ("warning" in printed) == warns
-    assert f"role/app at {data} (http://127.0.0.1:1)" in printed
-    assert run_cli([*grant, "--data", str(data)]) == ExitStatus.DONE
-    assert "warning" not in capsys.readouterr().err
+    assert f"role/app at {data} (http://127.0.0.1:1)" in capsys.readouterr().err
+
+
+def test_no_change_guesses_a_trial_while_the_profile_names_another_installation(
+    aws_profile, data, tmp_path, monkeypatch, capsys
+):
+    aws_profile(f"[default]\n{ELSEWHERE}")
+    monkeypatch.delenv("KEYSTEAD_DATA")
+    monkeypatch.chdir(tmp_path)
+    (TRIAL / "run").mkdir(parents=True)
+    write_endpoint_file(TRIAL, Endpoint("http://127.0.0.1:1", "us-east-1"))
+    write_stamp(TRIAL)
+    changes = [
+        " ".join(path)
+        for path, command in COMMANDS_BY_PATH.items()
+        for option in command.params
+        if getattr(option.callback, "__wrapped__", None) is resolve_data_directory and " ".join(path) in FAILURES
+    ]
+    assert "principal remove" in changes
+    for command in set(changes) - set(READ_ONLY_COMMANDS):
+        arguments = [word for word in FAILURES[command][0] if word not in MISSING_DATA_OPTIONS]
+        assert run_cli([*command.split(), *arguments]) == ExitStatus.USAGE, command
+        assert "names https://keys.invalid" in capsys.readouterr().err, command
 
 
 def test_comparing_the_profile_starts_no_sign_in(aws_profile, tmp_path):

@@ -166,14 +166,14 @@ def test_a_deny_of_an_action_that_changes_nothing_passes_the_check(shell, tmp_pa
     assert shell.run_for_json("check") == {}
 
 
-def test_a_later_tag_replaces_an_earlier_one_with_a_warning(shell, tmp_path, capsys):
+def test_a_tag_with_two_values_is_refused(shell, tmp_path, capsys):
     statement = {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "sts:AssumeRole"}
     (tmp_path / "trust").write_text(json.dumps({"Statement": statement}))
     shell.run_for_json("put", "role/app", "--trust", str(tmp_path / "trust"))
     for command in (("put", "user/alice"), ("update", "user/alice"), ("session", "role/app", "--name=job")):
-        assert shell.run_for_exit_status(*command, "--tag", "team=red", "--tag", "team=blue") == ExitStatus.DONE
-        assert "'team' appears twice in --tag, so only 'blue' is used" in capsys.readouterr().err
-    assert shell.run_for_json("show", "user/alice")["tags"] == {"team": "blue"}
+        assert shell.run_for_exit_status(*command, "--tag", "team=red", "--tag", "team=blue") == ExitStatus.USAGE
+        assert "'team' appears twice in --tag" in capsys.readouterr().err
+    assert shell.run_for_exit_status("show", "user/alice") == ExitStatus.NOT_FOUND
 
 
 def test_the_keys_of_the_identity_store_are_replaced(

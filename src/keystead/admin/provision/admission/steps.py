@@ -38,6 +38,7 @@ from keystead.host import service_names
 from keystead.host.advice import LOST_HOSTS_DOCS_PATH, format_command
 from keystead.host.config import production
 from keystead.host.data_directory import locate_repository
+from keystead.host.small_files import read_small_stream
 from keystead.host.startup_time import extend_startup_timeout
 from keystead.host.terminal import ExitStatus, print_lines
 from keystead.output.printing import TerminalDialog
@@ -54,6 +55,7 @@ START_TIMEOUT_SECONDS: Final = 300.0
 """Includes the time to clone the database."""
 _POLL_INTERVAL_SECONDS: Final = 0.5
 _SYSTEM_ROOT: Final = Path("/")
+_MAX_STEP_BYTES: Final = 256 * 1024 * 1024
 """Below any other root, systemd does not run the services."""
 
 
@@ -342,7 +344,7 @@ def run_step(root: Path, version: str) -> int:
     if root == _SYSTEM_ROOT and os.geteuid():
         raise ForbiddenError("this step needs root", 'log in as root, or give --remote-command "sudo keystead"')
     try:
-        step: Step = msgspec.json.decode(sys.stdin.buffer.read(), type=Step)
+        step: Step = msgspec.json.decode(read_small_stream(sys.stdin.buffer, "the input", _MAX_STEP_BYTES), type=Step)
     except msgspec.DecodeError as error:
         raise UsageError(f"the input is not a step: {error}", "leave this command to keystead host add") from None
     result = step.run(root)

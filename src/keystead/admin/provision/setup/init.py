@@ -28,6 +28,7 @@ from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.host.config.service_table import TLS_KEY_FILE
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.setup_record import read_setup_record, write_setup_record
+from keystead.host.small_files import read_small_file
 from keystead.host.terminal import print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
@@ -254,7 +255,7 @@ def _move_operator_key(incoming: Path, target: Path) -> None:
     key = source.read_bytes() if source.exists() else b""
     if not any(key):  # an interrupted run has already copied and overwritten it
         return
-    if target.exists() and target.read_bytes() != key:
+    if target.exists() and read_small_file(target) != key:
         raise ForbiddenError(
             f"{target} already exists and contains a different operator key",
             "specify another path with --operator-key",
@@ -265,7 +266,7 @@ def _move_operator_key(incoming: Path, target: Path) -> None:
 
 def _ensure_secret(path: Path, content: bytes) -> None:
     """Make sure that a secret is on the disk; raises OperatorError if the file has another content."""
-    if path.exists() and path.read_bytes() == content:
+    if path.exists() and read_small_file(path) == content:
         safe_paths.sync_with_parent(path)  # neither cp nor an interrupted run has done that
     else:
         files.write_secret(path, content)

@@ -28,6 +28,7 @@ from keystead.host.config.service_table import TLS_CERTIFICATE_FILE
 from keystead.host.data_directory import Installation
 from keystead.host.endpoint import read_public_name
 from keystead.host.setup_record import read_setup_record
+from keystead.host.small_files import read_small_file
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 
@@ -225,6 +226,6 @@ def _read_names(root: Path, certificate: str | None) -> set[str]:
 
 def _read_file(path: Path) -> bytes | None:
     try:
-        return path.read_bytes()
+        return read_small_file(path)
     except OSError:
         return None

@@ -131,6 +131,8 @@ export const ADD_ALIAS = {
     ],
     fields: () => field("Alias", input("alias", { ...ALIAS_INPUT_ATTRIBUTES, required: true }), ALIAS_HINT),
     parameters: ({ alias }, key) => ({ KeyId: undefined, TargetKeyId: key.KeyId, AliasName: formatAlias(alias) }),
+    touches: () => false,
+    adds: ({ alias }) => ({ names: [formatAlias(alias).slice("alias/".length)] }),
     successMessage: "The alias is added.",
 };
 
@@ -149,6 +151,7 @@ export const ADD_TAG = {
         ),
     parameters: ({ name, value }) => ({ Tags: [{ TagKey: name, TagValue: value }] }),
     touches: ({ tags }) => tags.length > 0,
+    adds: ({ name, value }) => ({ tags: { [name]: value } }),
     successMessage: "The tag is added.",
 };
 

@@ -305,6 +305,7 @@ function removeButton(key, change, subject) {
 function confirmChange(key, change) {
     const warning = change.touches ? checkLockout(key, change) : change.warnsOfRecentUse && renderRecentUse(key);
     const denied = findDenialReason(key, change);
+    const questioned = new Set();
     showConfirmDialog({
         title: `${change.label}: ${key.name}`,
         explanation: [
@@ -331,6 +332,7 @@ function confirmChange(key, change) {
         isDangerous: change.isDangerous,
         ready: warning,
         async submit(values) {
+            if (change.adds) await questionLockout(key, change.adds(values), questioned);
             await call(change.operation, { KeyId: key.Arn, ...(await change.parameters?.(values, key)) });
             return () => {
                 clearAliasCache();
@@ -360,6 +362,19 @@ async function checkLockout(key, change) {
     if (needed && change.touches(needed)) return renderLockoutNotice(needed);
     const title = "This change was not checked for a lockout";
     return unread.length > 0 && notice("warning", title, `Could not read ${unread.join(", ")}`);
+}
+
+/** Refuses a tag or alias that may lock everybody out, until the user submits the same one again. */
+async function questionLockout(key, added, questioned) {
+    if (questioned.has(JSON.stringify(added))) return;
+    // An invalid tag or alias fails here, and the service then says why.
+    const { risky } = await fetchReport("lockout", { key: key.Arn, ...added }).catch(() => ({}));
+    if (!risky) return;
+    questioned.add(JSON.stringify(added));
+    const message =
+        "Nothing was changed. With this, everybody may be locked out of the key’s policy for ever. " +
+        "To accept that risk, submit it again.";
+    throw Object.assign(new Error(message), { code: "PossibleLockout" });
 }
 
 function renderLockoutNotice({ aliases, tags }) {
