@@ -57,7 +57,6 @@ _WAYS_WITHOUT_HOST: Final = {
 _QUOTED_COMMAND_PATTERN: Final = re.compile(
     r"""
     (?<!--[ ])  # after "kubectl exec --", the container selects the installation
-    (?<!exec[ ]authentication[ ])  # the same under Compose
     (?<!there:[ ])  # for another host
     (?<![\w/-])keystead[ ]
     (status|signer|take-over|(?:audit|domain|kmip|principal(?:[ ]issuer)?+|repository|rotation|upgrade)[ ][a-z][a-z-]*+)
@@ -173,7 +172,7 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
     is_outside_container = is_among(command, ("operator sign",)) and not is_cluster_selected()  # it needs a private key
     if is_outside_container or is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS, "init", "up")):
         return format_remote_command(*arguments)
-    return f"{get_layout().format_program(words)} {shlex.join(map(str, arguments))}"
+    return f"{get_layout().format_program()} {shlex.join(map(str, arguments))}"
 
 
 def get_arguments() -> tuple[str, ...]:
@@ -202,7 +201,7 @@ def format_replacement(argument: str, replacement: str) -> str:
 
 def format_arguments(arguments: Sequence[str]) -> str:
     """Return a corrected version of the user's command line, which already selects the installation."""
-    return f"{get_layout().format_program(arguments)} {shlex.join(arguments)}"
+    return f"{get_layout().format_program()} {shlex.join(arguments)}"
 
 
 def format_remote_command(*words: object) -> str:
