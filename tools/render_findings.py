@@ -15,15 +15,15 @@ _HEADING: Final = "\n## Findings\n"
 
 def render_page() -> str:
     """Return the page with its written sections, and a new table of the findings."""
-    examples: dict[str, dict[LayoutName, Finding]] = defaultdict(dict)
+    examples: dict[tuple[str, Severity], dict[LayoutName, Finding]] = defaultdict(dict)
     for layout in LayoutName:
         for finding in render_findings(layout):
-            examples[finding.code].setdefault(layout, finding)
+            examples[finding.code, finding.severity].setdefault(layout, finding)
     rows = []
-    for code, by_layout in sorted(examples.items()):
+    for (code, severity), by_layout in sorted(examples.items()):
         finding = next(iter(by_layout.values()))
         layouts = "all" if len(by_layout) == len(LayoutName) else ", ".join(by_layout)
-        rows.append((f"`{code}`", finding.severity, layouts, finding.what.replace("*", r"\*")))
+        rows.append((f"`{code}`", severity, layouts, finding.what.replace("*", r"\*")))
     rows.sort(key=lambda row: list(Severity).index(row[1]))
     written = PAGE.read_text().partition(_HEADING)[0]
     return f"{written}{_HEADING}{GENERATED_NOTICE}\n" + render_table(("Code", "Severity", "Layouts", "Example"), rows)

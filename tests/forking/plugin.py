@@ -1,7 +1,10 @@
 """A pytest plugin that decides which starts of Keystead go through the fork server."""
 
 import os
+from collections.abc import Iterator
 from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -22,8 +25,21 @@ def pytest_configure():
     app.build_cli = cache(app.build_cli)
 
 
+@pytest.fixture
+def other_disk(monkeypatch) -> Iterator[Path]:
+    """Return an empty directory that passes for another disk, as a backup target must for ``status --check``.
+
+    Without root, the only other file system is in memory. Only forks overlook that, so the test always gets those.
+    """
+    monkeypatch.setenv("KEYSTEAD_TEST_MEMORY_IS_A_DISK", "1")
+    with TemporaryDirectory(dir="/dev/shm") as directory:
+        yield Path(directory)
+
+
 def choose_forking(node) -> Forking:
     """Return what is forked for a test, or for a fixture whose scope is this node."""
+    if "other_disk" in getattr(node, "fixturenames", ()):
+        return Forking()
     if node.config.getoption("real_processes") or any(map(os.environ.get, _SOAK_VARIABLES)):
         return NO_FORKING
     # Any test may inspect an installation that several files share.

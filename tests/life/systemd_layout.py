@@ -91,7 +91,10 @@ class SystemdLayout:
         return self._laptop.run(f"keystead audit show --json --archive {self.archive} || test $? = 6")
 
     def run_drill(self) -> str:
-        self._laptop.run("keystead backup drill --from /mnt/backup --recovery-key recovery.key --json > report")
+        drill = "keystead backup drill --from /mnt/backup --recovery-key recovery.key --json"
+        self._laptop.run(f"{drill} > report 2> messages || {{ cat messages; false; }}")
+        (recording,) = re.findall(r"keystead backup drill --record .*", self._laptop.run("cat messages"))
+        self._hosts[0].run(recording)
         return self._laptop.run("cat report")
 
     def _finish_setup(self, host: Machine) -> None:

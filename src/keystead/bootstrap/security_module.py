@@ -29,7 +29,7 @@ from keystead.core.operations.recipients import RecipientVerifier, RejectAllAtte
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.text import decode_text
-from keystead.errors import DeviceUnavailable, FormatError, OperatorError, UsageError
+from keystead.errors import DeviceUnavailable, FormatError, NotWrittenDown, OperatorError, UsageError
 from keystead.host import builtin_database
 from keystead.host.config.module_schema import (
     AUDIT_DIRECTORY,
@@ -114,6 +114,10 @@ async def _serve(
     async def monitoring_report() -> MonitoringReport:
         if module is None:
             return MonitoringReport("the module waits for its root secret", ())
+        if any([await test.collect_samples() for test in self_tests]):
+            # An idle module would otherwise learn only from the next request that it cannot serve.
+            with suppress(NotWrittenDown):
+                module.trail.prepare_for_record()
         report = monitoring.build_report(module)
         return MonitoringReport(
             report.problem, (*report.samples, *volume.collect_samples(), *hsm_monitor.collect_samples())

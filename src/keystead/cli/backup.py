@@ -215,7 +215,7 @@ def drill(  # noqa: PLR0913, options of a command
     interval_days: Annotated[
         int | None,
         typer.Option(
-            min=0, max=36_500, help="Fail this region's check after this many days without a drill; 0 for never."
+            min=0, max=36_500, help="Fail this region's check after this many days without a drill; 0 for 180."
         ),
     ] = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,

@@ -85,8 +85,22 @@ def is_in_memory(directory: Path, system: Path = Path("/")) -> bool:
 
 
 def is_lost_with(copy: Path, original: Path, system: Path = Path("/")) -> bool:
-    """Return whether a directory is in memory, or on the file system of another one; raises OSError."""
-    return _identify_file_system(copy, system) == _identify_file_system(original, system) or is_in_memory(copy, system)
+    """Return whether a directory is in memory, or on the file system or the disks of another one; raises OSError."""
+    numbers = [_identify_file_system(path, system) for path in (copy, original)]
+    return _is_on_same_disks(*numbers, system=system) or is_in_memory(copy, system)
+
+
+def _is_on_same_disks(copy: str, original: str, *, system: Path) -> bool:
+    disks, original_disks = (_list_disks(system / "sys/dev/block" / number) for number in (copy, original))
+    return disks <= original_disks
+
+
+def _list_disks(device: Path) -> set[str]:
+    """Return the disks below a partition, a logical volume or an array in sysfs. Anything else stands for itself."""
+    if lower := list(device.glob("slaves/*")):
+        return {disk for one in lower for disk in _list_disks(one)}
+    real = Path(os.path.realpath(device))
+    return {real.parent.name if os.path.lexists(real / "partition") else real.name}
 
 
 def _identify_file_system(path: Path, system: Path) -> str:

@@ -397,7 +397,7 @@ def test_with_a_recovery_member_the_root_secrets_stay_out(host: Service, tmp_pat
     report = read_report(host.data)
     assert (report["proof"], report["proved_at"]) == ("checked", None)
     assert "the recovery member recovery" in report["also_needs"]
-    assert "checked, not proved" in run("backup", "drill", "--recovery-key", key, *data)
+    assert "opened no key" in fail(ExitStatus.WAITING, "backup", "drill", "--recovery-key", key, *data)
     run("restore", "--from", target, "--recovery-key", key, "--data", tmp_path / "new")
     assert not list((tmp_path / "new").glob("*/root-slot-*"))
     set_up(host, "--with-root-slots")

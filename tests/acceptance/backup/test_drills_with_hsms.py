@@ -48,15 +48,15 @@ class Site:
         return {path: path.read_bytes() for path in self.folder.glob("tokens/*/*-*.object")}
 
 
-def check_status(site: Site) -> str:
-    """Return the status of a host that passes its check."""
-    run_keystead_command("status", "--check", "--data", str(site.data)).check_returncode()
-    return run_keystead_command("status", "--data", str(site.data)).stdout
+def read_status(site: Site, *options: str) -> str:
+    return run_keystead_command("status", *options, "--data", str(site.data)).stdout
 
 
 @pytest.mark.parametrize("domain_keys", [False, pytest.param(True, marks=pytest.mark.soak)])
-def test_a_drill_opens_every_key_with_either_hsm(tmp_path: Path, *, domain_keys: bool) -> None:
+def test_a_drill_opens_every_key_with_either_hsm(tmp_path: Path, other_disk: Path, *, domain_keys: bool) -> None:
     site = Site(tmp_path, domain_keys=domain_keys)
+    (tmp_path / "target").rmdir()
+    (tmp_path / "target").symlink_to(other_disk)
     devices = ("--device", str(tmp_path / "first.toml"), "--device", str(tmp_path / "second.toml"))
     with running_keystead(site.data, *devices, environment=site.environment) as service:
         kms = service.create_client()
@@ -64,9 +64,12 @@ def test_a_drill_opens_every_key_with_either_hsm(tmp_path: Path, *, domain_keys:
         kms.create_key(**{"Origin": "AWS_CLOUDHSM", "CustomKeyStoreId": "hsm"} if domain_keys else {})
         setup = ("backup", "setup", "--to", "target", "--recovery-key", "recovery.key", "--data", "data")
         run_keystead_command(*setup, cwd=tmp_path).check_returncode()
-        assert "note: no drill has opened" in check_status(site)
+        without_hsm = run_keystead_command("backup", "drill", *setup[4:], cwd=tmp_path)
+        assert without_hsm.returncode == ExitStatus.WAITING
+        assert "- no drill has opened the backups with the HSM" in read_status(site, "--check")
         assert "with the backup and the member module-1 (keys: 2)" in site.drill("first", "--data", "data").stdout
-        status = check_status(site)
+        assert read_status(site, "--check") == "check passed\n"
+        status = read_status(site)
         assert "its PIN; last tried" in status
         assert "no drill" not in status
 

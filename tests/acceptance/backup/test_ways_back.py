@@ -47,7 +47,7 @@ def test_status_follows_the_target_and_the_hsm_that_a_restore_needs(tmp_path: Pa
         advised = finding["next_step"].partition("create it again and run: keystead ")[2].rpartition(" (")[0]
         target.mkdir()
         run_keystead_command(*shlex.split(advised)).check_returncode()
-        wait_until(lambda: run_keystead_command("status", "--check", *selection).returncode == 0)
+        wait_until(lambda: not read_status_json(data)["problems"])
 
         (token,) = (tmp_path / "tokens").iterdir()
         token.rename(tmp_path / "lost")

@@ -9,6 +9,7 @@ import pytest
 
 from tests.acceptance.service import running_keystead
 from tests.life.everyday_jobs import Operator, run_everyday_jobs, shorten_retirement
+from tests.simulators.bucket import running_bucket, write_settings
 
 pytestmark = [pytest.mark.essential, pytest.mark.slow, pytest.mark.real_processes, pytest.mark.timeout(600)]
 
@@ -27,10 +28,11 @@ def test_the_everyday_jobs_work_under_keystead_up(tmp_path: Path) -> None:
 
     operator = Operator(attempt)
     with running_keystead(data):
-        operator.run_shell("mkdir backups && cp keystead-data/operator/operator_key .")
+        operator.run_shell("cp keystead-data/operator/operator_key .")
         shorten_retirement(operator)
     configuration = data / "run" / "coordinator.toml"
     configuration.write_text(f"rotation_settle = 1\n{configuration.read_text()}")
-    with running_keystead(data, quotas=()):
-        operator.run("backup setup --to backups --recovery-key recovery.key")
+    with running_bucket() as bucket, running_keystead(data, quotas=()):
+        write_settings(tmp_path / "s3.toml", bucket)
+        operator.run("backup setup --to s3://bucket/backups --s3-settings s3.toml --recovery-key recovery.key")
         run_everyday_jobs(operator)

@@ -62,6 +62,12 @@ class AgingHost:
     def call(self, operation: str, **members: object) -> dict[str, Any]:
         return call_extension_operation(self.service.endpoint, self.service.environment, operation, members)
 
+    def set_up_backups(self) -> None:
+        """Nobody attends to this host, so one drill must last for the whole story."""
+        self.run("backup", "setup", "--to", self.target, "--recovery-key", self.recovery_key)
+        self.run("backup", "drill", "--recovery-key", self.recovery_key)
+        self.run("backup", "drill", "--interval-days", 3650)
+
     def confirm_clock(self) -> None:
         self.run("repository", "confirm-clock", "--yes")
 

@@ -38,7 +38,7 @@ def test_without_an_archive_the_check_fails_a_week_before_the_disk_is_full(tmp_p
 def live_for_a_year(host: AgingHost) -> None:
     began = host.clock.now()
     host.start()
-    host.run("backup", "setup", "--to", host.target, "--recovery-key", host.recovery_key)
+    host.set_up_backups()
     serve_until(host, began + 270 * DAY_MS)
     stay_down_for_a_month(host)
     lose_storage_for_a_week(host)
@@ -157,7 +157,7 @@ def restore(host: AgingHost) -> None:
 
 def fill_the_disk(host: AgingHost) -> None:
     host.start(has_archive=False)
-    host.run("backup", "setup", "--to", host.target, "--recovery-key", host.recovery_key)
+    host.set_up_backups()
     host.wait_for_check()
     warnings = []
     while (days_left := host.estimate_days_until_full()) > 3:

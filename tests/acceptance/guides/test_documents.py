@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from operator import methodcaller
 from pathlib import Path
 
 import pytest
@@ -59,7 +60,6 @@ SERVICE_PAGES = (
     "docs/how-to/placement.md",
     "docs/how-to/rotate-domain-keys.md",
     "docs/how-to/add-and-remove-modules.md",
-    "docs/how-to/back-up-and-restore.md",
     "docs/how-to/disaster-recovery.md",
     "docs/how-to/keep-root-secrets-in-memory.md",
 )
@@ -70,6 +70,7 @@ ERASURE_HEADING = "Get a receipt"
 """This section drops a domain key, so it cannot share an installation."""
 DOUBTFUL_BACKUP_HEADING = "Before you delete a backup"
 SEPARATELY_TESTED_PAGES = (
+    "docs/how-to/back-up-and-restore.md",
     "docs/how-to/continuous-backup.md",
     "docs/how-to/kmip.md",
     "docs/how-to/prove-an-erasure.md",
@@ -185,7 +186,19 @@ def test_transcripts_about_tokens_print_what_they_show(folder: Path, tmp_path_fa
 def test_transcripts_about_the_service_print_what_they_show(document: str, folder: Path) -> None:
     """In a new service."""
     with start_as_declared(document, folder):
-        run_transcript(read_transcript_steps(document, without=DOUBTFUL_BACKUP_HEADING), folder)
+        run_transcript(read_transcript_steps(document), folder)
+
+
+def read_backup_steps(target: Path, **headings: str) -> list[tuple[str, list[str]]]:
+    """Return the transcripts of the guide to backups, for another target."""
+    steps = read_transcript_steps("docs/how-to/back-up-and-restore.md", **headings)
+    relocate = methodcaller("replace", "/mnt/backup", str(target))
+    return [(relocate(command), list(map(relocate, shown))) for command, shown in steps]
+
+
+def test_the_guide_to_backups_ends_with_a_passing_check(folder: Path, other_disk: Path) -> None:
+    with start_as_declared("docs/how-to/back-up-and-restore.md", folder):
+        run_transcript(read_backup_steps(other_disk, without=DOUBTFUL_BACKUP_HEADING), folder)
 
 
 @pytest.mark.parametrize("has_own_key", [True, False])
@@ -200,7 +213,7 @@ def test_the_check_before_a_deletion_names_a_key_that_only_that_backup_has(folde
         creating = ["keystead key create own --data copy"] if has_own_key else []
         setup = "mkdir other && keystead backup setup --to other --recovery-key recovery.key --data copy"
         run_in_one_shell([*creating, setup, "cp $(ls other/*/full-*.age | tail -n 1) doubtful.age"], folder)
-    steps = read_transcript_steps(page, only=DOUBTFUL_BACKUP_HEADING)
+    steps = read_backup_steps(Path("backups"), only=DOUBTFUL_BACKUP_HEADING)
     if has_own_key:
         run_transcript(steps, folder)
     else:

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.timeout(600)]
 PAGE = "operators-and-quorums.md"
 
 
-def test_a_team_goes_on_without_the_first_operator(tmp_path):
+def test_a_team_goes_on_without_the_first_operator(tmp_path, other_disk):
     """Automatic rotation is turned on as its guide says. Only the waiting periods are shorter."""
     data = tmp_path / "keystead-data"
 
@@ -38,7 +38,7 @@ def test_a_team_goes_on_without_the_first_operator(tmp_path):
         old_root, old_key_id = service.create_client(), service.environment["AWS_ACCESS_KEY_ID"]
         type_commands(
             "keystead domain request --sign-with keystead-data/operator/operator_key change-parameters --retirement 1s",
-            "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key",
+            f"ln -s {other_disk} backups && keystead backup setup --to backups --recovery-key recovery.key",
             "keystead principal put user/first",
             'eval "$(keystead env)" && keystead key create payroll',
             "echo salaries | keystead encrypt --key payroll --output sealed",

@@ -128,11 +128,11 @@ async def is_granted_session(host: Host, key: Path, module: str) -> bool:
     return True
 
 
-def test_the_copy_outlasts_a_rotation_but_not_the_procedure(tmp_path: Path) -> None:
+def test_the_copy_outlasts_a_rotation_but_not_the_procedure(tmp_path: Path, other_disk: Path) -> None:
     with ExitStack() as stack:
         host = Host(tmp_path, stack)
         host.type(
-            "cp $data/operator/operator_key . && mkdir backups && ssh-keygen -q -t ed25519 -N '' -f cy",
+            f"cp $data/operator/operator_key . && ln -s {other_disk} backups && ssh-keygen -q -t ed25519 -N '' -f cy",
             "keystead domain request --sign-with operator_key change-parameters --retirement 1s",
             'eval "$(keystead env)" && keystead key create payroll && keystead key create seal --spec HMAC_256',
             "keystead access grant app --key payroll && keystead principal put user/leaver",

@@ -22,7 +22,8 @@ from tests.release_files import find_last_release_file
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), only_sqlite("the procedures replace the database file")]
 LAST_RELEASE = find_last_release_file("*/program.tar.xz")
 LOST_CHANGES_PAGE = "recover-lost-changes.md"
-SET_UP_BACKUPS = "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key"
+SET_UP_BACKUPS = "mkdir -p backups && keystead backup setup --to backups --recovery-key recovery.key"
+DRILL = "keystead backup drill --recovery-key recovery.key"
 
 
 class Operator:
@@ -91,6 +92,11 @@ def operator(tmp_path: Path) -> Iterator[Operator]:
     operator.stop()
 
 
+@pytest.fixture
+def distant_target(tmp_path: Path, other_disk: Path) -> None:
+    (tmp_path / "backups").symlink_to(other_disk)
+
+
 def lose_data_directory(operator: Operator) -> None:
     operator.type(SET_UP_BACKUPS)
     operator.encrypt()
@@ -103,6 +109,7 @@ def copy_database(source: Path, target: Path) -> None:
         reader.backup(writer)
 
 
+@pytest.mark.usefixtures("distant_target")
 def test_a_data_directory_is_restored(operator: Operator) -> None:
     operator.start()
     lose_data_directory(operator)
@@ -112,6 +119,7 @@ def test_a_data_directory_is_restored(operator: Operator) -> None:
     operator.require_decrypted("restored")
 
 
+@pytest.mark.usefixtures("distant_target")
 def test_a_data_directory_is_recovered_with_a_renewed_recovery_member(operator: Operator) -> None:
     operator.start()
     for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"):
@@ -141,10 +149,11 @@ def test_a_medium_recovers_the_keys_after_a_rehearsal_with_the_last_release(oper
     operator.require_decrypted("restored")
 
 
+@pytest.mark.usefixtures("distant_target")
 def test_lost_changes_are_recovered_and_the_recovery_is_undone(operator: Operator, tmp_path: Path) -> None:
     database = tmp_path / "keystead-data" / "repository.sqlite"
     operator.start()
-    operator.type(SET_UP_BACKUPS)
+    operator.type(SET_UP_BACKUPS, DRILL)
     copy_database(database, tmp_path / "snapshot")
     operator.encrypt()
     operator.stop()

@@ -1,5 +1,6 @@
 """Volumes are judged from the kernel's tables. ``tests/hosts/test_disk_encryption.py`` uses a real kernel."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -95,3 +96,22 @@ def test_subvolumes_of_btrfs_are_one_file_system_although_their_files_have_other
     for subvolume in subvolumes:
         mount(system, subvolume, "plain", "btrfs")
     assert volumes.is_lost_with(*subvolumes, system)
+
+
+def test_partitions_and_logical_volumes_of_one_disk_are_lost_together(tmp_path: Path) -> None:
+    data, target = Path("/proc"), Path("/dev")  # two directories whose devices differ
+
+    def place(directory: Path, device: str) -> None:
+        number = directory.stat().st_dev
+        entry = tmp_path / f"sys/dev/block/{os.major(number)}:{os.minor(number)}"
+        entry.unlink(missing_ok=True)
+        link(entry, tmp_path / device)
+
+    for partition in ("sda/sda1", "sda/sda2", "sdb/sdb1"):
+        write(tmp_path / partition / "partition", "1")
+    for volume, partition in (("root", "sda/sda2"), ("mirror", "sda/sda1"), ("mirror", "sdb/sdb1")):
+        link(tmp_path / volume / "slaves" / Path(partition).name, tmp_path / partition)
+    place(data, "root")
+    for device, is_lost in {"sda/sda1": True, "sdb/sdb1": False, "mirror": False}.items():
+        place(target, device)
+        assert volumes.is_lost_with(target, data, tmp_path) == is_lost

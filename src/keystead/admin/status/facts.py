@@ -10,9 +10,9 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin.backup.common import stored_objects
-from keystead.admin.backup.common.advice import BackupCommand, choose_backup_command, suggest_proved_backup
+from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.backup.restore.start_advice import has_waiting_restore
-from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
+from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status, read_back
 from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.common.clone_checks import find_machine_warning
 from keystead.admin.common.differing_hosts import compare_with_hosts
@@ -32,7 +32,9 @@ from keystead.admin.status.report import HostReport
 from keystead.admin.status.service_states import ServiceState, collect_states
 from keystead.admin.status.volumes import ARCHIVE_VOLUME_NAME, VolumeReport, list_volumes
 from keystead.backup.state import copy_mark
+from keystead.backup.state.continuous_files import read_target_report
 from keystead.backup.state.drill_facts import DrillFacts, read_drill_facts
+from keystead.backup.state.full_files import TargetReport
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.backup.ways_back import has_dependable_way
@@ -41,6 +43,7 @@ from keystead.core.domain.backup_secrets import collect_recovery_member_ids
 from keystead.core.domain.history_size import HistorySize
 from keystead.core.domain.hosts import group_services_by_host
 from keystead.core.domain.state import DomainState
+from keystead.core.failures import FailureCode
 from keystead.core.keys.endings import Endings
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -49,6 +52,7 @@ from keystead.host import builtin_database, data_directory, service_names
 from keystead.host.advice import get_layout
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
+    SEPARATE_USERS_ISOLATION,
     SHARED_USER_ISOLATION,
     Endpoint,
     fetch_component_health,
@@ -129,7 +133,17 @@ class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_serving(self) -> bool:
         """Whether the front end can use keys, which it can for a while without a database primary."""
-        return bool(self.components) and all(works for name, works in self.components.items() if name != "primary")
+        is_ready = bool(self.components) and all(works for name, works in self.components.items() if name != "primary")
+        return is_ready and not self.do_all_modules_refuse
+
+    @property
+    def do_all_modules_refuse(self) -> bool:
+        """Whether no module can write its audit trail. The front end notices that only at the next request."""
+        codes = [report.list_problem_codes() for report in self.module_reports.values()]
+        refusing = sum(FailureCode.TRAIL_UNWRITABLE in found for found in codes)
+        modules = () if self.domain is None else self.domain.modules
+        reachable = sum(module.reachable for module in modules)  # includes those of other hosts
+        return refusing >= max(len(codes), reachable, 1)
 
     @property
     def silent(self) -> list[str]:
@@ -165,7 +179,6 @@ class DatabaseFacts(msgspec.Struct, frozen=True, kw_only=True):
     rolled_back_keys: list[KeyId] = []
     journal: journal_reach.JournalReport | None = None
     last_backup: BackupReport | None = None
-    backup_warnings: list[Finding] = []
     version_dates: Mapping[int, int] = {}
     drills: DrillFacts | None = None
     stream_reports: list[StreamReport] | None = None
@@ -178,6 +191,8 @@ class BackupFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     continuous: continuous_status.ContinuousBackupReport | None = None
     automatic: automatic_status.AutomaticBackupReport | None = None
+    listing: TargetReport | None = None
+    """None unless it is up to date."""
     problems: list[Finding] = []
     warnings: list[Finding] = []
     restore_warnings: list[Finding] = []
@@ -235,9 +250,9 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
     On Kubernetes, the caller supplies the endpoint, and what the services in the pods have said.
     """
     endpoint = endpoint or read_endpoint_file(data)
-    backup_command = choose_backup_command(data)
     verify_command = format_command("audit", "verify", data=data)
-    recovery_key_warnings = list(coverage.find_recovery_key_warnings(data))
+    is_production = endpoint.isolation == SEPARATE_USERS_ISOLATION
+    recovery_key_warnings = list(coverage.find_recovery_key_warnings(data, is_production=is_production))
     main_data = data_directory.find_shared_services_directory(data)
     with chdir(data):  # the addresses of sockets are relative
         directory = Path.cwd()
@@ -248,12 +263,12 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
         state, domain_error = _read_domain_state()
         clock = None
         try:
-            database = await _read_database(repository, data, backup_command)
+            database = await _read_database(repository, data)
             if services.domain is not None:
                 clock = await read_clock_report(repository, endpoint.region)
         except RepositoryError as error:
             database = DatabaseFacts(error=error)
-        backups = await _read_backups(directory, endpoint, services, backup_command.line, database)
+        backups = await _read_backups(directory, endpoint, services, database)
         lacks_own_backups = is_left_out_of_backups(
             services, database, backups, has_units=service_checks.is_systemd_host()
         )
@@ -460,11 +475,10 @@ def _list_disconnected_services(disconnected: list[str]) -> list[str]:
     return [service.name for host in disconnected for service in by_host.get(host, ())]
 
 
-async def _read_database(repository: str, data: Path, backup_command: BackupCommand) -> DatabaseFacts:
+async def _read_database(repository: str, data: Path) -> DatabaseFacts:
     async with open_database_context(repository) as database:
         key_problems = list(await check_for_lost_changes(database, data))
         last_backup = None
-        backup_warnings: list[Finding] = []
         used = await list_domain_keys_used_by_metadata(database)
         state, _ = _read_domain_state()  # after the keys, so that it has a domain key that was just added
         dates = {version: date for version, date in await database.fetch(SELECT_VERSION_DATES)}  # noqa: C416 - rows are not typed as pairs
@@ -473,9 +487,7 @@ async def _read_database(repository: str, data: Path, backup_command: BackupComm
             drills = await read_drill_facts(Path.cwd(), database)
         if state is not None:
             key_problems += next_steps.find_unreadable_keys(used, state)
-            last_backup, backup_warnings = await full_status.check_last_backup(
-                database, state, backup_command, dates, drills
-            )
+            last_backup = await full_status.read_backup_report(database, state, dates, drills)
         kmip_deletions: list[PendingObject] = []
         with suppress(RepositoryError):  # must not hide the problems of the keys
             kmip_deletions += await list_objects_pending_deletion(database)
@@ -485,7 +497,6 @@ async def _read_database(repository: str, data: Path, backup_command: BackupComm
             rolled_back_keys=await _list_rolled_back_keys(database),
             journal=await journal_reach.read_journal_reach(database, HostClock().now()),
             last_backup=last_backup,
-            backup_warnings=backup_warnings,
             version_dates=dates,
             drills=drills,
             stream_reports=await read_stream_reports(database),
@@ -518,20 +529,25 @@ def _read_emergency_mode_expiry(repository: str) -> str:
 
 
 async def _read_backups(
-    directory: Path, endpoint: Endpoint, services: ServiceFacts, command: str, database: DatabaseFacts
+    directory: Path, endpoint: Endpoint, services: ServiceFacts, database: DatabaseFacts
 ) -> BackupFacts:
     continuous = continuous_status.summarize_continuous_backup(services.get_report(service_names.COORDINATOR_SERVICE))
+    is_read_back = await read_back.refresh_comparison(directory, continuous)
     automatic, problems, warnings = automatic_status.check_automatic_backups(
         directory, continuous, database.version_dates, database.drills
     )
+    if automatic is not None and automatic.restorable and not is_read_back:
+        automatic = msgspec.structs.replace(automatic, restorable=False, is_unread=True)
+    next_step = suggest_proved_backup(directory)
     regions = await _read_backups_of_further_regions()
     if endpoint.storage:
         warnings += stored_objects.find_outdated_copies(directory, HostClock().now())
     return BackupFacts(
         continuous=continuous,
         automatic=automatic,
+        listing=read_target_report(directory) if is_read_back else None,
         problems=[
-            *continuous_status.find_continuous_backup_problems(continuous, directory, command),
+            *continuous_status.find_continuous_backup_problems(continuous, directory, next_step),
             *problems,
             *stored_objects.find_target_problems(directory),
             *coverage.find_region_problems(directory, regions, has_automatic_backups=automatic is not None),
@@ -540,7 +556,7 @@ async def _read_backups(
         warnings=warnings,
         restore_warnings=continuous_status.find_continuous_backup_warnings(directory),
         uncovered=coverage.list_uncovered(directory, endpoint, automatic, regions),
-        next_step=suggest_proved_backup(directory),
+        next_step=next_step,
     )
 
 

@@ -1,13 +1,14 @@
 """``keystead status``: collects the facts of a host, and judges them."""
 
 import asyncio
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from keystead.admin.backup.restore.start_advice import format_start_command, has_waiting_restore
 from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.status import judging, text
 from keystead.admin.status.cluster_status import fetch_status
-from keystead.admin.status.facts import HostFacts, collect_facts
+from keystead.admin.status.facts import collect_facts
 from keystead.admin.status.report import StatusReport
 from keystead.errors import NotFoundError
 from keystead.host import data_directory
@@ -39,9 +40,21 @@ def _examine_host(data: Path, *, check: bool) -> StatusReport:
         incoming = state / production.INSTALL_STAGING_DIRECTORY
         raise NotFoundError(f"the data in {incoming} is not installed yet", f"run {format_start_command(incoming)}")
     facts = asyncio.run(collect_facts(data))
-    return judging.build_checked_report(facts, _list_failing_regions(facts)) if check else judging.build_report(facts)
+    if check:
+        return judging.build_checked_report(facts, _find_failing_regions(_list_further_directories(data)))
+    main = facts.main_data or data
+    others = [path for path in (main, *_list_further_directories(main)) if not path.samefile(data)]
+    return judging.build_report(facts, _find_failing_regions(others))
 
 
-def _list_failing_regions(facts: HostFacts) -> list[Path]:
-    directories = [facts.data / data_directory.REGIONS_DIRECTORY / region for region in facts.further_regions]
-    return [data for data in directories if judging.list_failed_checks(asyncio.run(collect_facts(data)))]
+def _list_further_directories(data: Path) -> list[Path]:
+    regions = data_directory.DataDirectory(data).list_additional_regions()
+    return [data / data_directory.REGIONS_DIRECTORY / region for region in regions]
+
+
+def _find_failing_regions(directories: Iterable[Path]) -> Iterator[tuple[str, Path]]:
+    """Examine each region only on demand: without ``--check``, the first failure is enough."""
+    for data in directories:
+        facts = asyncio.run(collect_facts(data))
+        if judging.list_failed_checks(facts):
+            yield facts.endpoint.region, data

@@ -34,8 +34,8 @@ from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.persistence.engines.engine import format_display_name, is_postgresql_url
 
 
-def build_report(facts: HostFacts) -> StatusReport:
-    """Return the status of a host."""
+def build_report(facts: HostFacts, failing_regions: Iterable[tuple[str, Path]] = ()) -> StatusReport:
+    """Return the status of a host, given the name and directory of each other region that fails its check."""
     services, database, endpoint = facts.services, facts.database, facts.endpoint
     domain = services.domain
     are_other_keys_usable = services.is_serving and len(database.key_problems) == 1
@@ -77,12 +77,12 @@ def build_report(facts: HostFacts) -> StatusReport:
         events_since=find_start_of_events(services.list_reports(service_names.EVENT_READER_SERVICE)),
         volumes=services.volumes,
         serving_pods=services.serving_pods,
-        gap=next((failure.what for failure in _find_check_failures(facts, ())), None),
+        gap=next((failure.what for failure in _find_check_failures(facts, failing_regions)), None),
     )
 
 
-def build_checked_report(facts: HostFacts, failing_regions: Iterable[Path] = ()) -> StatusReport:
-    """Return the status with the result of ``--check``, given the directories of the other regions that fail it."""
+def build_checked_report(facts: HostFacts, failing_regions: Iterable[tuple[str, Path]] = ()) -> StatusReport:
+    """Return the status with the result of ``--check``, given the further regions that fail it."""
     findings = [*list_findings(facts), *_find_check_failures(facts, failing_regions)]
     failures = [] if _is_healthy(facts) else ["some or all keys cannot be used"]
     failures += [finding.format_line() for finding in findings if finding.severity is not Severity.NOTE]
@@ -116,19 +116,18 @@ def _summarize_findings(findings: list[Finding], facts: HostFacts) -> list[Findi
     return summaries
 
 
-def _find_check_failures(facts: HostFacts, failing_regions: Iterable[Path]) -> Iterator[Finding]:
+def _find_check_failures(facts: HostFacts, failing_regions: Iterable[tuple[str, Path]]) -> Iterator[Finding]:
     """Yield what only ``--check`` reports, because it must not pass for lack of a backup or of an answer."""
     if facts.database.error is not None:
         what = f"the keys and backups could not be checked: {facts.database.error}"
         step = "check that the database works, and that this user may read it"
         yield Finding("database-not-checked", Severity.MISSING, what, step)
-    if gap := _describe_backup_gap(facts):
-        yield Finding("no-current-backup", Severity.MISSING, gap, facts.backups.next_step)
+    yield from _find_backup_gap(facts)
     if facts.services.is_serving:
         yield from service_warnings.find_blind_spots(facts)
-    for data in failing_regions:
+    for region, data in failing_regions:
         step = format_command("status", "--check", data=data)
-        yield Finding("region-check-failed", Severity.PROBLEM, f"the region {data.name} fails its check", step)
+        yield Finding("region-check-failed", Severity.PROBLEM, f"the region {region} fails its check", step)
 
 
 def _is_healthy(facts: HostFacts) -> bool:
@@ -145,34 +144,38 @@ def _find_hosts_without_backups(facts: HostFacts) -> Iterator[Finding]:
     if facts.has_units:
         hosts = [host.name for host in facts.services.hosts]
         yield from other_hosts.find_host_warnings(
-            hosts, facts.database.stream_reports, facts.backups.automatic, facts.now
+            hosts, facts.database.stream_reports, facts.backups.automatic, facts.backups.listing, facts.now
         )
 
 
 def _find_drill_findings(facts: HostFacts) -> Iterator[Finding]:
     drills = facts.database.drills
-    last = facts.backups.automatic or facts.database.last_backup
-    # The backups of the host that this one was restored from are not its own.
-    if drills and last and facts.domain_state and not facts.backups.restore_warnings:
+    last = facts.backups.automatic
+    if drills and last and facts.domain_state:
         yield from drill_status.find_due_drills(drills, last.ways_back, facts.data, facts.now)
         yield from drill_status.find_kept_backups(drills, facts.domain_state, facts.data)
 
 
-def _describe_backup_gap(facts: HostFacts) -> str | None:
-    """Return why the backups do not protect the present keys, unless other findings already say so."""
-    has_rival = any(found.code in RIVAL_WARNING_CODES for found in facts.backups.warnings)
-    if facts.database.error is not None or facts.backups.problems or has_rival:
-        return None
-    if facts.backups.automatic is not None:
-        state = automatic_status.describe_restorability(facts.backups.automatic, facts.backups.continuous)
-        return None if facts.backups.automatic.restorable else f"the backups {state}"
-    # The database also knows the backups that jobs and other hosts take.
-    last = facts.database.last_backup
-    if last is None:
-        return "there is no backup"
-    if facts.now - last.taken > automatic_status.MAX_BACKUP_AGE_MS:
-        return "there is no backup of the last two days"
-    return None
+def _find_backup_gap(facts: HostFacts) -> Iterator[Finding]:
+    """Yield why the backups do not protect the present keys, unless other findings already say so."""
+    backups, step = facts.backups, facts.backups.next_step
+    warnings = {found.code: found for found in backups.warnings}
+    is_explained = backups.problems or backups.restore_warnings or not RIVAL_WARNING_CODES.isdisjoint(warnings)
+    if facts.database.error is not None or is_explained or _lacks_own_backups(facts):
+        return
+    if backups.automatic is not None:
+        if backups.automatic.restorable:
+            return
+        what = f"the backups {automatic_status.describe_restorability(backups.automatic, backups.continuous)}"
+        if backups.automatic.is_unread:
+            step = f"check the target, and {get_layout().advise_log(service_names.COORDINATOR_SERVICE)}"
+    elif unchecked := warnings.get("backups-not-checked"):
+        what, step = "the backups could not be checked", unchecked.next_step
+    elif facts.database.last_backup is None:
+        what = "there is no backup"
+    else:  # a file lacks all later keys, and nothing shows that it still exists
+        what = "there are no automatic backups"
+    yield Finding("no-current-backup", Severity.MISSING, what, step)
 
 
 def _find_problems(facts: HostFacts) -> Iterator[Finding]:
@@ -236,8 +239,6 @@ def _find_faults(facts: HostFacts) -> Iterator[Finding]:
     """Yield the warnings that fail the check: something has stopped working, or soon will."""
     if error := facts.domain_error:
         yield Finding("domain-unreadable", Severity.WARNING, error.problem, error.next_step, separator="; ")
-    if facts.backups.automatic is None:
-        yield from facts.database.backup_warnings
     yield from facts.backups.restore_warnings
     yield from _find_hosts_without_backups(facts)
     if facts.full_object_store is not None:
@@ -256,7 +257,7 @@ def _find_faults(facts: HostFacts) -> Iterator[Finding]:
 
 
 def _find_recommendations(facts: HostFacts) -> Iterator[Finding]:
-    """Yield the warnings that pass the check, because an operator may have chosen this state."""
+    """Yield the notes, and the findings of topics that choose their own severity."""
     if facts.domain_state is not None:
         for risk in describe_state_risks(facts.domain_state):
             yield Finding(risk.code, Severity.NOTE, risk.what, risk.next_step, separator="; ")

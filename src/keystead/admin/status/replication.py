@@ -15,7 +15,7 @@ _NEON_STANDBY_NAME: Final = "walproposer"
 
 
 def find_replication_risks(state: ReplicationState) -> Iterator[Finding]:
-    """Yield the findings. Having no synchronous standby at all is the operator's choice."""
+    """Yield the findings. Having no standby at all is the operator's choice."""
     if not state.has_fsync and state.standby_names != _NEON_STANDBY_NAME:
         what = "fsync is off, so a power failure or a crash of the database's host can lose or damage keys"
         step = "run in PostgreSQL: ALTER SYSTEM SET fsync = on; SELECT pg_reload_conf(); then run sync on its host"
@@ -30,6 +30,14 @@ def find_replication_risks(state: ReplicationState) -> Iterator[Finding]:
         role = f"{_quote_name(state.user)} IN DATABASE {_quote_name(state.database)}"
         step = f"run in PostgreSQL: ALTER ROLE {role} SET synchronous_commit = on; then restart Keystead"
         yield Finding("database-commits-early", Severity.WARNING, what, step)
+    physical = [replica for replica in state.replicas if not replica.is_logical and not replica.is_archiver]
+    standbys = [replica.name for replica in physical if replica.state not in {"inactive", "backup"}]
+    if standbys and not state.standby_names:
+        what = f"no standby is synchronous, so a failover to {_join_names(standbys)} can lose acknowledged keys"
+        step = _NAMING_ADVICE
+        if any(replica.state is None for replica in physical):
+            step += f". If it is only an archiver, run in PostgreSQL: GRANT pg_monitor TO {_quote_name(state.user)}"
+        yield Finding("database-standbys-asynchronous", Severity.WARNING, what, step)
     if mode in {"off", "local"}:
         return
     if awaited := state.list_awaited_standbys():

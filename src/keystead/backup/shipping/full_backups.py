@@ -124,9 +124,10 @@ class FullBackups:
         # A new chain can mean that the target has lost segments, and then it may have lost full backups too.
         chain = shipper.chain
         is_check_due = chain != self._checked_chain or self._context.clock.monotonic() >= self._next_check
-        is_check_due |= self._is_expiry_due(shipper, policy)
-        if (await self._has_newest_backup_come_or_gone(shipper) or is_check_due) and not shipper.was_rolled_back:
-            await self._compare_with_target(shipper)
+        is_expiry_due = self._is_expiry_due(shipper, policy)
+        if (await self._is_catalog_in_doubt(shipper) or is_check_due or is_expiry_due) and not shipper.was_rolled_back:
+            # A damaged backup must not count among those that retention keeps.
+            await self._compare_with_target(shipper, reads_all=is_expiry_due)
             self._checked_chain = chain
             await self._delete_expired(shipper, policy)
             self._next_check = self._context.clock.monotonic() + PASS_INTERVAL_SECONDS
@@ -144,8 +145,9 @@ class FullBackups:
             return
         catalog = self._get_catalog(shipper)
         # Missing backups may have come back with the target, and must not expire as lost.
-        if catalog.uploads or shipper.was_rolled_back or any(entry.is_damaged for entry in catalog.entries):
-            await self._compare_with_target(shipper)
+        has_doubts = catalog.uploads or shipper.was_rolled_back or any(entry.is_damaged for entry in catalog.entries)
+        if (is_expiry_due := self._is_expiry_due(shipper, policy)) or has_doubts:
+            await self._compare_with_target(shipper, reads_all=is_expiry_due)
         await self._delete_expired(shipper, policy)
         await shipper.check_if_full_backup_is_needed()
         is_resolved = await self._explain_why_due(shipper, policy) != reason
@@ -157,8 +159,17 @@ class FullBackups:
     async def _watch_newest_backup(self, shipper: JournalShipper) -> None:
         """Keep the catalog true while the next backup is delayed, because ``keystead status`` relies on it."""
         with suppress(Exception):  # the next round reports a fault of the target
-            if not shipper.was_rolled_back and await self._has_newest_backup_come_or_gone(shipper):
+            if not shipper.was_rolled_back and await self._is_catalog_in_doubt(shipper):
                 await self._compare_with_target(shipper)
+
+    async def _is_catalog_in_doubt(self, shipper: JournalShipper) -> bool:
+        return await self._has_newest_backup_come_or_gone(shipper) or self._read_request() is not None
+
+    def _read_request(self) -> bytes | None:
+        """Return the request with which a command asks for a comparison with the target, if there is one."""
+        with suppress(OSError):  # the hourly comparison works without it
+            return self._context.disk.read(state_files.READ_BACK_REQUEST_FILE)
+        return None
 
     async def _has_newest_backup_come_or_gone(self, shipper: JournalShipper) -> bool:
         """Look for the file much more often than it is read back. Without it, no segment can be restored."""
@@ -238,17 +249,26 @@ class FullBackups:
         content = msgspec.json.encode(record)
         await asyncio.to_thread(self._context.disk.write, state_files.LAST_FULL_BACKUP_FILE, content)
 
-    async def _compare_with_target(self, shipper: JournalShipper) -> None:
+    async def _compare_with_target(self, shipper: JournalShipper, *, reads_all: bool = False) -> None:
+        request = self._read_request()
+        try:
+            await self._record_comparison(shipper, reads_all=reads_all)
+        finally:
+            # A later request stays, because the target may have changed after it was read.
+            if request is not None and request == self._read_request():
+                self._context.disk.remove(state_files.READ_BACK_REQUEST_FILE)
+
+    async def _record_comparison(self, shipper: JournalShipper, *, reads_all: bool) -> None:
         catalog = self._get_catalog(shipper)
         earlier = self._read(full_files.TARGET_REPORT_FILE, full_files.TargetReport)
         store = self._open_store(shipper.settings)
-        report = await target_check.examine_target(catalog, earlier, store, shipper, self._context)
+        report = await target_check.examine_target(catalog, earlier, store, shipper, self._context, reads_all=reads_all)
         for entry in catalog.entries:
             if not entry.is_damaged and report.comparison.files[entry.path] is not Verdict.AS_RECORDED:
                 self._context.report("full_backup_lost", file=entry.path)
-        self._has_diverged = report.comparison.has_diverged
-        if self._has_diverged:
+        if report.comparison.has_diverged and not self._has_diverged:
             self._context.report("full_backup_failed", reason="the target has a competing history: see keystead status")
+        self._has_diverged = report.comparison.has_diverged
         _, self._reverted_at = await read_drill_log(self._context.database)
         await self._save(target_check.apply_verdicts(catalog, report.comparison.files, report.time))
         try:

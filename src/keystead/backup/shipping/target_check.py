@@ -22,9 +22,11 @@ async def examine_target(
     store: FullBackupStore,
     shipper: JournalShipper,
     context: JournalShipperDependencies,
+    *,
+    reads_all: bool,
 ) -> TargetReport:
     """Read and list the target, and judge its files; raises KeysteadError or OSError if it is unavailable."""
-    readings = await run_in_thread(store.read_back, catalog.entries)
+    readings = await run_in_thread(partial(store.read_back, reads_all=reads_all), catalog.entries)
     for upload in catalog.uploads:
         reading = await run_in_thread(store.examine, upload)
         if reading is not Reading.CHANGED:  # otherwise a clone may have taken the name, and its file must stay
@@ -32,7 +34,8 @@ async def examine_target(
     records = _read_records(catalog, shipper)
     known = earlier.directories if earlier is not None and earlier.target == catalog.target else {}
     open_stream = partial(context.open_stream, shipper.settings)
-    directories, listing_error = await run_in_thread(list_target, open_stream, records, known)
+    shipped = shipper.starting_point.segment.number
+    directories, listing_error = await run_in_thread(list_target, open_stream, records, known, shipped)
     now = context.clock.now()
     for stream_id, directory in directories.items():
         first_seen = known[stream_id].first_seen if stream_id in known else now

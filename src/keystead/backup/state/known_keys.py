@@ -37,6 +37,14 @@ def add_key_file(keys: recovery_keys.WriterKeys, file: Path) -> recovery_keys.Wr
     return replace(keys, key_files=(*keys.key_files, path))
 
 
+def remember_key_file(data: Path, file: Path) -> None:
+    """Have a host with automatic backups look in one more place for a recovery key that was left on it."""
+    with suppress(OSError, OperatorError):  # a drill also works on a full or read-only disk
+        keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+        if keys.recipients and (changed := add_key_file(keys, file)) != keys:
+            recovery_keys.write_writer_keys(data, changed)
+
+
 def find_keys_on_host(data: Path) -> list[Path]:
     """Return the files that still hold a recovery key of this host; none if this user may not read its settings."""
     try:

@@ -26,6 +26,7 @@ PROGRESS_FILE: Final = "continuous-backup.progress"
 LAST_FULL_BACKUP_FILE: Final = "continuous-backup.last-full"
 FAILURE_FILE: Final = "continuous-backup.failure"
 UPLOAD_REQUEST_FILE: Final = "continuous-backup.flush"
+READ_BACK_REQUEST_FILE: Final = "read-back"
 REPLAY_START_POSITION_FILE: Final = "continuous-backup.start"
 OWN_NOTICES_FILE: Final = "continuous-backup.notices"
 NEWER_NOTICE_FILE: Final = "continuous-backup.newer"
@@ -39,6 +40,7 @@ HOST_ONLY_FILES: Final = NOTICE_FILES | {
     LAST_FULL_BACKUP_FILE,
     FAILURE_FILE,
     UPLOAD_REQUEST_FILE,
+    READ_BACK_REQUEST_FILE,
     DRILLS_FILE,
 }
 """Left out of full backups, so that a restored copy never writes to the target of the original."""

@@ -42,15 +42,15 @@ class FullBackupStore:
         if not self.exists(entry) or not self.is_intact(entry):
             raise PeerUnavailable(f"the target accepted {entry.name}, but does not return the same bytes")
 
-    def read_back(self, entries: Sequence[BackupEntry]) -> dict[str, Reading]:
-        """Compare the last usable backup for each set of secrets with its digest, and look for the others."""
+    def read_back(self, entries: Sequence[BackupEntry], *, reads_all: bool) -> dict[str, Reading]:
+        """Compare all backups with their digests, or only the last usable one for each set of secrets."""
         readings = {}
         covered = set()
         for entry in reversed(entries):
             secrets = (entry.recipients, entry.secrets.openers)
             # A backup that was missing can come back, as when its file system is mounted again.
             needs_digest = entry.is_damaged or entry is entries[-1] or (entry.is_usable and secrets not in covered)
-            readings[entry.path] = self.examine(entry, needs_digest=needs_digest)
+            readings[entry.path] = self.examine(entry, needs_digest=reads_all or needs_digest)
             if readings[entry.path] is Reading.FOUND and entry.proof is not Proof.FAILED:
                 covered.add(secrets)
         return readings

@@ -1,7 +1,6 @@
 """Lists the directories of a target, at a cost that follows what was written since the last listing."""
 
-from collections.abc import Callable, Mapping
-from typing import Final
+from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -12,16 +11,14 @@ from keystead.core.backup.comparison import Directory, Records
 from keystead.errors import PeerUnavailable
 from keystead.primitives import age
 
-_AFTER_ALL_SEGMENTS: Final = ":"
-"""The character that follows the digits."""
-
 
 def list_target(
-    open_stream: Callable[[str], BackupTarget], records: Records, earlier: Mapping[str, Directory]
+    open_stream: Callable[[str], BackupTarget], records: Records, earlier: Mapping[str, Directory], shipped: int
 ) -> tuple[dict[str, Directory], str]:
     """Return the directories by stream ID, and the error if there may be others.
 
-    Blocks, and raises OSError or PeerUnavailable if the host's own directory cannot be listed.
+    The host's own directory is listed from the segment after ``shipped``. Blocks, and raises OSError or
+    PeerUnavailable if that directory cannot be listed.
     """
     listing_error = ""
     try:
@@ -35,11 +32,16 @@ def list_target(
         needs_header = stream_id not in {*records.own_streams, *records.predecessors}
         directories[stream_id] = _list_directory(open_stream(stream_id), known, needs_header=needs_header)
     # This comes last, so that an empty mount point does not pass for a target without other directories.
-    own_names = open_stream(records.stream_id).list_names(_AFTER_ALL_SEGMENTS)
-    directories[records.stream_id] = Directory(tuple(sorted(filter(_may_be_backup, own_names))))
+    own_names = list(open_stream(records.stream_id).list_names(format_segment_name(shipped)))
+    own_backups = tuple(sorted(filter(_may_be_backup, own_names)))
+    directories[records.stream_id] = Directory(own_backups, _find_last_segment(own_names))
     if strays := full_files.select_backup_names(children):  # a restore uses these too
         directories["."] = Directory(strays)
     return directories, listing_error
+
+
+def _find_last_segment(names: Iterable[str]) -> int:
+    return max(filter(None, map(parse_segment_number, names)), default=0)
 
 
 def _may_be_backup(name: str) -> bool:
@@ -51,7 +53,7 @@ def _list_directory(stream: BackupTarget, known: Directory, *, needs_header: boo
     try:
         # The names of full backups sort after those of all segments.
         names = list(stream.list_names(format_segment_name(max(known.last_segment - 1, 0))))
-        last_segment = max(filter(None, map(parse_segment_number, names)), default=0)
+        last_segment = _find_last_segment(names)
         backups = full_files.select_backup_names(names)
         if not backups:
             return Directory(last_segment=last_segment)

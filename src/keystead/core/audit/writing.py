@@ -286,6 +286,11 @@ class AuditTrail:
         if self._has_failed:
             self._start_audit_file()
 
+    def prepare_for_record(self) -> None:
+        """Open the file that the next record needs, if none is open; raises ``NotWrittenDown``."""
+        if not self._size:
+            self._start_audit_file()
+
     def rotate_file_if_old(self, now: int) -> None:
         """Finish the current audit file if its first record is old; raises ``NotWrittenDown``."""
         if self._size and _is_old(self._first_record_time, now):

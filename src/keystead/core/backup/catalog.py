@@ -40,8 +40,6 @@ class BackupPolicy(msgspec.Struct, frozen=True):
     """A random value that ``keystead backup now`` changes."""
     harmless_streams: dict[str, int] = {}
     """Other directories beside which a drill has restored this host, each with the last segment that it compared."""
-    drill_failed_at: int = 0
-    """Like every change of the policy, a new value makes the coordinator compare its records with the target."""
 
 
 class BackupEntry(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,7 +63,7 @@ class BackupEntry(msgspec.Struct, frozen=True, kw_only=True):
     """Why the proof failed."""
     order: str = ""
     is_on_host: bool = False
-    """Whether the target is on the file system of the data directory."""
+    """Whether the target would be lost with the disk of the data directory."""
     is_damaged: bool = False
     """Whether the target has failed to return the same bytes."""
     has_way_back: bool = True

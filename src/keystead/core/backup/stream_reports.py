@@ -1,9 +1,11 @@
 """Reports about backups, which the hosts of one database exchange. No setting is ever taken from them."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
+
+from keystead.core.backup.comparison import Directory
 
 MIN_FORMAT_LEVEL_FOR_STREAM_REPORTS: Final = 6
 MAX_REPORT_AGE_MS: Final = 180_000
@@ -41,3 +43,11 @@ def find_unprotected_hosts(
         elif expected and set(report.recipients) != expected:
             found[host] = "backs up for other recovery keys"
     return found
+
+
+def is_stored_elsewhere(report: StreamReport, directories: Mapping[str, Directory], listed_at: int) -> bool:
+    """Whether a listing of a bucket lacks what a host had stored by then, so that it uses another server."""
+    directory = directories.get(report.stream_id, Directory())
+    if "://" not in report.target or report.complete_at > listed_at or directory.error:
+        return False
+    return directory.last_segment + 1 < report.segment_number  # one may have arrived during the listing

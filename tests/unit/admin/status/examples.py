@@ -73,7 +73,7 @@ from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus
 from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.core.synchronous_commits import ReplicationState
 from keystead.errors import OperatorError, RepositoryUnavailable
-from keystead.host.advice import Selection, format_command, select_cluster, select_installation
+from keystead.host.advice import Selection, format_command, get_layout, select_cluster, select_installation
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import ComposeLayout, LayoutName, SystemdLayout
 from keystead.output.printing import print_result
@@ -100,7 +100,7 @@ SOUND = HostFacts(
         domain=DOMAIN,
     ),
     database=DatabaseFacts(keys=1, last_backup=full_status.BackupReport(NOW, restorable=True, encrypted=True)),
-    backups=BackupFacts(),
+    backups=BackupFacts(automatic=automatic_status.AutomaticBackupReport(target="", recipients=[], restorable=True)),
 )
 _LAYOUTS_BY_EXAMPLE: dict[Callable[[], Iterable[Finding]], tuple[LayoutName, ...]] = {}
 
@@ -132,8 +132,9 @@ def occurs_in(*layouts: LayoutName):
     return register
 
 
-def judge(failing_regions: Iterable[Path] = (), **changes) -> list[Finding]:
-    facts = replace(SOUND, backups=BackupFacts(next_step=advice.suggest_proved_backup(DATA)), **changes)
+def judge(failing_regions: Iterable[tuple[str, Path]] = (), **changes) -> list[Finding]:
+    backups = replace(changes.pop("backups", SOUND.backups), next_step=advice.suggest_proved_backup(DATA))
+    facts = replace(SOUND, backups=backups, **changes)
     return [*judging.list_findings(facts), *judging._find_check_failures(facts, failing_regions)]
 
 
@@ -181,6 +182,7 @@ def misconfigure_standbys() -> Iterator[Finding]:
     subscriber = Replica("reports", "streaming", 1, 1, 1, decodes_own_database=False)
     for names, mode, replicas in (
         ("two", "on", []),
+        ("", "on", [standby]),
         ("two", "local", [standby]),
         ("two", "on", [Replica("two", None, None, None, None)]),
         ("ANY 1 (*)", "on", [standby]),
@@ -325,16 +327,10 @@ def lose_hsm() -> Iterator[Finding]:
 
 @occurs_in(*LayoutName)
 def neglect_backups() -> Iterator[Finding]:
-    yield from judge(database=DatabaseFacts(keys=1))
-    state = make_domain_state()
-    content = Backup(state.version)
-    with supply(advice, read_data_format_level=advice.MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS):
-        command = advice.choose_backup_command(DATA)
-    for domain_keys in ({b"dropped"}, set()):
-        with supply(full_status, read_last_backup=(NOW, domain_keys), read_last_backup_content=content):
-            yield from asyncio.run(full_status.check_last_backup(None, state, command))[1]
+    yield from judge(database=DatabaseFacts(keys=1), backups=BackupFacts())
     with supply(coverage, find_keys_on_host=["FILE"]):
-        yield from coverage.find_recovery_key_warnings(DATA)
+        is_production = get_layout().name in {SYSTEMD, COMPOSE}
+        yield from coverage.find_recovery_key_warnings(DATA, is_production=is_production)
     (DATA / "coordinator").mkdir()
     (DATA / "coordinator" / state_files.REPLAY_START_POSITION_FILE).touch()
     yield from continuous_status.find_continuous_backup_warnings(DATA)
@@ -356,6 +352,8 @@ def break_automatic_backups() -> Iterator[Finding]:
         policy = SimpleNamespace(harmless_streams={"STREAM": segment} if segment else {})
         with supply(target_status, read_target_report=found, read_policy=policy):
             yield from target_status.find_target_findings(DATA)
+    with supply(target_status, read_target_report=found, read_policy=policy, _list_stray_files=["FILE"]):
+        yield from target_status.find_rivals(DATA)
     record = unfinished_change._Record(BackupChoices("", ("KEY",)), ("backup", "recipient", "remove", "KEY"))
     with supply(unfinished_change, _read_record=record):
         yield unfinished_change.find_unfinished_change(DATA)
@@ -392,7 +390,7 @@ def break_continuous_backup() -> Iterator[Finding]:
 def neglect_regions_and_object_store() -> Iterator[Finding]:
     for report in (None, automatic_status.AutomaticBackupReport(target="TARGET", recipients=[])):
         yield from coverage.find_region_problems(DATA, {"us-west-2": report}, has_automatic_backups=True)
-    yield from judge([DATA / "regions/us-west-2"], full_object_store=DATA / "object-store")
+    yield from judge([("us-west-2", DATA / "regions/us-west-2")], full_object_store=DATA / "object-store")
 
 
 @occurs_in(SYSTEMD, COMPOSE)
@@ -427,6 +425,7 @@ def disturb_other_hosts() -> Iterator[Finding]:
     yield from judge(
         services=replace(SOUND.services, hosts=[HostReport("host-b", connected=False)]),
         database=replace(SOUND.database, stream_reports=[stream]),
+        backups=BackupFacts(),
         differing_hosts={"host-b": ["most_keys in cryptography.toml"], "host-c": ["certificates in trust.pem"]},
         has_units=True,
         is_growing=True,

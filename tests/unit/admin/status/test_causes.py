@@ -72,7 +72,7 @@ def test_the_table_has_only_real_codes_and_no_circle():
 
 
 def test_a_healthy_host_says_so_and_has_no_caveats():
-    facts = replace(SOUND, backups=BackupFacts(uncovered=["audit trails"]))
+    facts = replace(SOUND, backups=replace(SOUND.backups, uncovered=["audit trails"]))
     result = host_status.build_result(judging.build_report(facts), DATA, NOW)
     assert (result.lines[0], result.remarks) == ("keys can be used, and nothing needs attention", ())
     assert "not in these backups" not in str(result.lines)
@@ -81,7 +81,7 @@ def test_a_healthy_host_says_so_and_has_no_caveats():
 
 
 def test_the_verdict_does_not_overlook_that_there_is_no_backup():
-    report = judging.build_report(replace(SOUND, database=DatabaseFacts(keys=1)))
+    report = judging.build_report(replace(SOUND, database=DatabaseFacts(keys=1), backups=BackupFacts()))
     assert describe(report)[0] == "keys can be used, but there is no backup"
 
 

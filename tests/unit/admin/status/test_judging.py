@@ -15,8 +15,10 @@ from keystead.admin.status.judging import build_checked_report, build_report, li
 from keystead.admin.status.report import HostReport
 from keystead.admin.status.service_states import ServiceState
 from keystead.admin.status.volumes import VolumeReport
+from keystead.backup.state.full_files import TargetReport
 from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
+from keystead.core.backup.comparison import Comparison, Directory
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import MemberRole
@@ -41,7 +43,7 @@ SOUND = HostFacts(
         domain=DomainStatus(DomainId(bytes(32)), 1, bytes(32), None, "", ()),
     ),
     database=DatabaseFacts(keys=1, last_backup=BackupReport(0, restorable=True, has_root_secrets=True)),
-    backups=BackupFacts(),
+    backups=BackupFacts(automatic=AutomaticBackupReport(target="", recipients=[], restorable=True)),
 )
 
 
@@ -52,8 +54,14 @@ def with_report(service: str, sample: Sample | None) -> HostFacts:
 
 
 DECAYED = {
-    "there is no backup;": replace(SOUND, database=DatabaseFacts(keys=1)),
-    "no backup of the last two days": replace(SOUND, now=SOUND.now + 1),
+    "there is no backup;": replace(SOUND, database=DatabaseFacts(keys=1), backups=BackupFacts()),
+    "no automatic backups": replace(SOUND, backups=BackupFacts()),
+    "the backups could not be checked": replace(
+        SOUND, backups=BackupFacts(warnings=[Finding("backups-not-checked", Severity.NOTE, "denied", "")])
+    ),
+    "could not be read back": replace(
+        SOUND, backups=BackupFacts(automatic=AutomaticBackupReport(target="", recipients=[], is_unread=True))
+    ),
     "cannot be restored": replace(
         SOUND, backups=BackupFacts(automatic=AutomaticBackupReport(target="", recipients=[]))
     ),
@@ -163,6 +171,18 @@ def with_second_host(own: AutomaticBackupReport | None, reports: list[StreamRepo
 def test_a_host_without_the_same_backups_is_named(reports: list[StreamReport], reason: str) -> None:
     (failure,) = list_failed_checks(with_second_host(OWN_BACKUPS, reports))
     assert failure.startswith(f"b can change keys, but {reason}")
+
+
+@pytest.mark.parametrize(
+    ("listed", "is_named"),
+    [({}, True), ({"b": Directory(last_segment=3)}, True), ({"b": Directory(last_segment=9)}, False)],
+)
+def test_a_host_that_backs_up_to_a_bucket_of_the_same_name_on_another_server_is_named(listed, is_named) -> None:
+    stream = replace(STREAM, stream_id="b", target="s3://bucket", segment_number=9)
+    facts = with_second_host(replace(OWN_BACKUPS, target=stream.target), [stream])
+    listing = TargetReport(stream.target, "a", SOUND.now, listed, "", Comparison())
+    failures = list_failed_checks(replace(facts, backups=replace(facts.backups, listing=listing)))
+    assert ("b can change keys, but backs up to another target" in str(failures)) == is_named
 
 
 def test_only_the_newest_stream_of_a_host_counts() -> None:

@@ -154,9 +154,9 @@ def test_a_host_from_before_the_setup_finds_its_other_history(site, host):
     host.ship()
     assert list_findings_after_an_hour(reverted.set_up()) == {"backup-other-history"}
     assert f"key {lacking}" in site.restore("--backup", reverted.stream.name)["left_out"]
-    site.drill("--data", reverted.data)
+    site.drill("--data", reverted.data, status=6)
     assert "may have opened another host's backup" in site.messages
-    site.drill("--data", reverted.data, "--backup", reverted.stream.name)
+    site.drill("--data", reverted.data, "--backup", reverted.stream.name, status=6)
     assert list_findings_after_an_hour(reverted) == {"backup-other-history"}
 
 
@@ -189,10 +189,18 @@ def test_an_operators_copies_of_a_backup_are_named(site, host):
 
 
 def test_a_failed_drill_has_the_coordinator_compare_at_once(site, host):
-    host.back_up().write_bytes(b"damaged")
-    earlier = continuous_files.read_policy(host.data)
+    damaged = host.back_up()
+    host.run_round()
+    damaged.write_bytes(b"damaged")
     site.drill("--data", host.data, status=1)
-    assert continuous_files.read_policy(host.data) != earlier
+    assert [entry.name for entry in host.run_round() if entry.is_damaged] == [damaged.name]
+
+
+def test_a_damaged_older_backup_does_not_count_among_those_that_are_kept(host):
+    oldest = host.back_up(keep=3, keep_days=0)
+    host.back_up().write_bytes(b"damaged")
+    newer = [host.back_up(), host.back_up()]
+    assert all(file.exists() for file in (oldest, *newer))
 
 
 def test_joined_hosts_and_other_installations_are_no_finding(site, host):

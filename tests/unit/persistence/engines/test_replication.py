@@ -225,3 +225,15 @@ def test_a_change_of_users_that_waits_for_a_standby_points_to_status():
     with pytest.raises(OperatorError) as failure, translate_store_errors():
         raise postgresql.to_unavailable_error(postgresql.CommitsWaitForStandbyError())
     assert "keystead status" in failure.value.next_step
+
+
+def test_an_asynchronous_standby_fails_the_check_but_an_archiver_does_not(primary, tmp_path):
+    with primary.run_wal_archiver(tmp_path):
+        wait_for_receivers(primary, 1)
+        follow_advice(primary, find_risks(primary)["database-standbys-asynchronous"])
+        assert "database-standbys-asynchronous" not in find_risks(primary)
+        with primary.run_standby(name="east"):
+            wait_for_receivers(primary, 2)
+            assert find_risks(primary)["database-standbys-asynchronous"].severity is Severity.WARNING
+            name_standbys(primary, "east")
+            assert "database-standbys-asynchronous" not in find_risks(primary)

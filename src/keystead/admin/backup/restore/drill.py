@@ -2,9 +2,10 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import chdir, contextmanager, suppress
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -22,17 +23,20 @@ from keystead.admin.backup.restore.region import HostKnowledge
 from keystead.admin.backup.restore.report import RestoreReport, describe_report
 from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
 from keystead.admin.backup.status.drill_status import DRILL_OPTIONS
+from keystead.admin.backup.status.read_back import request_read_back
 from keystead.admin.backup.status.target_status import find_rivals, select_harmless_streams
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state import continuous_files, state_files
+from keystead.backup.state.known_keys import remember_key_file
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.drills import NO_MEMBER, Drill, add_drills
 from keystead.core.backup.histories import HostSettings
 from keystead.core.domain.state import DomainState
 from keystead.errors import OperatorError, RepositoryError, UsageError
 from keystead.host.advice import format_remote_command
-from keystead.host.data_directory import locate_repository
+from keystead.host.data_directory import INSTALLATION_FILE, locate_repository
+from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostClock
 from keystead.output.formatting import format_command
 from keystead.output.result import Dialog, Remark, Result
@@ -58,9 +62,7 @@ def run_drill(
     """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore."""
     source = source or require_own_target(data)
     identity = recovery_keys.read_recovery_key(recovery_key)
-    directories = {}
-    with suppress(OSError, OperatorError):  # a drill also works on a host without an installation
-        directories = list_domains(data)
+    directories, doubts = _find_installation(data)
     is_own_target = _is_own_target(data, source)
     memory = MemoryCheck(DRILL if directories else DRILL_FROM_TARGET, dialog)
     known = {
@@ -73,12 +75,7 @@ def run_drill(
     requested_at = time.monotonic()
     for directory in shipping:
         wait_for_upload(directory, requested_at)
-    separate = find_separate_targets(data) if is_own_target and not backups else {}
-    elsewhere = {}
-    for domain, directory in directories.items():
-        if directory in separate:
-            command = format_command("backup", "drill", "--recovery-key", recovery_key, data=directory)
-            elsewhere[domain] = f"the region {directory.name}, which has its own target: {command}"
+    elsewhere = _describe_separate_regions(data, directories, recovery_key) if is_own_target and not backups else {}
     options = RestoreOptions(
         source=source,
         recovery_key=recovery_key,
@@ -97,11 +94,34 @@ def run_drill(
             is_of_job = "/" not in drill.backup or _read_settings(directories[domain]) is None
             if known[domain].uploaded or is_of_job:
                 builder.add(record_drill(directories[domain], fingerprint, drill))
-        for directory in shipping:
-            doubt = "warning: the drill may have opened another host's backup, because"
-            warnings = [Remark(f"{doubt} {rival.format_line()}") for rival in find_rivals(directory)]
-            builder.add(Result(headlines=warnings))
+            remember_key_file(directories[domain], recovery_key)
+        for rival in chain.from_iterable(map(find_rivals, shipping)):
+            doubts.append(f"the drill may have opened another host's backup, because {rival.format_line()}")
+        if doubts:
+            builder.add(Result(headlines=[Remark(f"warning: {doubt}") for doubt in doubts], status=ExitStatus.WAITING))
     return builder.result
+
+
+def _describe_separate_regions(data: Path, directories: Mapping[str, Path], recovery_key: Path) -> dict[str, str]:
+    """Return, by domain, how to drill each region that has its own target."""
+    separate = find_separate_targets(data)
+    elsewhere = {}
+    for domain, directory in directories.items():
+        if directory in separate:
+            command = format_command("backup", "drill", "--recovery-key", recovery_key, data=directory)
+            elsewhere[domain] = f"the region {directory.name}, which has its own target: {command}"
+    return elsewhere
+
+
+def _find_installation(data: Path) -> tuple[dict[str, Path], list[str]]:
+    """Return the directory of each domain, or else a doubt if there may be an installation that cannot be read."""
+    try:
+        return list_domains(data), []
+    except (OSError, OperatorError) as error:
+        with suppress(OSError):
+            if not (data / INSTALLATION_FILE).exists():  # a drill also works on a host without one
+                return {}, []
+        return {}, [f"it is not known whether these are the backups of the installation in {data}: {error}"]
 
 
 @contextmanager
@@ -112,8 +132,7 @@ def _compare_after_failure(directories: Sequence[Path]) -> Iterator[None]:
     except OperatorError:
         for data in directories:
             with suppress(OSError):  # the drill's own error says more
-                if policy := continuous_files.read_policy(data):
-                    continuous_files.write_policy(data, replace(policy, drill_failed_at=HostClock().now()))
+                request_read_back(data)
         raise
 
 
@@ -139,7 +158,7 @@ def drill_target(
             "the drill failed, because this medium or HSM has the secret of no member in these backups",
             f"use one of this installation; {format_command('domain', 'show')} lists its members",
         )
-    builder.add_verdict(Result(headlines=[_judge_passed_drill(report, known)]))
+    builder.add_verdict(_judge_passed_drill(report, known))
     if not known:
         builder.add_remarks(_suggest_recording(regions, recovery_keys.compute_fingerprint(identity.recipient)))
     states = {result.summary.manifest.domain: result.summary.state for result in results.values()}
@@ -150,17 +169,23 @@ def drill_target(
     }
 
 
-def _judge_passed_drill(report: RestoreReport, known_domains: Collection[str]) -> Remark:
-    if known_domains and report.domain not in known_domains:
-        return Remark("the drill found no gap in the other installation, but says nothing about this host")
-    closed = [region for region in [report, *report.regions] if region.proof is not Proof.PROVED]
-    if not closed:
-        return Remark(f"the drill succeeded{', apart from what is left out' * bool(report.left_out)}")
-    where = f" in {', '.join(region.region for region in closed)}" if report.regions else ""
-    kinds = {way.kind for region in closed for way in region.ways_back}
-    choices = " or ".join(" ".join(option) for kind, option in DRILL_OPTIONS.items() if kind in kinds)
-    steps = [f"to open them, repeat it with {choices}"] if choices else []
-    return Remark(f"the drill found no gap, but opened no key{where}", steps)
+def _judge_passed_drill(report: RestoreReport, known: Mapping[str, HostKnowledge]) -> Result:
+    """Return the verdict, which is a success only if the drill has opened keys, and on a host, its own."""
+    regions = [report, *report.regions]
+    if known and report.domain not in known:
+        verdict = Remark("the drill found no gap in the other installation, but says nothing about this host")
+    elif closed := [region for region in regions if region.proof is not Proof.PROVED]:
+        where = f" in {', '.join(region.region for region in closed)}" if report.regions else ""
+        kinds = {way.kind for region in closed for way in region.ways_back}
+        choices = " or ".join(" ".join(option) for kind, option in DRILL_OPTIONS.items() if kind in kinds)
+        steps = [f"to open them, repeat it with {choices}"] if choices else []
+        verdict = Remark(f"the drill found no gap, but opened no key{where}", steps)
+    elif any(host.is_expected and not host.inventories for host in known.values()):
+        verdict = Remark("the drill opened the backups, but could not compare them with the keys of this host")
+    else:
+        exception = ", apart from what is left out" if report.left_out else ""
+        return Result(headlines=[Remark(f"the drill succeeded{exception}")])
+    return Result(headlines=[verdict], status=ExitStatus.WAITING)
 
 
 def _suggest_recording(regions: Sequence[RestoreReport], fingerprint: str) -> Iterator[Remark]:

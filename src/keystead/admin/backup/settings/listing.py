@@ -13,6 +13,7 @@ from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.backup.state import continuous_files, full_files
 from keystead.core.backup.catalog import Proof
+from keystead.host.exit_status import ExitStatus
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Remark, Result
 from keystead.services.security_module.backup_proof import ClosedKeys
@@ -31,7 +32,22 @@ def list_backups(data: Path) -> Result:
     for region in further:
         reports += [replace(report, further_region=region.name) for report in _read_reports(region)]
     problems = [problem for region in [data, *further] for problem in _find_problems(region)]
-    return _describe_backups(reports, [*problems, *find_regions_without_backups(data)], data)
+    result = _describe_backups(reports, [*problems, *find_regions_without_backups(data)], data)
+    has_losses = any(map(_is_unusable, reports)) or any(map(_list_missing_files, [data, *further]))
+    return replace(result, status=ExitStatus.FAILED) if has_losses else result
+
+
+def _is_unusable(backup: StoredBackupReport) -> bool:
+    return backup.is_damaged or backup.is_unreadable or backup.proof is Proof.FAILED
+
+
+def _list_missing_files(data: Path) -> list[Path]:
+    """Return the backups that the catalog counts as intact, although their directory lacks them."""
+    catalog = continuous_files.read_catalog(data)
+    if catalog is None or "://" in catalog.target:
+        return []
+    files = [Path(catalog.target, entry.path) for entry in catalog.entries if not entry.is_damaged]
+    return [file for file in files if not os.path.lexists(file)]
 
 
 def _describe_backups(reports: Sequence[StoredBackupReport], problems: Sequence[Remark], data: Path) -> Result:
@@ -39,7 +55,7 @@ def _describe_backups(reports: Sequence[StoredBackupReport], problems: Sequence[
     verdicts = []
     if not reports:
         verdicts.append(Remark(f"no automatic backup is stored yet; {status} shows why"))
-    if unusable := sum(file.is_damaged or file.is_unreadable or file.proof is Proof.FAILED for file in reports):
+    if unusable := sum(map(_is_unusable, reports)):
         what = f"missing, damaged, unreadable or failed backups: {unusable} of {len(reports)}"
         verdicts.append(Remark(f"warning: {what}; see {status}"))
     remarks = []
@@ -63,12 +79,9 @@ def _read_reports(data: Path) -> list[StoredBackupReport]:
 def _find_problems(data: Path) -> Iterator[Remark]:
     """Yield how the target may differ from the catalog, which does not change while the coordinator is cut off."""
     status = format_command("status", data=data)
-    if catalog := continuous_files.read_catalog(data):
-        files = [Path(catalog.target, entry.path) for entry in catalog.entries if not entry.is_damaged]
-        missing = [f"not found: {file}" for file in files if not os.path.lexists(file)]
-        if missing and "://" not in catalog.target:
-            step = f"mount the target; {status} says whether the backups work"
-            yield Remark("warning: these backups are listed, but may be lost", [*missing, step])
+    if missing := [f"not found: {file}" for file in _list_missing_files(data)]:
+        step = f"mount the target; {status} says whether the backups work"
+        yield Remark("warning: these backups are listed, but may be lost", [*missing, step])
     yield from target_status.find_unlisted_copies(data)
     if others := target_status.describe_other_backups(continuous_files.read_other_backups(data)):
         yield Remark("these backups do not expire with this host's, and can bring back shredded keys too:", others)

@@ -15,7 +15,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
 from keystead.backup.state.drill_facts import DrillFacts
-from keystead.core.backup.catalog import DAY_MS, BackupEntry, Proof, count_overdue
+from keystead.core.backup.catalog import DAY_MS, BackupEntry, BackupPolicy, Proof, count_overdue
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
 from keystead.core.failures import FailureCode
@@ -30,8 +30,8 @@ MAX_BACKUP_AGE_MS: Final = 2 * DAY_MS
 FAILED_TEST_ADVICE: Final = "keep the earlier backups, and see docs/how-to/back-up-and-restore.md#if-a-test-fails"
 ON_HOST_WARNING: Final = Finding(
     "backup-target-on-host",
-    Severity.NOTE,
-    "the backup target is on the same file system as the data, so one failure can destroy both",
+    Severity.WARNING,
+    "the backup target is on the same file system or disk as the data, so one failure can destroy both",
     "set up backups to another disk or host",
 )
 IN_MEMORY_WARNING: Final = Finding(
@@ -73,6 +73,8 @@ class AutomaticBackupReport(msgspec.Struct, frozen=True, kw_only=True):
     overdue: int = 0
     """The number of backups that expired over a week ago, and whose files the target refuses to delete."""
     ways_back: Sequence[WayBack] = ()
+    is_unread: bool = False
+    """Whether ``restorable`` is false only because the coordinator did not read the last backup back when asked."""
 
 
 class StoredBackupReport(msgspec.Struct, frozen=True):
@@ -115,7 +117,7 @@ def check_automatic_backups(
 ) -> tuple[AutomaticBackupReport | None, list[Finding], list[Finding]]:
     """Return the report, problems and warnings. The report is None if backups are off, or cannot be read."""
     try:
-        report, findings = _build_report(data, continuous, dates, drills or DrillFacts())
+        report, findings = _build_report(data, continuous, dates, drills)
         if report is not None:
             findings += filter(None, [find_unfinished_change(data)])
             findings += target_status.find_target_findings(data)
@@ -131,17 +133,15 @@ def check_automatic_backups(
 
 
 def _build_report(
-    data: Path, continuous: ContinuousBackupReport | None, dates: Mapping[int, int] | None, drills: DrillFacts
+    data: Path, continuous: ContinuousBackupReport | None, dates: Mapping[int, int] | None, drills: DrillFacts | None
 ) -> tuple[AutomaticBackupReport | None, list[Finding]]:
     policy = continuous_files.read_policy(data)
     settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
     if policy is None or settings is None:
         return None, []
     keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
-    drilled = {drill.recipient for drill in drills.log.drills}
-    # Earlier versions recorded no time with a drill, but it was after its recovery key was added.
-    added_since_revert = {key.fingerprint for key in keys.recipients if key.added >= drills.reverted_at}
-    drilled |= added_since_revert.intersection(policy.drilled)
+    drilled = set() if drills is None else _list_drilled_keys(keys, policy, drills)
+    drills = drills or DrillFacts()
     recipients = [
         RecipientReport(recipient.fingerprint, recipient.added, recipient.fingerprint in drilled)
         for recipient in keys.recipients
@@ -188,6 +188,12 @@ def _build_report(
     if catalog.retention_failure:
         warnings.append(_report_kept_backups(catalog.retention_failure))
     return report, warnings
+
+
+def _list_drilled_keys(keys: recovery_keys.WriterKeys, policy: BackupPolicy, drills: DrillFacts) -> set[str]:
+    # Earlier versions recorded no time with a drill, but it was after its recovery key was added.
+    added_since_revert = {key.fingerprint for key in keys.recipients if key.added >= drills.reverted_at}
+    return {drill.recipient for drill in drills.log.drills} | added_since_revert.intersection(policy.drilled)
 
 
 def describe_target_on_host(target: str, data: Path) -> Finding:
@@ -247,6 +253,8 @@ def describe_restorability(report: AutomaticBackupReport, continuous: Continuous
     """Say whether the backups restore the present state. Only the coordinator knows what it has yet to ship."""
     if report.restorable:
         return "can be restored"
+    if report.is_unread:
+        return "could not be read back just now"
     if continuous is None and report.proof is Proof.PROVED and report.failure is None:
         return "cannot be checked up to now without the coordinator's report"
     return "cannot be restored up to now"

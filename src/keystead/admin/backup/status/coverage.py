@@ -95,9 +95,9 @@ def find_key_store_problems(data: Path) -> Iterator[Finding]:
         yield Finding("key-stores-not-backed-up", Severity.PROBLEM, what, step)
 
 
-def find_recovery_key_warnings(data: Path) -> Iterator[Finding]:
-    """Yield a note for each recovery key on this host. Call this in the operator's working directory."""
+def find_recovery_key_warnings(data: Path, *, is_production: bool) -> Iterator[Finding]:
+    """Yield a finding for each recovery key on this host. Call this in the operator's working directory."""
     for file in find_keys_on_host(data):
         what = f"the recovery key {file} is still on this host, where it can be stolen or lost with the host"
         step = "keep two copies elsewhere, test one in a drill, and delete this file"
-        yield Finding("recovery-key-on-host", Severity.NOTE, what, step)
+        yield Finding("recovery-key-on-host", Severity.WARNING if is_production else Severity.NOTE, what, step)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from keystead.admin.backup.status.drill_status import describe_secret
 from keystead.backup.full import create
 from keystead.backup.state.drill_facts import read_trials
-from keystead.core.backup.drills import NO_MEMBER, Drill, DrillLog, add_drills
+from keystead.core.backup.drills import DEFAULT_INTERVAL_DAYS, NO_MEMBER, Drill, DrillLog, add_drills
 from keystead.core.backup.ways_back import Trial, WayKind
 from keystead.core.domain.state import DomainState
 from keystead.errors import NotFoundError, RepositoryError, UnreachableError
@@ -45,8 +45,7 @@ def _describe_log(report: DrillLogReport) -> Iterator[str]:
         yield "there is no encrypted backup that a drill could open"
     for trial in report.secrets:
         yield f"{describe_secret(trial)}: {'no drill yet' if trial.tried is None else format_time(trial.tried)}"
-    if report.interval_days:
-        yield f"the check fails after {report.interval_days} days without a drill"
+    yield f"the check fails after {report.interval_days or DEFAULT_INTERVAL_DAYS} days without a drill"
 
 
 async def _change_log(

@@ -23,7 +23,7 @@ _SECRET_NAMES: Final = {
 
 
 def find_due_drills(facts: DrillFacts, ways: Sequence[WayBack], data: Path, now: int) -> Iterator[Finding]:
-    """Yield a finding for each secret that no recent drill has tried."""
+    """Yield a warning for each secret that no recent drill has tried, because nothing else shows that it exists."""
     log = facts.log
     trials = list_trials(ways, facts.recipients, log.drills)
     is_in_doubt = bool(log.domain_reverted_at) and not has_way(ways, WayKind.BACKUP)
@@ -43,9 +43,9 @@ def find_due_drills(facts: DrillFacts, ways: Sequence[WayBack], data: Path, now:
         if log.interval_days or is_in_doubt:
             yield Finding("drill-required", Severity.WARNING, what, step)
         elif trial.tried is None:
-            yield Finding("no-drill", Severity.NOTE, what, step)
+            yield Finding("no-drill", Severity.WARNING, what, step)
         else:
-            yield Finding("drill-overdue", Severity.NOTE, what, step)
+            yield Finding("drill-overdue", Severity.WARNING, what, step)
 
 
 def find_kept_backups(facts: DrillFacts, state: DomainState, data: Path) -> Iterator[Finding]:

@@ -5,10 +5,9 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from keystead.admin.backup.common import advice, ways
-from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.core.backup.catalog import Proof
-from keystead.core.backup.ways_back import WayBack, find_ways_back, has_dependable_way
+from keystead.core.backup.ways_back import WayBack, find_ways_back
 from keystead.core.domain.state import DomainState
 from keystead.host.advice import get_layout
 from keystead.host.layout import LayoutName
@@ -35,43 +34,28 @@ class BackupReport(msgspec.Struct, frozen=True):
     ways_back: Sequence[WayBack] = ()
 
 
-async def check_last_backup(
-    database: Database,
-    state: DomainState,
-    backup_command: advice.BackupCommand,
-    dates: Mapping[int, int] | None = None,
-    drills: DrillFacts | None = None,
-) -> tuple[BackupReport | None, list[Finding]]:
-    """Return the last backup, if there is one, and the warnings about it. Raises RepositoryError."""
+async def read_backup_report(
+    database: Database, state: DomainState, dates: Mapping[int, int] | None = None, drills: DrillFacts | None = None
+) -> BackupReport | None:
+    """Return the last backup of any kind, if there is one; raises RepositoryError."""
     last = await read_last_backup(database)
     content = await read_last_backup_content(database)
     if last is None or content is None:
-        return None, []
+        return None
     taken, domain_keys = last
     restorable = None if domain_keys is None else domain_keys <= {entry.id for entry in state.domain_keys}
     drills = drills or DrillFacts()
     content = msgspec.structs.replace(content, recipients=drills.recipients)
     ways_back = find_ways_back(state, content, dates, drills.log.drills)
-    needs = ways.describe_needed_secrets(ways_back)
-    report = BackupReport(
+    return BackupReport(
         taken=taken,
         restorable=restorable,
         has_root_secrets=content.has_root_secrets,
-        also_needs=needs,
+        also_needs=ways.describe_needed_secrets(ways_back),
         encrypted=content.proof is not None,
         proof=content.proof,
         ways_back=() if restorable is False else ways_back,
     )
-    if restorable is False:
-        problem = "the last backup cannot be restored: a domain key that it needs has been dropped"
-        step = f"Take another: {backup_command.line}"
-        return report, [Finding("backup-outdated", Severity.WARNING, problem, step, separator=". ")]
-    if has_dependable_way(ways_back):
-        return report, []
-    next_step = advice.suggest_safer_backup(state, backup_command)
-    lack = "may lack root secrets, and then" if content.has_root_secrets is None else "has no root secrets, and"
-    what = f"the last backup {lack} opens no key without {needs}"
-    return report, [Finding("backup-without-root-secrets", Severity.WARNING, what, next_step, separator=". ")]
 
 
 def describe_backup(backup: BackupReport | None, now: int) -> str:

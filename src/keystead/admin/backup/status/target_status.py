@@ -7,15 +7,23 @@ from typing import Final
 
 from keystead.admin.backup.common.bucket_advice import describe_retention_failure
 from keystead.admin.common.finding import Finding, Severity
-from keystead.backup.state.continuous_files import read_catalog, read_failure_reason, read_policy, read_target_report
-from keystead.backup.state.full_files import TargetReport
+from keystead.backup.state import state_files
+from keystead.backup.state.continuous_files import (
+    read_catalog,
+    read_failure_reason,
+    read_policy,
+    read_state_file,
+    read_target_report,
+)
+from keystead.backup.state.full_files import TargetReport, select_backup_names
+from keystead.backup.target.targets import format_segment_name
 from keystead.core.backup.comparison import Relation, Verdict
 from keystead.core.backup.drills import Drill
 from keystead.host.advice import format_command
 from keystead.host.system import HostClock
 from keystead.output.result import Remark
 
-RIVAL_WARNING_CODES: Final = frozenset({"backup-other-history", "backup-directory-unknown"})
+RIVAL_WARNING_CODES: Final = frozenset({"backup-other-history", "backup-directory-unknown", "backup-stray-file"})
 _FIRST_BACKUP_TIMEOUT_MS: Final = 30 * 60_000
 _MAX_COMPARISON_AGE_MS: Final = 2 * 3_600_000
 _DIVERGENCES: Final = {
@@ -29,10 +37,15 @@ _SETTLING_STEP: Final = (
 
 
 def find_rivals(data: Path) -> Iterator[Finding]:
-    """Yield a finding for each directory that a restore may refuse, or prefer to this host's; raises OSError."""
+    """Yield a finding for each place that a restore may refuse, or prefer to this host's backups; raises OSError."""
     report, policy = read_target_report(data), read_policy(data)
     if report is None or policy is None:
         return
+    for name in _list_stray_files(report, data):
+        file = f"{report.target}/{report.stream_id}/{name}"
+        what = f"a restore would stop at {file}, or prefer it: it is named like a later file than this host has stored"
+        step = "move it out of the target, and keep it: it may have keys that this host lacks"
+        yield Finding("backup-stray-file", Severity.WARNING, what, step, separator="; ")
     for stream_id, relation in report.comparison.relations.items():
         directory = report.directories[stream_id]
         place = f"{report.target}/{stream_id}"
@@ -47,13 +60,30 @@ def find_rivals(data: Path) -> Iterator[Finding]:
         elif relation is Relation.UNKNOWN and stream_id not in policy.harmless_streams:
             # A new host or region ships segments before its first full backup.
             is_new = abs(report.time - directory.first_seen) < _FIRST_BACKUP_TIMEOUT_MS
-            if directory.last_segment and not is_new:
+            has_unusable_backups = directory.backups and not directory.error and stream_id != "."
+            if has_unusable_backups or (directory.last_segment and not is_new):
                 what = f"a restore would report a gap, because no readable backup shows whose changes are in {place}"
                 drill = format_command(
                     "backup", "drill", "--recovery-key", "FILE", "--backup", report.stream_id, data=data
                 )
                 step = f"move it out of the target, or if it is another installation's: {drill}"
                 yield Finding("backup-directory-unknown", Severity.WARNING, what, step, separator="; ")
+
+
+def _list_stray_files(report: TargetReport, data: Path) -> list[str]:
+    """Return the files in this host's directory that it has not written, and that a restore takes for the newest."""
+    catalog = read_catalog(data)
+    progress = read_state_file(data, state_files.PROGRESS_FILE, state_files.BackupProgress)
+    directory = report.directories.get(report.stream_id)
+    if catalog is None or progress is None or directory is None or progress.stream_id != report.stream_id:
+        return []
+    own = [entry.name for entry in (*catalog.entries, *catalog.uploads) if entry.stream_id == report.stream_id]
+    unrecorded = report.comparison.list_files(Verdict.UNRECORDED)
+    later = [name for name in select_backup_names(directory.backups) if name > max(own, default="")]
+    strays = [name for name in later if f"{report.stream_id}/{name}" in unrecorded]
+    if directory.last_segment > progress.segment.number + 1:  # a segment is recorded only after its upload
+        strays.append(format_segment_name(directory.last_segment))
+    return strays
 
 
 def select_harmless_streams(report: TargetReport | None, drill: Drill) -> dict[str, int]:

@@ -1,7 +1,6 @@
 """What the backup commands and ``status`` say about the secrets that a restore needs."""
 
 import asyncio
-import shlex
 import shutil
 import sqlite3
 from contextlib import closing
@@ -14,7 +13,6 @@ from msgspec.structs import replace
 from keystead.admin.backup.common import advice, ways
 from keystead.admin.backup.files.commands import take_backup, verify_backup
 from keystead.admin.backup.status import full_status
-from keystead.cli.app import run_cli
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
 from keystead.core.backup.ways_back import Backup, find_ways_back, has_dependable_way
 from keystead.core.domain.state import MemberRole, RootSlotKind
@@ -45,11 +43,9 @@ def host(tmp_path, monkeypatch):
 def read_status(host):
     async def check():
         async with open_database_context(str(host.data / "repository.sqlite")) as database:
-            return await full_status.check_last_backup(database, host.domain.state, command)
+            return await full_status.read_backup_report(database, host.domain.state)
 
-    command = advice.choose_backup_command(host.data)
-    report, warnings = asyncio.run(check())
-    return full_status.describe_backup(report, HostClock().now()), [warning.format_line() for warning in warnings]
+    return full_status.describe_backup(asyncio.run(check()), HostClock().now())
 
 
 def modify_database(host, statement, *values):
@@ -57,35 +53,25 @@ def modify_database(host, statement, *values):
         database.execute(statement, values)
 
 
-def test_a_backup_without_root_secrets_is_reported_until_the_advised_one_is_taken(host, tmp_path, capsys):
+def test_a_backup_without_root_secrets_is_reported(host, tmp_path, capsys):
     needs = f"from after domain version {DROP_VERSION} replaced them"
     print_result(take_backup(host.data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
     print_result(verify_backup(tmp_path / "keystead.backup"))
     printed = capsys.readouterr().err
     assert [printed.count(text) for text in ("cannot be restored alone", needs, "not encrypted")] == [2, 2, 2]
-    line, (warning,) = read_status(host)
-    assert "cannot be restored without" in line
-    assert needs in warning
-
-    advised = warning.partition("Take another: keystead ")[2]
-    assert advised in printed
-    assert run_cli(shlex.split(advised)) == 0
-    line, warnings = read_status(host)
-    assert line.endswith("unencrypted, with root secrets")
-    assert warnings == []
+    assert "cannot be restored without" in read_status(host)
+    assert needs in read_status(host)
 
 
-def test_a_backup_that_cannot_be_restored_is_a_warning(host, tmp_path):
-    assert read_status(host)[1] == []
+def test_status_says_what_keeps_a_backup_file_from_being_restored(host, tmp_path):
     print_result(take_backup(host.data, tmp_path, TerminalDialog(), root_slots=True))
-    modify_database(host, "UPDATE backups SET domain_keys = NULL")
-    assert read_status(host)[1] == []
-    modify_database(host, "UPDATE backups SET has_root_secrets = NULL")
-    assert "may lack root secrets" in read_status(host)[1][0]
+    assert read_status(host).endswith("unencrypted, with root secrets")
+    modify_database(host, "UPDATE backups SET domain_keys = NULL, has_root_secrets = NULL")
+    assert read_status(host).endswith("may lack root secrets")
     modify_database(host, "UPDATE backups SET has_root_secrets = 0, version = ?", DROP_VERSION - 1)
-    assert "opens no newer backup" in read_status(host)[1][0]
+    assert "opens no newer backup" in read_status(host)
     modify_database(host, "UPDATE backups SET domain_keys = ?", host.former)
-    assert "a domain key that it needs has been dropped" in read_status(host)[1][0]
+    assert read_status(host).endswith("cannot be restored")
 
 
 @pytest.mark.parametrize(
@@ -123,24 +109,15 @@ def test_the_metric_counts_a_backup_as_restorable_only_if_something_opens_it(hos
         assert [asyncio.run(read_metric(state)) for state in (plain, with_recovery)] == [0, 1]
 
 
-def test_a_host_without_module_files_is_advised_to_add_a_recovery_member(host, tmp_path):
-    (host.data / "module-1").rename(tmp_path / "another-pod")
-    assert run_cli(shlex.split(advice.format_backup_command(host.data))[1:]) == 0
-    assert "Add a recovery member" in read_status(host)[1][0]
-
-
 def test_no_unencrypted_backup_is_advised_once_the_upgrade_is_finished(host, tmp_path, capsys):
     publish_data_format_level(HostDisk(host.data / "domain", public=True), MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS)
     print_result(take_backup(host.data, tmp_path, TerminalDialog(), root_slots=False))
-    (warning,) = read_status(host)[1]
-    assert "Take another: keystead backup setup --to TARGET --recovery-key recovery.key" in warning
     assert "keystead backup --to" not in capsys.readouterr().err
 
     (host.data / "module-1").rename(tmp_path / "another-pod")
     shutil.rmtree(host.data / "module-2", ignore_errors=True)
     assert "--encrypt-with" in advice.format_backup_command(host.data)
     assert "kubernetes-backup.md" in advice.suggest_proved_backup(host.data)
-    assert "Add a recovery member" in read_status(host)[1][0]
 
 
 def test_the_job_of_the_chart_sends_the_operator_to_the_coordinators_pod_to_finish_the_upgrade(host, tmp_path):
@@ -158,4 +135,4 @@ def test_the_newest_backup_is_kept_and_reported_after_the_clock_was_set_back(hos
     modify_database(host, "UPDATE backups SET has_root_secrets = 1, taken = 2 * taken")
     print_result(take_backup(host.data, tmp_path, TerminalDialog(), keep=1, root_slots=False))
     assert [path.name.partition(".")[0] for path in tmp_path.glob("*.backup")] == ["keystead-29990101T000001Z"]
-    assert "cannot be restored without" in read_status(host)[0]
+    assert "cannot be restored without" in read_status(host)

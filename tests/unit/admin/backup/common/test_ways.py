@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import ways
-from keystead.admin.backup.common.advice import BackupCommand
 from keystead.admin.backup.status import full_status
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
@@ -59,7 +58,7 @@ def test_a_jobs_backup_counts_for_production_if_a_recovery_member_opens_it(site)
 
     async def has_proved_backup(state):
         async with open_database_context(str(host.data / "repository.sqlite")) as database:
-            last, _ = await full_status.check_last_backup(database, state, BackupCommand("command"))
+            last = await full_status.read_backup_report(database, state)
         return vars(facts)["_has_proved_backup"](None, facts.DatabaseFacts(last_backup=last))
 
     assert not asyncio.run(has_proved_backup(host.domain.state))
@@ -108,5 +107,5 @@ def test_the_last_backup_of_a_restored_host_is_the_one_that_it_came_from(site, i
         taken = site.run_command("backup", "--to", site.folder / "second", "--data", host.data)["taken"]
         site.run_command("restore", site.folder / "second", "--data", site.folder / "restored")
     restored = backup_host.BackupHost(site, site.folder / "restored", host.domain)
-    last, _ = site.run(full_status.check_last_backup(restored.database, host.domain.state, BackupCommand("command")))
+    last = site.run(full_status.read_backup_report(restored.database, host.domain.state))
     assert (last.taken, last.has_root_secrets, last.encrypted) == (taken, is_encrypted, is_encrypted)

@@ -167,7 +167,7 @@ def test_a_job_names_a_target_that_is_lost_with_the_host_and_what_it_leaves_out(
         return host.site.messages
 
     monkeypatch.setattr(volumes, "is_in_memory", lambda path, *_: False)
-    assert "on the same file system as the data" in run_job()
+    assert "on the same file system" in run_job()
     monkeypatch.setattr(volumes, "is_in_memory", lambda path, *_: path == host.site.target)
     assert "a restart of this host erases all backups" in run_job()
     monkeypatch.setattr(volumes, "is_lost_with", lambda *_: False)

@@ -29,6 +29,6 @@ def test_a_host_can_test_another_installation_on_purpose_without_claiming_succes
     shutil.copytree(site.target, "theirs")
     new = site.create_host("new").set_up("new.key")
     for choice in (("--from", "theirs"), ("--backup", host.stream.name)):
-        assert "all keys of this host" in str(site.drill("--data", new.data, *choice)["left_out"])
+        assert "all keys of this host" in str(site.drill("--data", new.data, *choice, status=6)["left_out"])
         assert "says nothing about this host" in site.messages
         assert "succeeded" not in site.messages

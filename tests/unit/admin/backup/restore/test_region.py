@@ -379,5 +379,5 @@ def test_users_under_a_later_key_are_left_out_until_a_full_backup_shows_them(sit
 
 def test_a_drill_that_cannot_read_its_host_proves_no_completeness(site, host):
     (host.data / "repository.sqlite").rename(host.data / "elsewhere")
-    (omission,) = site.drill("--data", host.data)["left_out"]
+    (omission,) = site.drill("--data", host.data, status=6)["left_out"]
     assert "cannot be read" in omission

@@ -18,7 +18,7 @@ def test_the_list_names_the_backups_that_the_target_lacks(site, host):
     assert not site.messages
     (file,) = site.folder.rglob(f"{entry.stream_id}/{entry.name}")
     file.unlink()
-    site.run_command("backup", "list", "--data", host.data)
+    site.run_command("backup", "list", "--data", host.data, status=1)
     assert f"not found: {file}" in site.messages
 
 

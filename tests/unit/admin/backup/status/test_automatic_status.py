@@ -8,6 +8,7 @@ import pytest
 
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
+from keystead.admin.backup.status.read_back import is_reading_recent
 from keystead.admin.status import facts
 from keystead.backup.full.recovery_keys import KEYS_FILE
 from keystead.core.domain.change_request import AddDomainKey, AddMember, RenewSealingKey
@@ -81,3 +82,10 @@ def test_a_target_in_memory_is_no_other_disk(site, monkeypatch):
     assert report.is_on_host
     assert [(finding.code, finding.severity) for finding in warnings] == [("backup-target-in-memory", "warning")]
     assert host.execute("SELECT permits_drop FROM backups") == [(0,)]
+
+
+def test_only_a_large_backup_is_not_read_back_for_every_check():
+    assert not is_reading_recent(0, 9_000_000)
+    assert is_reading_recent(59_000, 10_000_000)
+    assert not is_reading_recent(60_000, 10_000_000)
+    assert not is_reading_recent(-1, 10**12), "the clock was set back"

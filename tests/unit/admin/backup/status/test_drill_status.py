@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.admin.backup.files import retention
-from keystead.admin.backup.status import drill_status
+from keystead.admin.backup.status import coverage, drill_status
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.erasure import copies
 from keystead.backup.full import create
@@ -17,6 +17,7 @@ from keystead.core.backup.drills import NO_MEMBER, Drill, DrillLog
 from keystead.core.backup.last_backups import ROOT_SECRETS, BackupSecrets, select_last_backups
 from keystead.core.backup.ways_back import WayBack, WayKind
 from keystead.core.domain.change_request import AddDomainKey
+from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.system import HostDisk
 from keystead.persistence.keys.held_keys import record_restore
 from keystead.persistence.stores.drill_log import update_drill_log
@@ -46,6 +47,21 @@ def test_a_drill_is_due_at_first_and_after_180_days(site, host):
     assert (list_due(host, 29), list_due(host, 30)) == ([], ["drill-required"])
 
 
+def test_a_recovery_key_that_a_drill_has_left_on_a_production_host_fails_the_check(site, host):
+    (site.folder / "recovery.key").rename(site.folder / "from-the-safe")
+    site.run_command("backup", "drill", "--recovery-key", "from-the-safe", "--data", host.data)
+    (finding,) = coverage.find_recovery_key_warnings(host.data, is_production=True)
+    assert ("from-the-safe" in finding.what, finding.severity) == (True, "warning")
+    (site.folder / "from-the-safe").unlink()
+    assert not list(coverage.find_recovery_key_warnings(host.data, is_production=True))
+
+
+def test_a_drill_is_no_success_beside_an_installation_that_it_cannot_read(site, host):
+    (host.data / INSTALLATION_FILE).write_text("damaged")
+    site.drill("--data", host.data, status=6)
+    assert "it is not known whether these are the backups" in site.messages
+
+
 def test_a_drill_from_before_a_revert_does_not_count(site, host):
     site.drill("--data", host.data)
     host.run(record_restore(host.database, host.clock.now() + 1))
@@ -61,6 +77,7 @@ def test_an_undated_drill_of_an_earlier_version_is_reported_until_a_revert(host)
     host.set_up("new.key")
     write_policy(host.data, replace(host.policy, drilled=host.policy.recipients))
     assert is_drilled()
+    assert not check_automatic_backups(host.data, None)[0].recipients[0].drilled, "only the database shows a revert"
     assert list_due(host) == ["no-drill"]
     host.run(record_restore(host.database, host.clock.now() + 1))
     assert not is_drilled()
