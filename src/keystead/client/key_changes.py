@@ -99,7 +99,20 @@ def create_named_key(
     import_material: Callable[[str], None] | None = None,
     as_json: bool,
 ) -> int:
-    """Create a key with an alias, and print its ARN.
+    """Create a key with an alias, and print its ARN."""
+    report = add_named_key(client, key, print_message, import_material)
+    if key.policy:
+        warn_of_fragile_policy(client, report.arn)
+    return _print_new_key(report, as_json=as_json)
+
+
+def add_named_key(
+    client: "KmsClient",
+    key: CreateKeyOptions,
+    tell: Callable[..., None],
+    import_material: Callable[[str], None] | None = None,
+) -> KeyReport:
+    """Create a key with an alias. After a failure, ``tell`` gets the lines that say what has become of the key.
 
     This calls CreateKey and then CreateAlias. The extension Keystead.CreateKey would do both in one request, but if the
     name already exists, it rotates that key instead of failing.
@@ -125,22 +138,17 @@ def create_named_key(
             metadata["KeyState"] = "Enabled"
         client.request("CreateAlias", AliasName=alias, TargetKeyId=metadata["Arn"])
     except errors.ServiceError as error:
-        _discard_key_without_alias(client, metadata["Arn"], error)
+        _discard_key_without_alias(client, metadata["Arn"], error, tell)
         if error.code == "AlreadyExistsException":
             raise build_name_taken_error(key.name) from None
         if f"kms:CreateAlias on resource: {metadata['Arn']}" in str(error):
             # The service's message suggests an identity policy, which would let the caller name every key.
-            print_message(
-                "if you have only --job create, use the API as in examples/tenants.py, or ask an administrator"
-            )
+            tell("if you have only --job create, use the API as in examples/tenants.py, or ask an administrator")
         raise
     except errors.OperatorError:
-        print_message(f"{metadata['Arn']} was created, but may have no name")
+        tell(f"{metadata['Arn']} was created, but may have no name")
         raise
-    report = build_report(metadata, [alias], tags)
-    if key.policy:
-        warn_of_fragile_policy(client, report.arn)
-    return _print_new_key(report, as_json=as_json)
+    return build_report(metadata, [alias], tags)
 
 
 def _print_new_key(report: KeyReport, *, as_json: bool) -> int:
@@ -162,21 +170,23 @@ def find_key(client: "KmsClient", key: str) -> dict[str, Any] | None:
         return None
 
 
-def _discard_key_without_alias(client: "KmsClient", arn: str, cause: errors.ServiceError) -> None:
+def _discard_key_without_alias(
+    client: "KmsClient", arn: str, cause: errors.ServiceError, tell: Callable[..., None]
+) -> None:
     """Schedule the deletion of a new key after the import or CreateAlias has failed for it.
 
     The key is kept if the alias may have been created despite the error.
     """
     if cause.code not in _DEFINITE_REFUSALS:
-        print_message(f"{arn} was created, but may have no name")
+        tell(f"{arn} was created, but may have no name")
         return
     try:
         client.request("ScheduleKeyDeletion", KeyId=arn, PendingWindowInDays=_MIN_DELETION_WINDOW_DAYS)
     except (errors.ServiceError, errors.OperatorError):
         command = format_remote_command("key", "delete", arn)  # without the profile that has just failed
-        print_message(f"the unused key {arn} remains without a name", f"an administrator can delete it: {command}")
+        tell(f"the unused key {arn} remains without a name", f"an administrator can delete it: {command}")
     else:
-        print_message(f"the unused key {arn} is scheduled for deletion")
+        tell(f"the unused key {arn} is scheduled for deletion")
 
 
 def build_name_taken_error(name: str, state: str = "") -> errors.OperatorError:
