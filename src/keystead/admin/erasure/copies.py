@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.status.drill_status import find_kept_backups
+from keystead.admin.backup.status.earlier_status import describe_earlier_backups
 from keystead.admin.backup.status.target_status import describe_other_backups, find_unlisted_copies
 from keystead.backup.state import continuous_files
 from keystead.backup.state.drill_facts import DrillFacts
@@ -81,7 +82,8 @@ def describe_backups(
     if backups:
         lines.append(_summarize_retained_backups(backups))
     lines += [finding.format_line() for finding in find_kept_backups(drills, state, data)]
-    for other in describe_other_backups(continuous_files.read_other_backups(data)):
+    lines += describe_earlier_backups(data)
+    for other in describe_other_backups(data):
         lines.append(f"{other}, if from before the drop, until deleted")
     for remark in find_unlisted_copies(data):
         lines += [remark.text, *remark.details]

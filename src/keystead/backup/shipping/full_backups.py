@@ -4,7 +4,7 @@ This process never sees the content of a backup: the backup writer encrypts it (
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
@@ -23,6 +23,7 @@ from keystead.backup.state import full_files, state_files
 from keystead.backup.state.drill_facts import select_own_drills
 from keystead.backup.state.full_files import Catalog
 from keystead.backup.state.state_files import BackupSettings
+from keystead.backup.target.earlier_streams import delete_earlier_backup
 from keystead.backup.target.full_store import VERSIONING_REASON, FullBackupStore
 from keystead.backup.target.targets import describe_failure, is_lack_of_space
 from keystead.core import metrics
@@ -31,6 +32,7 @@ from keystead.core.backup import catalog as backup_catalog
 from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof
 from keystead.core.backup.comparison import Verdict
 from keystead.core.backup.drills import Drill
+from keystead.core.backup.earlier_backups import EarlierBackup, select_expired_earlier_backups
 from keystead.core.backup.segments import SegmentChain, derive_stream_id
 from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.common_metrics import Sample
@@ -282,7 +284,26 @@ class FullBackups:
         self._writer.remove_leftovers([entry.id for entry in (*catalog.entries, *catalog.uploads)])
 
     def _is_expiry_due(self, shipper: JournalShipper, policy: BackupPolicy) -> bool:
-        return any(entry.id not in self._tried_ids for entry in self._select_expired(shipper, policy))
+        expired = {entry.id for entry in self._select_expired(shipper, policy)}
+        expired.update(backup.path for backup in self._select_expired_earlier(shipper, policy))
+        return not expired <= self._tried_ids
+
+    def _read_drills(self, shipper: JournalShipper, policy: BackupPolicy) -> Sequence[Drill]:
+        drills: list[Drill] = []
+        with suppress(OSError):  # without them, more backups stay
+            drills = shipper.read_state_file(state_files.DRILLS_FILE, list[Drill]) or []
+        return select_own_drills(drills, policy, self._reverted_at)
+
+    def _select_expired_earlier(self, shipper: JournalShipper, policy: BackupPolicy) -> list[EarlierBackup]:
+        """Return the expired backups from before a restore, unless the original may have gone on."""
+        earlier = shipper.files.read_backups_that_may_expire()
+        report = self._read(full_files.TARGET_REPORT_FILE, full_files.TargetReport) if earlier else None
+        if report is None or report.comparison.has_diverged or shipper.was_rolled_back:
+            return []
+        present = [backup for backup in earlier if backup.path in report.comparison.files]
+        entries, drills = self._get_catalog(shipper).entries, self._read_drills(shipper, policy)
+        now = self._context.clock.now()
+        return select_expired_earlier_backups(present, entries, policy, drills, now, self._measure_age)
 
     def _select_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> list[BackupEntry]:
         entries = self._get_catalog(shipper).entries
@@ -290,10 +311,7 @@ class FullBackups:
         if all(entry.is_damaged for entry in entries):
             return []
         now = self._context.clock.now()
-        drills: list[Drill] = []
-        with suppress(OSError):  # without them, more backups stay
-            drills = shipper.read_state_file(state_files.DRILLS_FILE, list[Drill]) or []
-        kept = backup_catalog.select_kept(entries, select_own_drills(drills, policy, self._reverted_at))
+        kept = backup_catalog.select_kept(entries, self._read_drills(shipper, policy))
         expired = backup_catalog.select_expired(entries, policy, now, kept, self._measure_age)
         if shipper.needs_space and not expired:
             # Backups must go on even before the clock is confirmed. It may be wrong, so give up one at a time.
@@ -323,6 +341,21 @@ class FullBackups:
         shipper.needs_space = False
         self._tried_ids = {entry.id for entry in expired_entries}
         await self._save(catalog)
+        await self._delete_expired_earlier(shipper, policy)
+
+    async def _delete_expired_earlier(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
+        expired = self._select_expired_earlier(shipper, policy)
+        self._tried_ids.update(backup.path for backup in expired)
+        for backup in expired:
+            directory = self._context.open_stream(shipper.settings, backup.path.partition("/")[0])
+            try:
+                await run_in_thread(delete_earlier_backup, directory, backup)
+            except (KeysteadError, OSError) as error:
+                reason, code = describe_failure(error), classify_backup_error(error)
+                catalog = self._get_catalog(shipper)
+                await self._save(replace(catalog, retention_failure=reason, retention_failure_code=code))
+        if expired:  # commands name these backups as long as the comparison does
+            await self._compare_with_target(shipper)
 
     async def _report_failure(self, shipper: JournalShipper, policy: BackupPolicy, error: Exception) -> None:
         reason, code = describe_failure(error), classify_backup_error(error)

@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+from keystead.backup.state.earlier_backups import read_backups_that_may_expire
+from keystead.core.backup.earlier_backups import EarlierBackup
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Disk, ListableDisk
 from keystead.errors import FormatError
@@ -65,6 +67,10 @@ class HostFiles:
     def hash_domain_files(self) -> bytes:
         """Return a value that changes whenever the domain does."""
         return hash_domain_files(self._document_disk, self.read_domain_state())
+
+    def read_backups_that_may_expire(self) -> list[EarlierBackup]:
+        """Return the backups from before a restore that this host has replaced."""
+        return read_backups_that_may_expire(self._data)
 
     def is_lost_with_host(self, target: str) -> bool:
         """Whether a backup target would be lost together with the coordinator's directory. This can block."""

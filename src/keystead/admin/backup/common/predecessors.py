@@ -19,6 +19,7 @@ from keystead.backup.target.locations import open_target
 from keystead.backup.target.targets import format_segment_name, parse_segment_number
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, PeerUnavailable
+from keystead.host.advice import format_command
 from keystead.host.questions import require_yes
 from keystead.output.result import Dialog
 
@@ -92,5 +93,6 @@ def require_stopped_predecessors(
         dialog.report_progress(  # before the first upload, which the operator may still want to prevent
             f"this host takes the place of the original in {settings.target}",
             "if the original still runs, set this host up with another target",
-            "the original's backups stay until you delete them, and can bring back keys that you shred later",
+            "the original's backups can bring back keys that you shred later; "
+            f"{format_command('backup', 'list', data=data)} says what ends each of them",
         )

@@ -21,7 +21,9 @@ from keystead.backup.full.create import require_installation
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state import copy_mark
+from keystead.backup.state.earlier_backups import EARLIER_BACKUPS_FILE, read_earlier_backups
 from keystead.bootstrap.pod.volumes import read_files, write_files
+from keystead.core.backup.earlier_backups import EarlierBackup
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UsageError
 from keystead.host import service_names
 from keystead.host.advice import format_command
@@ -32,6 +34,8 @@ from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines import copying, engine, sqlite
 
 _GUIDE: Final = "docs/how-to/kubernetes-restore.md"
+_MAX_EARLIER_BACKUPS: Final = 1000
+"""As many as safely fit into a Secret. Any others stay in the target."""
 _DATABASE_FIELD_PATTERN: Final = re.compile(r"^(repository|register) *=.*\n?", re.MULTILINE)
 _DATABASE_CLIENTS: Final = (
     service_names.COORDINATOR_SERVICE,
@@ -85,7 +89,7 @@ def restore_into_namespace(destination: Destination, source: Path | Callable[[Pa
         items = [
             objects.prepare_backups(data, [identity]),
             *kubernetes.build_config_maps(data, _use_database(stored.configuration, url)),
-            *_build_secrets(stored, password),
+            *_build_secrets(stored, password, read_earlier_backups(data)),
             *_build_first_files(data, modules, builder),
         ]
         commands = list(_list_next_commands(destination, data, modules, kubernetes.list_mount_options(items)))
@@ -129,7 +133,7 @@ def _format_bucket_command(destination: Destination) -> str:
 def _list_next_commands(
     destination: Destination, data: Path, modules: tuple[str, ...], mount_options: list[str]
 ) -> Iterator[str]:
-    """Yield the rest of the restore. ``status`` says when the first files can be deleted."""
+    """Yield the rest of the restore."""
     cluster = destination.cluster
     options = shlex.join("--kube-context" if word == "--context" else word for word in cluster.options)
     values = shlex.join(["--values", "values.yaml", "--set", f"modules.count={len(modules)}", *mount_options])
@@ -195,12 +199,15 @@ def _use_database(configuration: Mapping[str, bytes], url: str) -> dict[str, str
     return texts
 
 
-def _build_secrets(stored: objects.Objects, password: dict[str, bytes]) -> Iterator[dict[str, Any]]:
+def _build_secrets(
+    stored: objects.Objects, password: dict[str, bytes], earlier: list[EarlierBackup]
+) -> Iterator[dict[str, Any]]:
     for name, files in stored.secrets.items():
         service = pods.parse_pod_name(name)
         added = dict(password) if service in _DATABASE_CLIENTS else {}
         if service == service_names.COORDINATOR_SERVICE:
             added[copy_mark.PLACE_FILE] = copy_mark.RESTORED_PLACE
+            added[EARLIER_BACKUPS_FILE] = msgspec.json.encode(earlier[-_MAX_EARLIER_BACKUPS:])
         yield kubernetes.build_secret_from_files(name, files | added)
 
 

@@ -70,7 +70,7 @@ class Unpacker:
     ) -> None:
         """The candidates stay unpacked until ``stack`` is closed."""
         self._source = source
-        self._identity = identity
+        self.identity = identity
         self._create_scratch = create_scratch
         self._stack = stack
         self.dialog = dialog
@@ -188,7 +188,7 @@ class Unpacker:
         )
         try:
             manifest = encrypted_file.unpack_file(pieces, backup.opened, *scratch)
-            manifest = open_parts(scratch.directory, manifest, self._identity)
+            manifest = open_parts(scratch.directory, manifest, self.identity)
         except Refusal as refusal:
             self.damaged[backup.path] = str(refusal)
             return None

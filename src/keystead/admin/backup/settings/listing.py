@@ -11,6 +11,7 @@ from keystead.admin.backup.common.regions import list_regions_with_backups
 from keystead.admin.backup.settings.setup import find_regions_without_backups, require_policy
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
+from keystead.admin.backup.status.earlier_status import describe_earlier_backups
 from keystead.backup.state import continuous_files, full_files
 from keystead.core.backup.catalog import Proof
 from keystead.host.exit_status import ExitStatus
@@ -83,7 +84,9 @@ def _find_problems(data: Path) -> Iterator[Remark]:
         step = f"mount the target; {status} says whether the backups work"
         yield Remark("warning: these backups are listed, but may be lost", [*missing, step])
     yield from target_status.find_unlisted_copies(data)
-    if others := target_status.describe_other_backups(continuous_files.read_other_backups(data)):
+    if earlier := list(describe_earlier_backups(data)):
+        yield Remark("these backups hold the keys of their time, even those that were shredded since:", earlier)
+    if others := target_status.describe_other_backups(data):
         yield Remark("these backups do not expire with this host's, and can bring back shredded keys too:", others)
 
 

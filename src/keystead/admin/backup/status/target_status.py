@@ -1,7 +1,7 @@
 """The findings of the coordinator's last comparison of its records with the backup target."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -11,10 +11,12 @@ from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import (
     read_catalog,
     read_failure_reason,
+    read_other_backups,
     read_policy,
     read_state_file,
     read_target_report,
 )
+from keystead.backup.state.earlier_backups import read_earlier_backups
 from keystead.backup.state.full_files import TargetReport, select_backup_names
 from keystead.backup.target.targets import format_segment_name
 from keystead.core.backup.comparison import Relation, Verdict
@@ -147,8 +149,10 @@ def list_doubts(report: TargetReport) -> list[str]:
     return doubts
 
 
-def describe_other_backups(backups: Mapping[str, Verdict]) -> list[str]:
-    """Return a line for each backup outside the catalog, or for each directory if it is another host's."""
+def describe_other_backups(data: Path) -> list[str]:
+    """Return a line for each backup outside the catalog, or for each directory of another host; raises OSError."""
+    earlier = {backup.path for backup in read_earlier_backups(data)}
+    backups = {path: verdict for path, verdict in read_other_backups(data).items() if path not in earlier}
     lines = [f"{path} ({verdict})" for path, verdict in backups.items() if verdict is not Verdict.OTHER_HISTORY]
     counts = Counter(path.partition("/")[0] for path, verdict in backups.items() if verdict is Verdict.OTHER_HISTORY)
     return lines + [f"{stream_id} (of another host; backups: {count})" for stream_id, count in counts.items()]

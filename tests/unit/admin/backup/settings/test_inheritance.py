@@ -89,7 +89,7 @@ def test_only_the_certificates_of_a_ca_bundle_are_passed_on(site, host):
 def test_a_restored_host_takes_over_the_target_and_passes_it_on(site, host, capsys):
     restored = site.restore_host("restored")
     assert take_over(site, restored, read_backup_plan(host.data))
-    assert "the original's backups stay until you delete them" in capsys.readouterr().err
+    assert "the original's backups can bring back keys" in capsys.readouterr().err
     second = restored.start_backups().admit("second")
     second.create_key()
     second.ship()
