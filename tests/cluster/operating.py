@@ -149,6 +149,12 @@ def run_port_forwarder(cluster: Cluster, port: int, loopback_port: int) -> Itera
         yield
 
 
+def format_drill_command(cluster: Cluster) -> str:
+    """Return the drill that the check asks for, with the recovery member if the operator has one."""
+    has_member = (cluster.desk / "medium").exists()
+    return pages.find_commands(pages.KUBERNETES, "Test the recovery member" if has_member else "Back up", "drill")[0]
+
+
 def create_claim(cluster: Cluster, **spec: str) -> None:
     """Create the claim that the guide uses as a backup target."""
     size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}

@@ -53,12 +53,12 @@ def install(cluster: Cluster, tag: str, *preparing: str) -> None:
 
 
 def wait_for_passed_check(cluster: Cluster, *preparing: str) -> None:
-    retry_slowly(lambda: cluster.type(*preparing, STATUS_COMMAND))
+    retry_slowly(lambda: cluster.type(*preparing, operating.format_drill_command(cluster), STATUS_COMMAND))
 
 
 def follow_procedure(cluster: Cluster, commands: list[str], *preparing: str) -> None:
     assert commands[-1] == STATUS_COMMAND
-    cluster.type(*preparing, *commands[:-1])
+    cluster.type(*preparing, *(command for command in commands[:-1] if "backup drill" not in command))
     wait_for_passed_check(cluster, *preparing)
     assert decrypt(cluster) == PLAINTEXT
 

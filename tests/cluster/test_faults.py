@@ -56,6 +56,7 @@ def wait_for_status(cluster: Cluster, text: str, option: str = "") -> str:
 
 
 def wait_for_passed_check(cluster: Cluster) -> None:
+    poll_until(lambda: cluster.attempt(operating.format_drill_command(cluster)).returncode == 0, "a drill")
     wait_for_status(cluster, "check passed", "--check")
 
 
@@ -123,7 +124,7 @@ def lose_database(cluster: Cluster) -> None:
     save, stop, *restoring = read_commands("Restore only the database")
     cluster.type(save, stop)
     cluster.database.reset_database("keystead")
-    *finishing, _check = read_commands("Finish the restore")
+    *finishing, _backup, _drill, _check = read_commands("Finish the restore")
     print(cluster.type("exec 2>&1", *restoring, *finishing))  # noqa: T201 - shown if the test fails
     wait_for_passed_check(cluster)
     assert decrypt(cluster) == PLAINTEXT

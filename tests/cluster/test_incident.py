@@ -97,7 +97,9 @@ def test_every_volume_and_secret_is_replaced(images, tmp_path: Path) -> None:
         cluster.type(*(line.replace("TIME", time) for line in adapt(read_step("10."))))
         assert not list_kinds()
         assert {step["secret"]["kind"] for step in read_report().steps} == {"service-key"}  # those of the links
-        retry_slowly(lambda: cluster.type(f"{KEYSTEAD} status --check"))
+        retry_slowly(
+            lambda: cluster.type(f"{KEYSTEAD} backup drill --recovery-key new.key", f"{KEYSTEAD} status --check")
+        )
 
         connecting = operating.read_section_commands("Connect a client")
         assert "UnrecognizedClient" in cluster.attempt(*connecting).stderr

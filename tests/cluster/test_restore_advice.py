@@ -24,18 +24,18 @@ def test_the_advice_restores_a_backup_that_lacks_a_module(cluster):
         cluster.type(*preparing, helm, delete, operating.read_section_commands("Remove")[0])
         operating.encrypt(cluster)
         lose_volume = operating.read_section_commands("Admit pods")[0]
-        cluster.type(lose_volume, f"{KEYSTEAD} backup now")
+        cluster.type(lose_volume)
+        assert cluster.attempt(f"{KEYSTEAD} backup now").returncode == 6, "the backup lacks the module"
         assert re.search(r"modules +\d, 1 of them live", wait_for_status(cluster, "is not admitted"))
         cluster.type("kubectl delete namespace kms")
 
         restored = cluster.attempt(RESTORE)
         assert restored.returncode == 0, restored.stderr
-        secret, install, admit, check = restored.stderr.partition("and run:\n")[2].splitlines()
+        secret, install, admit, drill, check = restored.stderr.partition("and run:\n")[2].splitlines()
         cluster.type(secret, install, pages.substitute(admit, {"FILE": "operator_key --yes"}))
         cluster.type(f"{KEYSTEAD} backup setup")  # which status advises as long as the last backup lacks the module
-        wait_for_status(cluster, delete)
         cluster.type(delete)
-        poll_until(lambda: cluster.attempt(check).returncode == 0, "a passing check")
+        poll_until(lambda: cluster.attempt(drill, check).returncode == 0, "a passing check")
         assert operating.decrypt(cluster) == operating.PLAINTEXT
 
 
