@@ -55,7 +55,7 @@ from keystead.services.security_module.state import memory_slot, module_file, st
 from keystead.services.security_module.state.device_slot import RootSecretsInHsm
 from keystead.services.security_module.state.escrow import EscrowClients, EscrowConnection, RootSecretEscrow
 from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSlot
-from keystead.services.security_module.vault.rsa_keys import ON_DEMAND_THREAD_NICENESS, KeyGenerationThread, RsaKeyPool
+from keystead.services.security_module.vault.rsa_keys import KeyGenerationThread, RsaKeys
 from keystead.transport.clients.device_client import DeviceClient
 from keystead.transport.unix import UNIX_ADDRESS_SCHEME, UnixNetwork
 
@@ -136,7 +136,7 @@ async def _serve(
         log = HostLog(trail_directory)
         halt = partial(_halt, configuration.monitoring)
         host = OperatingSystemInterfaces(clock, randomness, log, halt, partial(_is_in_emergency_mode, clock))
-        rsa_keys = RsaKeyPool(KeyGenerationThread(), KeyGenerationThread(ON_DEMAND_THREAD_NICENESS))
+        rsa_keys = RsaKeys(KeyGenerationThread())
         hsm_monitor = monitoring.HsmMonitor(slot, disk, clock, event_log)
         module = SecurityModule(state_store, pin, host, event_log, rsa_keys, trust_anchors)
         module.resume()

@@ -18,7 +18,7 @@ from keystead.services.security_module.membership.membership import Membership
 from keystead.services.security_module.membership.tokens import DomainStateWithKeys
 from keystead.services.security_module.state import root_slot, store
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
-from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
+from keystead.services.security_module.vault.rsa_keys import RsaKeys
 from keystead.services.security_module.vault.vault import DomainVault
 
 _TEST_MESSAGE: Final = b"this backup can be restored"
@@ -114,7 +114,7 @@ def open_records(
     domain_keys = DomainKeys(randomness)
     # Retired domain keys are used too, because operators can reinstate them after a restore.
     domain_keys.replace_keys(installed.keys, installed.state.newest_key_id, frozenset())
-    vault = DomainVault(domain_keys, randomness, RsaKeyPool(), HsmKeys(domain_keys, identity.device, identity.id))
+    vault = DomainVault(domain_keys, randomness, RsaKeys(), HsmKeys(domain_keys, identity.device, identity.id))
     output = ProofOutput()
     for key_id, record in records:
         try:

@@ -52,7 +52,7 @@ from keystead.services.security_module.requests.sessions import SessionManager
 from keystead.services.security_module.requests.stages import ExternalPartyInterfaces
 from keystead.services.security_module.state.store import ModuleIdentity, StateStore
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
-from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
+from keystead.services.security_module.vault.rsa_keys import RsaKeys
 from keystead.services.security_module.vault.vault import DomainVault
 
 
@@ -91,7 +91,7 @@ class SecurityModule:
         pin: Callable[[], DomainId | None],
         host: OperatingSystemInterfaces,
         event_log: EventLog,
-        rsa_keys: RsaKeyPool | None = None,
+        rsa_keys: RsaKeys | None = None,
         trust_anchors: TrustAnchors = NO_TRUST_ANCHORS,
     ) -> None:
         """Construct the components. Call ``resume`` next, to install the domain that is stored on disk."""
@@ -103,7 +103,7 @@ class SecurityModule:
         self.incarnation = randomness.generate_bytes(NONCE_BYTES)
         self.domain_keys = DomainKeys(randomness)
         self.hsm_keys = HsmKeys(self.domain_keys, self.identity.device, self.identity.id)
-        self.vault = DomainVault(self.domain_keys, randomness, rsa_keys or RsaKeyPool(), self.hsm_keys)
+        self.vault = DomainVault(self.domain_keys, randomness, rsa_keys or RsaKeys(), self.hsm_keys)
         self.sessions = SessionManager(self.domain_keys, randomness)
         services = trust_anchors.key_stores
         key_stores = (

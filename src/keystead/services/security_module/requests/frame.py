@@ -156,6 +156,7 @@ class RequestExecutor:
         self._authorizer = PolicyAuthorizer(throttle=self._throttle)
         self.dependencies = RequestDependencies(vault, self._authorizer, peers)
         self._cache = DecryptedKeyRecordCache(vault)
+        self._rsa_keys = vault.rsa_keys
         self.rollback_guard = rollback_guard
         self._material_guard = KeyMaterialCommitTracker()
         self._trail = trail
@@ -330,6 +331,7 @@ class RequestExecutor:
         if not self._trail.has_confirmations and request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
             # Only the level tells whether the change gets a ticket. Without one, a refused change is recorded as done.
             self.dependencies.vault.require_format_level(MIN_SUPPORTED_FORMAT_LEVEL)
+        self._rsa_keys.request_id = request.claims.id
         try:
             result = authorize_and_execute_request(request, now, self._state, self.dependencies, is_time_up)
         except ServiceError as error:

@@ -1,18 +1,15 @@
-"""Generates RSA keys in advance, because one takes as long as thousands of other operations (``docs/adr/0014``).
+"""Generates RSA keys in a thread, because one takes as long as thousands of other operations (``docs/adr/0014``).
 
-After the first request for a key size, a background thread at the lowest priority keeps a pool of such keys filled.
-They wait in secret memory, protected like domain keys. If the pool is empty, the caller retries while another thread
-generates a key.
+A key is generated only after its request has arrived, and is given to no other request. The front end repeats the
+request until the key is ready. So a resumed memory snapshot holds no key for a later caller (L41).
 """
 
 import os
 import threading
-from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from queue import SimpleQueue
 from time import monotonic
-from types import MappingProxyType
 from typing import Final, TypeAlias
 
 from keystead.errors import NotReady
@@ -20,17 +17,12 @@ from keystead.primitives import private_keys
 from keystead.primitives.digest import sha256
 from keystead.primitives.secret import Buffer, Secret, wipe
 
-PREGENERATED_KEY_COUNT_BY_SPEC: Final[Mapping[str, int]] = MappingProxyType(
-    {"RSA_2048": 8, "RSA_3072": 4, "RSA_4096": 2}
-)
-"""Number of keys to generate in advance for each spec, once it has been requested."""
+MAX_WAITING_REQUESTS: Final = 32
+_ABANDONED_AFTER_SECONDS: Final = 5.0
+"""No key is generated for a request that has not been repeated for this long: another module has served it."""
 _MAX_PRIVATE_KEY_BYTES: Final = 2560
-_BACKGROUND_THREAD_NICENESS: Final = 19
-ON_DEMAND_THREAD_NICENESS: Final = 5
-"""Niceness of the thread that generates keys for waiting callers.
-
-At the lowest priority, a busy host would starve it.
-"""
+_THREAD_NICENESS: Final = 5
+"""At the lowest priority, a busy host would starve the thread."""
 
 _COOLDOWN_TO_VALIDATION_TIME_RATIO: Final = 4
 """After validating a key, wait this many times as long as it took before validating another."""
@@ -43,9 +35,8 @@ Job: TypeAlias = Callable[[], None]
 class KeyGenerationThread:
     """Runs jobs one by one in a daemon thread."""
 
-    def __init__(self, priority: int = _BACKGROUND_THREAD_NICENESS) -> None:
+    def __init__(self) -> None:
         """Start the thread."""
-        self._priority = priority
         self._jobs: SimpleQueue[Job] = SimpleQueue()
         threading.Thread(target=self._work, name="rsa keys", daemon=True).start()
 
@@ -55,52 +46,72 @@ class KeyGenerationThread:
 
     def _work(self) -> None:
         with suppress(PermissionError):  # a process that already has a lower priority, or a sandbox, refuses this
-            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), self._priority)
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _THREAD_NICENESS)
         while True:
             self._jobs.get()()
 
 
-class RsaKeyPool:
-    """Pools of unused RSA keys. Owned by the event loop; a background job only fills the buffer that it was given."""
+class _Order:
+    """The key for one request. The thread only fills the buffer, and then sets ``is_done``."""
 
-    def __init__(
-        self, background: Callable[[Job], None] | None = None, awaited: Callable[[Job], None] | None = None
-    ) -> None:
-        """Generate keys in ``background``; without it, generate each key when it is taken.
+    def __init__(self, spec: str) -> None:
+        self._spec = spec
+        self.buffer = Secret.zeros(_MAX_PRIVATE_KEY_BYTES)
+        self.size_bytes = 0
+        """Stays 0 if the request was abandoned."""
+        self.is_done = False
+        self.last_asked = monotonic()
 
-        ``awaited`` runs the jobs that callers wait for; by default ``background`` does.
-        """
+    def fill(self) -> None:
+        if monotonic() - self.last_asked < _ABANDONED_AFTER_SECONDS:
+            key = private_keys.generate_rsa(self._spec)
+            self.buffer.view[: len(key)] = key
+            self.size_bytes = len(key)
+            wipe(key)
+        self.is_done = True
+
+
+class RsaKeys:
+    """Generates and validates RSA keys. Owned by the event loop."""
+
+    def __init__(self, background: Callable[[Job], None] | None = None) -> None:
+        """Generate keys in ``background``; without it, generate each key when it is taken."""
         self._background = background
-        self._awaited = awaited or background
-        self._pools: dict[str, deque[tuple[Secret, int]]] = {}
-        """The pool of each spec that has been requested."""
-        self._urgent_specs: set[str] = set()
+        self.request_id = b""
+        """The ID in the proof of the request that is being executed."""
+        self._orders: dict[tuple[bytes, str], _Order] = {}
         self._next_check = 0.0
         self._validated_digests: dict[bytes, None] = {}
 
     def take_key(self, spec: str) -> Secret:
-        """Return the material of an unused key. Raises NotReady if there is none, and starts to generate one."""
-        if self._background is None or self._awaited is None:
+        """Return the material of the key for the current request. Raises NotReady until it has been generated."""
+        if self._background is None:
             return Secret.from_buffer(private_keys.generate_rsa(spec))
-        if spec not in self._pools:
-            self._pools[spec] = deque()
-            for _ in range(PREGENERATED_KEY_COUNT_BY_SPEC[spec]):
-                self._schedule_generation(self._background, spec)
-        try:
-            buffer, size = self._pools[spec].popleft()
-        except IndexError:
-            if spec not in self._urgent_specs:
-                self._urgent_specs.add(spec)
-                self._schedule_generation(self._awaited, spec)
-            raise NotReady("no RSA key of this size is ready") from None
-        if spec in self._urgent_specs:
-            self._urgent_specs.remove(spec)  # the extra key that a caller waited for has replaced it
-        else:
-            self._schedule_generation(self._background, spec)
-        with buffer:
-            material = Secret.zeros(size)
-            material.view[:] = buffer.view[:size]
-        return material
+        name = (self.request_id, spec)
+        order = self._orders.get(name)
+        if order is not None and order.is_done:
+            del self._orders[name]
+            with order.buffer:
+                if order.size_bytes:
+                    material = Secret.zeros(order.size_bytes)
+                    material.view[:] = order.buffer.view[: order.size_bytes]
+                    return material
+            order = None
+        if order is not None:
+            order.last_asked = monotonic()
+        elif self._make_room():
+            order = self._orders[name] = _Order(spec)
+            self._background(order.fill)
+        raise NotReady("the RSA key for this request is not ready yet")
+
+    def _make_room(self) -> bool:
+        """Return whether another request can wait, if need be in place of the finished one that was silent longest."""
+        if len(self._orders) < MAX_WAITING_REQUESTS:
+            return True
+        finished = [(order.last_asked, name) for name, order in self._orders.items() if order.is_done]
+        if finished:
+            self._orders.pop(min(finished)[1]).buffer.wipe()
+        return bool(finished)
 
     def validate_key(self, spec: str, private: Buffer) -> None:
         """Raise FormatError unless this externally generated key is a valid RSA key of this spec.
@@ -124,14 +135,3 @@ class RsaKeyPool:
         self._validated_digests[digest] = None
         if len(self._validated_digests) > _MAX_CACHED_KEY_VALIDATIONS:
             del self._validated_digests[next(iter(self._validated_digests))]
-
-    def _schedule_generation(self, background: Callable[[Job], None], spec: str) -> None:
-        buffer, ready = Secret.zeros(_MAX_PRIVATE_KEY_BYTES), self._pools[spec]
-
-        def fill() -> None:
-            key = private_keys.generate_rsa(spec)
-            buffer.view[: len(key)] = key
-            wipe(key)
-            ready.append((buffer, len(key)))
-
-        background(fill)

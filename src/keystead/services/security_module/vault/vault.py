@@ -60,7 +60,7 @@ from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.vault.handover import KeyHandoverToOwner
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
 from keystead.services.security_module.vault.key_tokens import KeyMaterialCipher, build_key_token_associated_data
-from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
+from keystead.services.security_module.vault.rsa_keys import RsaKeys
 
 SYMMETRIC_KEY_BYTES: Final = SECRET_KEY_BYTES_BY_SPEC["SYMMETRIC_DEFAULT"]
 _MIN_FORMAT_LEVEL_FOR_BATCH_CIPHERTEXTS: Final = 2
@@ -146,13 +146,11 @@ class DomainVault:
     Holds prepared keys until ``discard_cached_plaintext_keys``, which is called after every message.
     """
 
-    def __init__(
-        self, domain_keys: DomainKeys, randomness: Randomness, rsa_keys: RsaKeyPool, hsm_keys: HsmKeys
-    ) -> None:
+    def __init__(self, domain_keys: DomainKeys, randomness: Randomness, rsa_keys: RsaKeys, hsm_keys: HsmKeys) -> None:
         """Seal under these domain keys."""
         self._domain_keys = domain_keys
         self._randomness = randomness
-        self._rsa_keys = rsa_keys
+        self.rsa_keys = rsa_keys
         self._hsm_keys = hsm_keys
         self._suspended = CipherForSuspendedKeys(domain_keys, randomness)
         self._handover = KeyHandoverToOwner(domain_keys, randomness, self.decrypt_material, self._seal_key_token)
@@ -282,7 +280,7 @@ class DomainVault:
 
         The import token is valid only for this KMS key and the import parameters in ``claims``.
         """
-        with self._rsa_keys.take_key(claims.spec) as private_key:
+        with self.rsa_keys.take_key(claims.spec) as private_key:
             public_key = private_keys.derive_public_key(claims.spec, private_key.view)
             content = import_token.encode_content(claims, private_key.view)
         binding = import_token.build_import_associated_data(metadata.account, metadata.region, metadata.key_id)
@@ -310,7 +308,7 @@ class DomainVault:
         claims = token.claims
         unwrapped = unwrap_imported_material(claims.spec, token.private_key.view, claims.algorithm, wrapped)
         try:
-            secret = Secret.from_buffer(parse_imported_material(metadata.spec, unwrapped, self._rsa_keys.validate_key))
+            secret = Secret.from_buffer(parse_imported_material(metadata.spec, unwrapped, self.rsa_keys.validate_key))
         finally:
             wipe(unwrapped)
         return _add_material_id_and_public_key(metadata.spec, metadata.key_id, secret)
@@ -322,7 +320,7 @@ class DomainVault:
         if get_material_kind(spec) == "pair":
             # Keys are not validated again when they are used, so a malformed private key must never get into a key
             # token.
-            check = self._rsa_keys.validate_key if spec in private_keys.RSA_BITS else private_keys.validate_material
+            check = self.rsa_keys.validate_key if spec in private_keys.RSA_BITS else private_keys.validate_material
             check(spec, secret.view)
         return _add_material_id_and_public_key(spec, key_id, secret)
 
@@ -444,9 +442,7 @@ class DomainVault:
 
         Raises FormatError, SealError, ServiceError.
         """
-        return wrapping.unwrap_suspension_key(
-            private_key, suspended.lock, suspended.holder, self._rsa_keys.validate_key
-        )
+        return wrapping.unwrap_suspension_key(private_key, suspended.lock, suspended.holder, self.rsa_keys.validate_key)
 
     def reinstate_suspended_key(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
         """Remove the owner's encryption layer from every version of a suspended key, and return the new key tokens.
@@ -497,7 +493,7 @@ class DomainVault:
     def _generate_material(self, spec: KeySpec | DataKeyPairSpec) -> Secret:
         """Generate material for a key of this spec."""
         if spec in private_keys.RSA_BITS:
-            return self._rsa_keys.take_key(spec)
+            return self.rsa_keys.take_key(spec)
         if spec in SECRET_KEY_BYTES_BY_SPEC:
             return Secret.random(SECRET_KEY_BYTES_BY_SPEC[spec], self._randomness)
         return private_keys.generate(spec, self._randomness)

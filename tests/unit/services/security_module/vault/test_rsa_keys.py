@@ -1,4 +1,4 @@
-"""RSA keys are generated in advance, so no request waits for one."""
+"""RSA keys are generated in a thread, each for one request that has already arrived."""
 
 from collections.abc import Callable
 from functools import partial
@@ -12,49 +12,56 @@ from keystead.primitives import private_keys
 from keystead.primitives.private_keys import derive_public_key
 from keystead.services.security_module.vault import rsa_keys
 from keystead.services.security_module.vault.rsa_keys import (
-    PREGENERATED_KEY_COUNT_BY_SPEC,
+    MAX_WAITING_REQUESTS,
     KeyGenerationThread,
-    RsaKeyPool,
+    RsaKeys,
 )
 from tests.simulators.fixed_rsa_keys import load_fixed_private_key
 
 
 def test_without_a_background_worker_keys_are_generated_on_demand() -> None:
     """Each key is different."""
-    keys = RsaKeyPool()
+    keys = RsaKeys()
     with keys.take_key("RSA_2048") as one, keys.take_key("RSA_2048") as other:
         assert len(one) in PRIVATE_KEY_SIZES_BY_SPEC["RSA_2048"]
         assert derive_public_key("RSA_2048", one.view) != derive_public_key("RSA_2048", other.view)
 
 
-def test_keys_are_pregenerated_after_the_first_request() -> None:
-    """Only keys of the requested spec are generated. Before the first request, a module generates none."""
-    jobs: list[Callable[[], None]] = []
-    keys = RsaKeyPool(jobs.append, lambda _: None)
-    assert jobs == []
-    for spec, expected in (("RSA_2048", 8), ("RSA_2048", 8), ("RSA_4096", 10)):
-        with pytest.raises(NotReady):
-            keys.take_key(spec)
-        assert len(jobs) == expected
+def ask_in_vain(keys: RsaKeys, request_id: bytes) -> None:
+    keys.request_id = request_id
+    with pytest.raises(NotReady):
+        keys.take_key("RSA_2048")
 
 
-def test_a_missing_key_is_generated_for_the_caller() -> None:
-    """A separate worker generates one key at a time. Afterwards, the pool has its usual number of keys again."""
+def test_a_key_is_generated_after_its_request_and_given_to_no_other() -> None:
+    """Nothing waits in memory for a later caller, to whom two copies of a snapshot would both give it."""
     jobs: list[Callable[[], None]] = []
-    awaited: list[Callable[[], None]] = []
-    keys = RsaKeyPool(jobs.append, awaited.append)
+    keys = RsaKeys(jobs.append)
     for _ in range(3):
-        with pytest.raises(NotReady):
-            keys.take_key("RSA_2048")
-    assert (len(jobs), len(awaited)) == (PREGENERATED_KEY_COUNT_BY_SPEC["RSA_2048"], 1)
-    awaited.pop()()
+        ask_in_vain(keys, b"first")
+    (job,) = jobs
+    job()
+    ask_in_vain(keys, b"second")
+    keys.request_id = b"first"
     with keys.take_key("RSA_2048") as material:
-        assert len(material) in PRIVATE_KEY_SIZES_BY_SPEC["RSA_2048"]
         assert derive_public_key("RSA_2048", material.view)
-    assert (len(jobs), len(awaited)) == (PREGENERATED_KEY_COUNT_BY_SPEC["RSA_2048"], 0)
-    jobs.pop(0)()
-    keys.take_key("RSA_2048").wipe()
-    assert len(jobs) == PREGENERATED_KEY_COUNT_BY_SPEC["RSA_2048"]
+    assert len(jobs) == 2
+    ask_in_vain(keys, b"first")
+
+
+def test_abandoned_requests_cost_no_key_and_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    jobs: list[Callable[[], None]] = []
+    keys = RsaKeys(jobs.append)
+    monkeypatch.setattr(rsa_keys, "monotonic", lambda: 0.0)
+    for number in range(MAX_WAITING_REQUESTS + 1):
+        ask_in_vain(keys, bytes([number]))
+    assert len(jobs) == MAX_WAITING_REQUESTS
+    monkeypatch.setattr(rsa_keys, "monotonic", lambda: 60.0)
+    while jobs:
+        jobs.pop()()
+    ask_in_vain(keys, b"later")
+    ask_in_vain(keys, bytes([1]))  # it has come back, and its key was skipped
+    assert len(jobs) == 2
 
 
 def test_checks_of_imported_keys_are_limited(
@@ -71,7 +78,7 @@ def test_checks_of_imported_keys_are_limited(
     monkeypatch.setattr(rsa_keys, "monotonic", lambda: now)
     monkeypatch.setattr(private_keys, "validate_material", check)
     jobs: list[Callable[[], None]] = []
-    keys = RsaKeyPool(jobs.append)
+    keys = RsaKeys(jobs.append)
     while now < 1060.0:
         try:
             keys.validate_key("RSA_4096", b"key %d" % checked)
@@ -83,7 +90,7 @@ def test_checks_of_imported_keys_are_limited(
 def test_a_valid_key_is_checked_once() -> None:
     """A retry succeeds at once. Another key has to wait."""
     jobs: list[Callable[[], None]] = []
-    keys = RsaKeyPool(jobs.append)
+    keys = RsaKeys(jobs.append)
     for _ in range(3):
         keys.validate_key("RSA_3072", load_fixed_private_key())
     with pytest.raises(NotReady):
@@ -93,7 +100,7 @@ def test_a_valid_key_is_checked_once() -> None:
 
 def test_an_invalid_key_stays_invalid() -> None:
     """A key that is valid for one spec is not valid for another."""
-    keys = RsaKeyPool()
+    keys = RsaKeys()
     keys.validate_key("RSA_3072", load_fixed_private_key())
     for _ in range(2):
         with pytest.raises(FormatError):
@@ -117,5 +124,5 @@ def test_a_worker_whose_priority_is_refused_still_runs_jobs(monkeypatch: pytest.
 
     monkeypatch.setattr(rsa_keys.os, "setpriority", refuse)
     done: SimpleQueue[int] = SimpleQueue()
-    KeyGenerationThread(rsa_keys.ON_DEMAND_THREAD_NICENESS)(partial(done.put, 1))
+    KeyGenerationThread()(partial(done.put, 1))
     assert done.get(timeout=60) == 1
