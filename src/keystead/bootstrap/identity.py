@@ -1,8 +1,12 @@
 """Entry point of the identity service."""
 
+import asyncio
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
+
+import msgspec
 
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
@@ -13,13 +17,16 @@ from keystead.core.domain.state import Permission
 from keystead.core.protocols.aws_query import decoding
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.request_ids import RequestIdGenerator
+from keystead.errors import FormatError, OperatorError
 from keystead.host import compose, service_names, system
-from keystead.host.config import other_hosts, schema
+from keystead.host.config import other_hosts, schema, toml_io
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
+from keystead.host.small_files import read_certificate_file
 from keystead.persistence.domain.domain_directory import poll_for_new_domain_tokens
+from keystead.primitives.certificates import read_subject_names
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, IdentityApplication
+from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, FrontEndAddress, IdentityApplication
 from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.http.parsing import HttpLimits
 from keystead.transport.http.server import HttpServer
@@ -33,6 +40,31 @@ _HTTP_LIMITS: Final = HttpLimits(
 _METRICS_OPERATION_LABEL: Final = "identity"
 """The ``operation`` label of all request metrics. The real operation is in the body, which is not parsed here."""
 _CUT_OFF_PROBLEM: Final = "this host reaches neither the database's primary nor a host that does"
+_FRONT_END_POLL_SECONDS: Final = 5.0
+
+
+class _FrontEndSettings(msgspec.Struct, frozen=True):
+    """The fields of the front end's configuration that say where clients reach it."""
+
+    port: int = 7600
+    tls_cert: str | None = None
+
+
+def _read_front_end_address(config_path: Path, own_port: int) -> FrontEndAddress | None:
+    """Return the address in the front end's configuration, which a pod lacks; None if it has this service's port."""
+    settings = _FrontEndSettings()
+    names: tuple[str, ...] = ()
+    with suppress(OperatorError, OSError, FormatError):
+        settings = toml_io.load(config_path.with_name(f"{service_names.FRONT_END_SERVICE}.toml"), _FrontEndSettings)
+        if settings.tls_cert:
+            names = read_subject_names(read_certificate_file(Path(settings.tls_cert)))
+    return None if settings.port == own_port else FrontEndAddress(settings.port, names)
+
+
+async def _follow_front_end(application: IdentityApplication, config_path: Path, own_port: int) -> None:
+    while True:
+        await asyncio.sleep(_FRONT_END_POLL_SECONDS)
+        application.front_end = _read_front_end_address(config_path, own_port)
 
 
 def serve(config_path: Path) -> int:
@@ -58,6 +90,7 @@ def serve(config_path: Path) -> int:
         application = IdentityApplication(
             client, is_listed, clock, RequestIdGenerator(SystemRandomness()), configuration.names
         )
+        application.front_end = _read_front_end_address(config_path, configuration.port)
         server = HttpServer(
             application,
             clock,
@@ -87,6 +120,7 @@ def serve(config_path: Path) -> int:
             )
 
         background_tasks = [
+            _follow_front_end(application, config_path, configuration.port),
             poll_for_new_domain_tokens(domain, log.create_throttled_logger("domain_directory_not_followed")),
             service_config.watch_module_addresses(
                 config_path,

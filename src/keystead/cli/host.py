@@ -144,7 +144,7 @@ IdentityNames = Annotated[
         "--identity-name",
         metavar="HOST:PORT",
         help="Name by which clients reach the identity service, which rejects other names; may be repeated.",
-        show_default="any name",
+        show_default="any but the front end's",
     ),
 ]
 EventsOption = Annotated[

@@ -293,7 +293,7 @@ IDENTITY_SERVICE_HOSTNAMES_METRIC: Final = define_metric(
     "identity service",
     "gauge",
     "keystead_identity_names",
-    "Number of public host names for which signed requests are accepted; 0 if any name is accepted",
+    "Number of public host names for which signed requests are accepted; 0 if all but the front end's are",
 )
 
 KMIP_CONNECTIONS_METRIC: Final = define_metric(

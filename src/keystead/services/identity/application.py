@@ -29,6 +29,7 @@ RESPONSES_TO_INVALID_HTTP: Final = build_rejection_responses(
 """The responses to requests that violate the HTTP protocol."""
 _API_PATH: Final = b"/"
 _CONTENT_TYPE: Final = decoding.CONTENT_TYPE.encode()
+_HTTPS_PORT: Final = 443
 _MAX_SHOWN_HOST_BYTES: Final = 260
 
 
@@ -39,6 +40,20 @@ class IdentityServiceHealth(msgspec.Struct, frozen=True):
     """Whether an authentication service responds."""
     listed: bool
     """Whether the domain lists this service with the IDENTIFY permission, which it needs to forward requests."""
+
+
+class FrontEndAddress(msgspec.Struct, frozen=True):
+    """What tells a request that was signed for a front end from one for this service."""
+
+    port: int
+    names: tuple[str, ...] = ()
+    """The names in its certificate. They count only on port 443, which a load balancer of this service may have too."""
+
+    def is_host(self, host: bytes) -> bool:
+        """Return whether a normalized Host header is this address."""
+        if self.port == _HTTPS_PORT:
+            return host.strip(b"[]") in {name.lower().encode() for name in self.names}
+        return host.endswith(b":%d" % self.port)
 
 
 class AuthenticationServiceClient(Protocol):
@@ -61,6 +76,8 @@ class IdentityApplication:
     ) -> None:
         """``is_listed`` returns whether the domain lists this service; ``names`` are its public host names, if set."""
         self._names = frozenset([_normalize_host(name.encode()) for name in names])
+        self.front_end: FrontEndAddress | None = None
+        """Without ``names``, only requests that were signed for this address are refused."""
         self._authentication = authentication
         self._is_listed = is_listed
         self._clock = clock
@@ -89,7 +106,10 @@ class IdentityApplication:
             self._send_error(client, "ValidationError", "Send parameters in the request body, or in the URL of a GET.")
         elif self._is_signed_for_other_host(request):
             host = request.get_header(request.names.host)[:_MAX_SHOWN_HOST_BYTES].decode("ascii", "replace")
-            message = f"The request is signed for the host '{host}', which is not a name of this identity service."
+            message = (
+                f"The request is signed for the host '{host}', which is not a name of this identity service. "
+                "Set AWS_ENDPOINT_URL_STS and AWS_ENDPOINT_URL_IAM, or have an operator list the host in its names."
+            )
             self._send_error(client, "SignatureDoesNotMatch", message)
         else:
             run_coroutine_inline(self._forward(request, client))
@@ -107,7 +127,9 @@ class IdentityApplication:
         # response. Checking the Host header stops that. The authentication service accepts no signature that omits
         # Host, so the front end cannot change this header.
         host = _normalize_host(request.get_header(request.names.host))
-        return bool(self._names) and _is_signed(request) and host not in self._names
+        if self._names:
+            return _is_signed(request) and host not in self._names
+        return _is_signed(request) and self.front_end is not None and self.front_end.is_host(host)
 
     async def _forward(self, request: HttpRequest, client: Responder) -> None:
         await ensure_task()

@@ -15,7 +15,7 @@ from keystead.core.protocols.authentication import (
 )
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.services.authentication.server import ClientConnection
-from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, IdentityApplication
+from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, FrontEndAddress, IdentityApplication
 from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.http.parsing import Rejection
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -221,3 +221,23 @@ def test_a_request_signed_for_another_host_is_not_passed_on(host, is_signed, sta
         assert len(world.services["near"].asked) == (status == 200)
 
     asyncio.run(script())
+
+
+@pytest.mark.parametrize(
+    ("port", "host", "status"),
+    [
+        (7600, "keys.example:7600", 403),
+        (7600, "192.0.2.1:7600", 403),
+        (7600, "keys.example:7690", 200),
+        (7600, "keys.example", 200),
+        (443, "Keys.example", 403),
+        (443, "keys.example:443", 403),
+        (443, "login.example", 200),
+        (443, "keys.example:7690", 200),
+    ],
+)
+def test_without_names_a_request_signed_for_the_front_end_is_not_passed_on(port, host, status):
+    world = World()
+    world.application.front_end = FrontEndAddress(port, ("keys.example",))
+    headers = FORM | {"Authorization": "AWS4-HMAC-SHA256 ...", "Host": host}
+    assert asyncio.run(world.send_request(headers=headers)).status == status
