@@ -72,7 +72,7 @@ def remove(
     sign_with: SignWithOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove a module from the domain, then stop it."""
+    """Remove a module from the domain, have it destroy its key, and stop it."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.provision.modules import remove_module
 

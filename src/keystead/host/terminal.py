@@ -14,7 +14,7 @@ import select
 import shlex
 import sys
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, redirect_stdout, suppress
 from pathlib import Path
 from typing import Final
 
@@ -61,6 +61,11 @@ def print_lines(*lines: str) -> None:
     """Write lines to standard output, and flush it."""
     sys.stdout.write(_format_lines(lines))
     sys.stdout.flush()
+
+
+def keep_output_clear() -> AbstractContextManager[object]:
+    """Send results to standard error within the block, for a step whose output is not that of its command."""
+    return redirect_stdout(sys.stderr)
 
 
 def print_json(report: object) -> None:

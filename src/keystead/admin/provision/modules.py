@@ -13,6 +13,8 @@ from keystead import errors
 from keystead.admin.domain import changes, documents, peers
 from keystead.admin.domain.requests import RequestOptions, create_request_to_add_module, request_change
 from keystead.admin.provision.changes.add_module import start_module
+from keystead.admin.provision.changes.add_service import find_host_name
+from keystead.admin.provision.module_retirement import destroy_sealing_key
 from keystead.admin.provision.setup.production_host import lock_state_directory
 from keystead.core.domain.change_request import RemoveMember
 from keystead.core.domain.state import DomainState, MemberRole, compute_module_fingerprint
@@ -102,32 +104,57 @@ def _start_supervised_module(
 
 
 def remove_module(data: Path, name: str, options: RequestOptions) -> int:
-    """Request the removal of a module from the domain, and stop the module once it is removed."""
+    """Request the removal of a module from the domain. Once it is removed, have it destroy its key, and stop it."""
     source, options = _make_paths_absolute(data, options)
-    if _is_member(documents.read_domain(source).state, name):
-        exit_status = request_change(
-            source, lambda state, _: RemoveMember(changes.find_module_id(state, name)), options
-        )
-        if endpoint.is_production_directory(source.data) or name not in read_module_list(source.data):
+    state = documents.read_domain(source).state
+    is_production = endpoint.is_production_directory(source.data)
+    if not is_production:
+        safe_paths.require_own_directory(source.data)
+    host = find_host_name(source.data, state) if is_production else ""
+    local_name = name.removeprefix(f"{host}-") if host else name
+    is_local = local_name in read_module_list(source.data)
+    was_member = _is_member(state, name)
+    if was_member:
+        status = request_change(source, lambda state, _: RemoveMember(changes.find_module_id(state, name)), options)
+        repetition = format_command("module", "remove", name, data=data)
+        if not is_local:
             print_message(
-                f"this command does not stop {name}, because keystead up does not run it here",
-                "if it runs, stop it once the change is installed; see docs/how-to/add-and-remove-modules.md",
+                f"this command does not stop {name}, because it does not run here",
+                f"once the change is installed, have it destroy its key on its own host: {repetition}",
             )
-            return exit_status
-        if not options.sign_with:
-            repeat_command = format_command("module", "remove", name, data=data)
-            print_message(f"once the request is installed, run this again to stop the module: {repeat_command}")
-        if exit_status != ExitStatus.DONE or not options.sign_with:
-            return exit_status
-    _chdir_to_data_directory(source.data)
-    names = read_module_list(Path())
-    if name not in names:
+        elif not options.sign_with:
+            print_message(f"once the request is installed, have the module destroy its key: {repetition}")
+        if status != ExitStatus.DONE or not options.sign_with or not is_local:
+            return status
+    elif not is_local or (host and _is_member(state, f"{host}-{local_name}")):
         raise errors.NotFoundError(
             f"there is no module {name} on this host", f"{format_command('status')} lists the modules"
         )
-    write_module_list(Path(), [other for other in names if other != name])
-    print_message(f"keystead up will stop {name}, if it runs; its files stay in {source.data / name}")
-    return ExitStatus.DONE
+    status = _retire_module(source, local_name, options, may_be_lost=not was_member)
+    if is_production:
+        print_message(f"this command does not stop {name}", "to stop it, see docs/how-to/add-and-remove-modules.md")
+        return status
+    _chdir_to_data_directory(source.data)
+    write_module_list(Path(), [other for other in read_module_list(Path()) if other != name])
+    print_message(f"keystead up will stop {name}, if it runs; its audit trail stays in {source.data / name}")
+    return status
+
+
+def _retire_module(
+    source: documents.DomainDocumentLocation, name: str, options: RequestOptions, *, may_be_lost: bool
+) -> int:
+    """Return WAITING if a module keeps its key, unless it was declared lost. That must not keep it from stopping."""
+    try:
+        return destroy_sealing_key(source, name, options)
+    except (errors.PeerUnavailable, errors.Refusal) as error:
+        directory = source.data / name
+        print_message(
+            f"{name} has not destroyed its key, so {directory} may still decrypt domain keys: {error}",
+            "delete it once its audit trail is archived, and follow docs/how-to/incidents.md if it was copied",
+        )
+        # Nobody tells a module that it was declared lost.
+        is_lost = isinstance(error, errors.StillMember) or not (directory / module_file.FILE_NAME).exists()
+        return ExitStatus.DONE if may_be_lost and is_lost else ExitStatus.WAITING
 
 
 def _chdir_to_data_directory(data: Path) -> None:
