@@ -1,5 +1,6 @@
 """``keystead login`` and ``keystead signer``: commands that users run on their own computers to get credentials."""
 
+import os
 from typing import Annotated
 
 import typer
@@ -41,19 +42,19 @@ def login(  # noqa: PLR0913, options of a command
         ),
     ] = "",
     scope: Annotated[str, typer.Option(help="OAuth scopes to request.")] = "openid email profile offline_access",
-    client_secret: Annotated[
-        str,
-        typer.Option(envvar="KEYSTEAD_CLIENT_SECRET", show_envvar=True, help="OAuth client secret, if there is one."),
-    ] = "",
     as_json: JsonOption = False,
 ) -> None:
-    """Sign in with your identity provider and print role credentials. Use --json for AWS credential_process."""
+    """Sign in with your identity provider and print role credentials. Use --json for AWS credential_process.
+
+    If the provider has issued a client secret, put it in KEYSTEAD_CLIENT_SECRET.
+    """
     from keystead.client.login.aws_profile import find_ca_bundle
     from keystead.client.login.command import LoginOptions
     from keystead.client.login.command import login as sign_in
     from keystead.client.login.names import expand_issuer_name, expand_role_name
     from keystead.client.login.provider import OidcClient
 
+    client_secret = os.environ.get("KEYSTEAD_CLIENT_SECRET", "")  # other users could read an argument
     options = LoginOptions(
         role=expand_role_name(role),
         client=OidcClient(

@@ -48,13 +48,13 @@ def find_risks(
         yield Finding("history-too-large", Severity.WARNING, f"{usage}, and is not bounded{pause}", switch)
     elif not is_bounded and is_upgraded:
         what = "the domain's history is not bounded, so each rotation enlarges it permanently"
-        yield Finding("history-not-bounded", Severity.NOTE, what, switch)
+        yield Finding("history-not-bounded", Severity.WARNING, what, switch)
     elif is_bounded and len(state.retired_key_ids) >= MANY_RETIRED_KEYS:
         what = f"{len(state.retired_key_ids)} retired domain keys have not been dropped"
         yield Finding("many-retired-keys", Severity.NOTE, what, drop)
     if is_bounded and can_salt and not state.parameters.has_salted_branch_ids:
         what = "branch IDs are not salted, so a restored domain can repeat a drop, and match that drop's receipts"
-        yield Finding("branch-ids-not-salted", Severity.NOTE, what, _advise_switch(data, "--salted-branch-ids"))
+        yield Finding("branch-ids-not-salted", Severity.WARNING, what, _advise_switch(data, "--salted-branch-ids"))
     if size.has_large_permanent_part:
         what = f"{usage}, and much of it can never be pruned"
         yield Finding("history-permanently-large", Severity.NOTE, what, f"allow for more memory; see {_GUIDE}")

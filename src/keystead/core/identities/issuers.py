@@ -34,6 +34,7 @@ _CLAIM_NAME_PATTERN: Final = re.compile(r"[!-~]{1,128}")
 _SIGNATURE_KEY_USES: Final = ("sig", "jwt-svid")
 """Values of a key's ``use``. The second is SPIFFE's."""
 _MAX_MEMBERSHIP_CLAIMS: Final = 10
+EMAIL_CLAIM: Final = "email"
 USER_CHOSEN_CLAIMS: Final = ("email", "family_name", "given_name", "name", "nickname", "preferred_username")
 _FORBIDDEN_MEMBERSHIP_CLAIMS: Final = frozenset(
     (
@@ -201,11 +202,6 @@ def check_issuer(issuer: Issuer) -> None:
 def _check_claim_settings(issuer: Issuer) -> None:
     if _CLAIM_NAME_PATTERN.fullmatch(issuer.subject) is None:
         raise UsageError(f"{issuer.subject!r} is not a valid claim name", "pass a claim such as sub to --subject-claim")
-    if issuer.accepts_unverified_email and issuer.subject != "email":
-        raise UsageError(
-            f"--accept-unverified-email has no effect with the subject claim {issuer.subject}",
-            "leave it out, or add --subject-claim email",
-        )
     if len(issuer.membership_claims) > _MAX_MEMBERSHIP_CLAIMS:
         raise UsageError(f"an issuer can have at most {_MAX_MEMBERSHIP_CLAIMS} membership claims", "specify fewer")
     for claim in issuer.membership_claims:

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from keystead.core.identities.issuers import Issuer, IssuerKey, normalize_claim_path, parse_strict_json
+from keystead.core.identities.issuers import EMAIL_CLAIM, Issuer, IssuerKey, normalize_claim_path, parse_strict_json
 from keystead.core.identities.session import format_iso_time
 from keystead.core.policy.condition_keys import ConditionValue, fold_case
 from keystead.errors import FormatError, ServiceError, SignatureError
@@ -204,7 +204,7 @@ def _check_application(claims: Mapping[str, Any], issuer: Issuer, accepted: list
 
 
 def _find_withheld_claims(claims: Mapping[str, Any], issuer: Issuer) -> frozenset[str]:
-    """Return the case-folded names of the claims that the issuer provides only outside the token."""
+    """Return the case-folded names of the claims whose true values the token does not tell."""
     # OpenID Connect Core 1.0, section 5.6.2. Entra ID does this for people in more than 200 groups.
     distributed = claims.get("_claim_names")
     names = list(distributed) if isinstance(distributed, dict) else []
@@ -212,7 +212,15 @@ def _find_withheld_claims(claims: Mapping[str, Any], issuer: Issuer) -> frozense
     is_okta = _OKTA_URL_PATTERN.fullmatch(issuer.url) or str(claims.get("jti")).startswith(_OKTA_ID_TOKEN_PREFIX)
     if claims.get("hasgroups") or (is_okta and "groups" not in claims):
         names.append("groups")
+    if not _may_trust_email(claims, issuer):
+        names.append(EMAIL_CLAIM)
     return frozenset([fold_case(normalize_claim_path(name)) for name in names])
+
+
+def _may_trust_email(claims: Mapping[str, Any], issuer: Issuer) -> bool:
+    """At many providers, people can enter someone else's address. Some send ``email_verified`` as a string."""
+    verified = claims.get("email_verified")
+    return issuer.accepts_unverified_email or verified is True or verified == "true"
 
 
 def _check_claims(claims: Mapping[str, Any], issuer: Issuer, subject: str) -> None:
@@ -220,11 +228,9 @@ def _check_claims(claims: Mapping[str, Any], issuer: Issuer, subject: str) -> No
         raise _build_rejected_claim_error(
             f"The claim {issuer.subject} must be a string of 1 to {_MAX_SUBJECT_CHARACTERS} printable characters."
         )
-    # At many providers, people can enter someone else's address. Some providers send this claim as a string.
-    needs_verified_email = issuer.subject == "email" and not issuer.accepts_unverified_email
-    if needs_verified_email and claims.get("email_verified") in (False, "false"):
+    if issuer.subject == EMAIL_CLAIM and not _may_trust_email(claims, issuer):
         raise _build_rejected_claim_error(
-            "The token's email address is not verified. Verify it at the provider. "
+            "The token does not say that its email address is verified (email_verified). Verify it at the provider. "
             "For a provider that verifies no addresses, an operator can set --accept-unverified-email."
         )
     if any(name.startswith(_AWS_CLAIM_PREFIX) for name in claims):

@@ -61,23 +61,33 @@ def test_the_fetcher_accepts_no_token_from_an_issuer_with_operator_supplied_keys
 def test_another_claim_can_serve_as_the_subject():
     """Then ``sub`` means that one in policies, whatever the token has as ``sub`` or ``SUB``."""
     by_mail = make_cluster_issuer("shop.example", subject="email")
-    token = make_signed_token({**CLAIMS, "email": "ada@example.com", "SUB": "eve", "AUD": "eve"})
+    token = make_signed_token(
+        {**CLAIMS, "email": "ada@example.com", "email_verified": "true", "SUB": "eve", "AUD": "eve"}
+    )
     shown = verify_token(token, [by_mail], DEFAULT_TIME_MS)
     assert shown.subject == shown.conditions["shop.example:sub"] == "ada@example.com"
     assert shown.conditions["shop.example:aud"] == "keystead"
     assert get_token_error(make_signed_token(CLAIMS), [by_mail])[0] == "IDPRejectedClaim"
 
 
-@pytest.mark.parametrize("unverified", [False, "false"])
+@pytest.mark.parametrize("unverified", [False, "false", "False", "", 1, None, ["true"]])
 def test_an_unverified_email_address_is_no_subject(unverified):
     """At many providers, people can enter someone else's address in their own profile."""
     by_mail = make_cluster_issuer("shop.example", subject="email")
     claims = {**CLAIMS, "email": "ada@example.com"}
     assert verify_token(make_signed_token({**claims, "email_verified": True}), [by_mail], DEFAULT_TIME_MS)
-    token = make_signed_token({**claims, "email_verified": unverified})
+    token = make_signed_token(claims if unverified is None else {**claims, "email_verified": unverified})
     assert get_token_error(token, [by_mail])[0] == "IDPRejectedClaim"
     assert verify_token(token, [replace(by_mail, accepts_unverified_email=True)], DEFAULT_TIME_MS)
     assert verify_token(token, [make_cluster_issuer("shop.example")], DEFAULT_TIME_MS).subject == CLAIMS["sub"]
+
+
+@pytest.mark.parametrize(("is_verified", "is_accepted"), [(False, False), (True, False), (False, True)])
+def test_trust_policies_cannot_rely_on_an_unverified_email_address(is_verified, is_accepted):
+    issuer = replace(make_cluster_issuer("shop.example"), accepts_unverified_email=is_accepted)
+    token = make_signed_token({**CLAIMS, "email": "ada@example.com", "email_verified": is_verified})
+    withheld = verify_token(token, [issuer], DEFAULT_TIME_MS).select_withheld_keys(["shop.example:email"])
+    assert bool(withheld) is not (is_verified or is_accepted)
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
+from keystead.admin.provision.upgrade import new_defaults
 from keystead.admin.repository.clock import require_confirmed_clock, require_no_key_held
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
@@ -36,6 +37,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.05
 _MIN_FORMAT_LEVEL_FOR_HOLDS: Final = 7
 _MIN_FORMAT_LEVEL_FOR_DISUSE_HOLDS: Final = 8
 _MIN_FORMAT_LEVEL_FOR_LOSS_HOLDS: Final = 9
+_MIN_FORMAT_LEVEL_AFTER_EMAIL_CHANGE: Final = 12
 
 
 class ProcessReport(msgspec.Struct, frozen=True):
@@ -65,6 +67,8 @@ def show_upgrade(data: Path, *, as_json: bool) -> int:
     _print_report(report, data, as_json=as_json)
     if report.finished:
         return ExitStatus.DONE
+    if report.level < _MIN_FORMAT_LEVEL_AFTER_EMAIL_CHANGE:
+        new_defaults.announce_email_verification(Path.cwd())
     try:
         _require_holds_survive_rollback(report.level)
     except errors.ForbiddenError as error:  # Helm and Compose go back without a command that could refuse
@@ -93,6 +97,7 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
         report = _build_report(_query_format_levels(MAX_SUPPORTED_FORMAT_LEVEL))
     _prevent_rollback(report.level)
     _wait_until_format_level_is_written(report.level)
+    new_defaults.replace_legacy_key(Path.cwd())
     request_full_backup(Path())
     _print_report(report, data, as_json=as_json)
     _advise_history_switches(data)

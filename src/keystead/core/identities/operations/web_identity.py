@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from keystead.core.identities.issuers import EMAIL_CLAIM
 from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
 from keystead.core.identities.operations.role_session import create_role_session, find_assumable_role
 from keystead.core.identities.principals import Identity
@@ -24,6 +25,9 @@ from keystead.identifiers import OWN_ACCOUNT_ROLE_PREFIX, PARTITION
 
 _OPERATION_NAME: Final = "AssumeRoleWithWebIdentity"
 _WEB_IDENTITY_ACTION: Final = f"sts:{_OPERATION_NAME}"
+_UNVERIFIED_EMAIL: Final = (
+    " The token has no verified email address. Verify it, or register the provider with --accept-unverified-email."
+)
 _MAX_RECORDED_CLAIMS: Final = 10
 
 
@@ -100,7 +104,13 @@ def _authorize_web_identity(
         }
         reason = "The role's trust policy does not allow the token."
         if withheld_keys:
-            reason += f" The provider left {min(withheld_keys)} out of the token. Make it send this claim."
+            key = min(withheld_keys)
+            is_email = key.endswith(f":{EMAIL_CLAIM}")
+            reason += (
+                _UNVERIFIED_EMAIL
+                if is_email
+                else f" The provider left {key} out of the token. Make it send this claim."
+            )
         raise _build_access_denied_error(web_identity, {"reason": reason, **details}) from None
 
 

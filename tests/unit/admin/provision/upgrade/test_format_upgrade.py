@@ -3,12 +3,14 @@
 import asyncio
 import io
 import json
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 from threading import Event, Thread
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.admin.status.facts import query_coordinator
 from keystead.admin.status.service_warnings import find_upgrade_warnings
@@ -29,10 +31,15 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION, Endpoint, write_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.identifiers import AccountId
 from keystead.persistence.domain.domain_directory import publish_data_format_level
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.authentication.credentials import CredentialStore
 from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.held_keys import create_region
+from tests.simulators.identity_trail import initialize_authentication
+from tests.unit.core.identities.test_web_tokens import make_cluster_issuer
 
 
 class FakeCoordinator(ChannelHandler):
@@ -235,3 +242,16 @@ def test_the_json_status_names_the_regions_that_it_omits(data, capsys):
     )
     run_upgrade_command(data, "status", "--json")
     assert "the region eu-west-1 is not included" in capsys.readouterr().err
+
+
+def test_the_status_names_the_issuers_whose_sign_ins_may_stop(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    initialize_authentication(data, AccountId("123456789012"))
+    store = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
+    issuers = (
+        make_cluster_issuer("by-id.example"),
+        make_cluster_issuer("by-mail.example", subject="email"),
+        make_cluster_issuer("chosen.example", subject="email", accepts_unverified_email=True),
+    )
+    store.save_new_version(replace(store.current, issuers=issuers))
+    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
+    assert re.findall(r"sign-ins through (\S+)", capsys.readouterr().err) == ["by-mail.example"]
