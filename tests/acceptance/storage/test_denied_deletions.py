@@ -64,3 +64,26 @@ def test_a_deny_on_delete_markers_allows_the_deletion_of_a_version(s3, versionin
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": versioning})
     s3.delete_object(Bucket=bucket, Key="kept", VersionId=version)
     assert "Versions" not in s3.list_object_versions(Bucket=bucket)
+
+
+def test_only_a_caller_who_may_read_an_object_can_compare_its_etag(s3):
+    name = {"Bucket": create_protected_bucket(s3, "s3:GetObject"), "Key": "kept"}
+    etag = s3.put_object(**name, Body=b"content")["ETag"]
+    for change in (s3.put_object, s3.delete_object):
+        with pytest.raises(ClientError, match="AccessDenied"):
+            change(**name, IfMatch=etag)
+    other = {"Key": "other", "ETag": s3.put_object(**name | {"Key": "other"})["ETag"]}
+    result = s3.delete_objects(Bucket=name["Bucket"], Delete={"Objects": [other, {"Key": "kept", "ETag": etag}]})
+    assert [(entry["Key"], entry["Code"]) for entry in result["Errors"]] == [("kept", "AccessDenied")]
+    s3.delete_object(**name, IfMatch="*")
+
+
+def test_a_new_bucket_takes_a_public_policy_only_after_its_block_is_deleted(s3):
+    bucket = f"public-{uuid4()}"
+    s3.create_bucket(Bucket=bucket)
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [allow]})
+    with pytest.raises(ClientError, match="delete-public-access-block"):
+        s3.put_bucket_policy(Bucket=bucket, Policy=policy)
+    s3.delete_public_access_block(Bucket=bucket)
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy)

@@ -32,6 +32,7 @@ from keystead.core.identities.session import StsSession, check_session, describe
 from keystead.core.identities.signer_public_key import parse_signer_public_key
 from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.web_trust import find_provider_problems
+from keystead.core.objects.policy_validation import describe_idle_s3_deny
 from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, PolicyKind, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.text import decode_text, describe_position, find_lookalike
@@ -482,11 +483,14 @@ def open_store_directory(data: Path) -> Iterator[system.HostDisk]:
         yield system.HostDisk(directory)
 
 
-def load_policy(path: Path, kind: PolicyKind) -> str:
-    """Read a policy and return it as compact JSON. Warn about policy elements that can never match a request."""
+def load_policy(path: Path, kind: PolicyKind, replaced: Iterable[str] = ()) -> str:
+    """Read a policy and return it as compact JSON. Warn about policy elements that can never match a request.
+
+    Raises ForbiddenError for a statement without effect, unless one of the stored policies ``replaced`` has it.
+    """
     text, document = read_policy(path, kind)
     try:
-        require_enforceable_policy(document)
+        require_enforceable_policy(document, replaced=replaced, describe_idle_deny=describe_idle_s3_deny)
     except errors.ServiceError as error:
         raise errors.ForbiddenError(f"{path}: {error.message}", "correct the policy") from None
     for problem in find_policy_problems(document):

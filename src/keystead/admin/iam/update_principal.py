@@ -1,6 +1,7 @@
 """``keystead principal put``, which replaces all settings of a principal, and ``update``, which changes some."""
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final
@@ -15,6 +16,7 @@ from keystead.admin.iam.principals import (
     load_policy,
     lock_identity_store,
     print_identity,
+    read_identity_store,
     warn_of_misplaced_claims,
 )
 from keystead.client.access.principal_names import warn_of_similar_names
@@ -22,7 +24,7 @@ from keystead.client.key_names import expand_key_name
 from keystead.core.identities import principals
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.store import IdentityStore
-from keystead.core.identities.trust import prepare_trust_policy
+from keystead.core.identities.trust import prepare_trust_policy, render_trust_policy
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.document import PolicyKind
 from keystead.host import system
@@ -74,7 +76,7 @@ def put_principal(
         trust=attachments.trust,
         max_session_seconds=attachments.max_session_seconds,
     )
-    apply_options = _prepare_update(options)
+    apply_options = _prepare_update(data, name, options)
     accepted: list[str] = []
     while True:
         with lock_identity_store(data, "put") as credentials:
@@ -114,7 +116,7 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
     """Update an existing principal, and print its ARN. Only the fields set in ``options`` change."""
     if options == PrincipalUpdate():
         raise errors.UsageError("no changes were specified", "see keystead principal update --help")
-    apply_options = _prepare_update(options)
+    apply_options = _prepare_update(data, name, options)
     with lock_identity_store(data, "update") as credentials:
         before = principals.find_identity(credentials.identities, name)
         after = apply_options(before, credentials.current)
@@ -161,19 +163,37 @@ def _print_removals(arn: str, removed: list[str]) -> None:
         print_message(f"removed from {arn}:", *removed)
 
 
-def _prepare_update(options: PrincipalUpdate) -> Callable[[Identity, IdentityStore], Identity]:
+def _read_stored_policies(data: Path, name: str, kind: PolicyKind) -> Iterator[str]:
+    """Yield a principal's stored policies of one kind, if it exists."""
+    identities = read_identity_store(data).identities
+    arn = principals.expand_to_arn(identities, name)
+    for identity in (identity for identity in identities if identity.arn == arn):
+        if kind is PolicyKind.IDENTITY:
+            yield from identity.policies
+        elif kind is PolicyKind.BOUNDARY and identity.boundary.startswith("{"):
+            yield identity.boundary
+        elif kind is PolicyKind.TRUST and identity.trust:
+            yield render_trust_policy(identity.trust, principals.PrincipalNameIndex(identities))
+
+
+def _load_policy_for(data: Path, name: str, path: Path, kind: PolicyKind) -> str:
+    return load_policy(path, kind, _read_stored_policies(data, name, kind))
+
+
+def _prepare_update(data: Path, name: str, options: PrincipalUpdate) -> Callable[[Identity, IdentityStore], Identity]:
     """Read the files that the options name, and return a function that applies the options to an identity."""
-    policies = tuple(load_policy(path, PolicyKind.IDENTITY) for path in options.policies)
-    added = [load_policy(path, PolicyKind.IDENTITY) for path in options.added_policies]
+    load = partial(_load_policy_for, data, name)
+    policies = tuple(load(path, PolicyKind.IDENTITY) for path in options.policies)
+    added = [load(path, PolicyKind.IDENTITY) for path in options.added_policies]
     tags = parse_unique_pairs(options.tags, "--tag")
-    trust = None if options.trust is None else load_policy(options.trust, PolicyKind.TRUST)
+    trust = None if options.trust is None else load(options.trust, PolicyKind.TRUST)
     fields: dict[str, object] = {}
     for field in options.removed_fields:
         fields |= _VALUES_THAT_CLEAR_EACH_SETTING[field]
     if policies:
         fields |= {"policies": policies, "policy_names": ()}
     if options.boundary is not None:
-        fields["boundary"] = load_policy(options.boundary, PolicyKind.BOUNDARY)
+        fields["boundary"] = load(options.boundary, PolicyKind.BOUNDARY)
     default_key = options.default_key and expand_key_name(options.default_key)
     given = {"default_key": default_key, "longest": options.max_session_seconds}
     fields |= {field: value for field, value in given.items() if value is not None}
@@ -183,7 +203,7 @@ def _prepare_update(options: PrincipalUpdate) -> Callable[[Identity, IdentitySto
         for text in added:
             identity = _add_policy(identity, text)
         if trust is not None:
-            identity = replace(identity, trust=_resolve_trust_policy(trust, stored))
+            identity = replace(identity, trust=_resolve_trust_policy(trust, identity.arn, stored))
             for problem in find_trust_problems(identity, stored.issuers):
                 print_message(f"warning: {options.trust}: {problem}")
         return _change_tags(identity, tags, options.removed_tags)
@@ -213,9 +233,11 @@ def _change_tags(identity: Identity, added: Mapping[str, str], removed: tuple[st
     return replace(identity, tags={**remaining, **added})
 
 
-def _resolve_trust_policy(policy: str, stored: IdentityStore) -> str:
+def _resolve_trust_policy(policy: str, arn: str, stored: IdentityStore) -> str:
     """Validate a trust policy and return it in its stored format; raises ForbiddenError."""
+    names = principals.PrincipalNameIndex(stored.identities)
+    replaced = next((identity.trust for identity in stored.identities if identity.arn == arn), "")
     try:
-        return prepare_trust_policy(policy, principals.PrincipalNameIndex(stored.identities), issuers=stored.issuers)
+        return prepare_trust_policy(policy, names, issuers=stored.issuers, replaced=replaced)
     except errors.ServiceError as error:
         raise errors.ForbiddenError(f"the trust policy is invalid: {error.message}", "correct the policy") from None

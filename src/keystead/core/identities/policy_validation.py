@@ -4,7 +4,7 @@ Stored policies are never checked against these rules, because earlier versions 
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec import json
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.issuers import Issuers
 from keystead.core.objects.conditions import CONDITION_KEY_SOURCES, list_policy_condition_keys
-from keystead.core.objects.policy_validation import find_arns_that_never_match
+from keystead.core.objects.policy_validation import describe_idle_s3_deny, find_arns_that_never_match
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
@@ -34,11 +34,16 @@ _IAM_RESOURCE_TYPES: Final = frozenset(
 
 
 def validate_new_policy(
-    text: str, kind: PolicyKind = PolicyKind.IDENTITY, *, is_managed: bool = False, issuers: Issuers = ()
+    text: str,
+    kind: PolicyKind = PolicyKind.IDENTITY,
+    *,
+    is_managed: bool = False,
+    issuers: Issuers = (),
+    replaced: Iterable[str] = (),
 ) -> str:
     """Validate an identity or session policy, and return it as compact JSON.
 
-    No Deny may depend on a claim of one of the ``issuers``.
+    No Deny may depend on a claim of one of the ``issuers``. ``replaced`` has the stored policies that it replaces.
 
     Raises ServiceError MalformedPolicyDocumentException or LimitExceededException.
     """
@@ -47,7 +52,7 @@ def validate_new_policy(
     require_valid_sids(document)
     if is_managed:
         _require_version_for_variables(document)
-    require_enforceable_policy(document)
+    require_enforceable_policy(document, replaced=replaced, describe_idle_deny=describe_idle_s3_deny)
     _reject_deny_on_claim(document, issuers)
     return json.format(text, indent=_COMPACT_JSON_INDENT)
 

@@ -41,13 +41,13 @@ nobody and a negated Allow could allow everybody, against the intent of the poli
 
 
 def prepare_trust_policy(
-    text: str, names: PrincipalNameIndex, author: str | None = None, *, issuers: Issuers = ()
+    text: str, names: PrincipalNameIndex, author: str | None = None, *, issuers: Issuers = (), replaced: str = ""
 ) -> str:
     """Validate a new trust policy and return it in its stored format. An empty policy trusts nobody.
 
     ``author`` is the account that writes the policy. Pass None for an operator, because operators can see the
     principals of all accounts. ``issuers`` are the registered identity providers. Their settings determine which claims
-    count as evidence that a caller belongs to the organization.
+    count as evidence that a caller belongs to the organization. ``replaced`` is the role's stored policy.
 
     Raises ServiceError with the code MalformedPolicyDocumentException or LimitExceededException if the document is
     invalid, names a principal that does not exist, or uses a condition key that no request has.
@@ -56,7 +56,7 @@ def prepare_trust_policy(
         return text
     document = parse_policy(text, PolicyKind.TRUST)
     _reject_unknown_condition_keys(document)
-    require_enforceable_policy(document)
+    require_enforceable_policy(document, replaced=[render_trust_policy(replaced, names)] if replaced else [])
     reject_overbroad_oidc_trust_policy(document, issuers)
     existing = names.find_existing(find_policy_principals(text))
     check_statements(document.statements, partial(_require_existing_principals, {*existing, *existing.values()}))

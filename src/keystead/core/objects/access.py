@@ -35,6 +35,8 @@ Version 0.9 does not send it, and would delete the denied objects too.
 """
 ASKS_FOR_FURTHER_PERMISSIONS: Final = b"asks for further permissions"
 """The ``body`` with which a storage service asks which of ``list_further_permissions`` the caller lacks."""
+ASKS_FOR_READ_PERMISSIONS: Final = b"asks for read permissions"
+"""The same for ``list_read_permissions``."""
 PROTECTED_RESPONSE_HEADERS: Final = {
     "x-amz-tagging-count": "s3:GetObjectTagging",
     "x-amz-object-lock-mode": "s3:GetObjectRetention",
@@ -105,8 +107,8 @@ def list_required_permissions(
         needed += [RequiredS3Permission(action, target) for action in _OBJECT_LOCK_ACTIONS]
     if OWNERSHIP_HEADER in request.headers:
         needed.append(RequiredS3Permission("s3:PutBucketOwnershipControls", target))
-    if operation.name == "GetObjectAttributes":
-        needed.append(RequiredS3Permission("s3:GetObjectVersion" if target.version else "s3:GetObject", target))
+    if operation.name == "GetObjectAttributes" or _compares_etag(request):
+        needed.append(_require_reading(target))
     if operation.name == "RewrapObject":
         # keystead:RewrapObject is not matched by s3:*. So that a Deny of s3:* still blocks it, also check Amazon S3's
         # action for the same change.
@@ -118,6 +120,18 @@ def list_required_permissions(
             needed.append(RequiredS3Permission(f"{read}Tagging", source, in_source=True))
             needed.append(RequiredS3Permission("s3:PutObjectTagging", target))
     return tuple(needed)
+
+
+def _require_reading(name: ObjectName) -> RequiredS3Permission:
+    return RequiredS3Permission("s3:GetObjectVersion" if name.version else "s3:GetObject", name)
+
+
+def _compares_etag(request: ObjectRequest) -> bool:
+    """Return whether the outcome of a write or deletion tells its caller the object's ETag, or that it exists."""
+    etag, name = request.headers.get("if-match", ""), request.operation.name
+    if name == "DeleteObject":
+        return etag not in {"", "*"}
+    return bool(etag) and name in {"PutObject", "CopyObject", "CompleteMultipartUpload"}
 
 
 def list_further_permissions(
@@ -140,6 +154,11 @@ def list_further_permissions(
             name = ObjectName(target.bucket, key, other_version)
             further[str(position)] = RequiredS3Permission(action, name, needs_allow=False)
     return further
+
+
+def list_read_permissions(bucket: str, deleted: Sequence[tuple[str, str]]) -> dict[str, RequiredS3Permission]:
+    """Return what DeleteObjects needs to compare the ETags of these keys and version IDs, named by their positions."""
+    return {str(position): _require_reading(ObjectName(bucket, *name)) for position, name in enumerate(deleted)}
 
 
 def build_request_condition_values(

@@ -56,6 +56,15 @@ def change_setting(bucket: Bucket, operation: str, body: bytes, level: int) -> B
     return replace(changed, encryption=None)  # the rule is not stored, but default_key still applies
 
 
+def choose_initial_block(level: int) -> PublicAccessBlock | None:
+    """Return a new bucket's public access block: all four settings as in Amazon S3, if this level can store them."""
+    if level < MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS:
+        return None
+    return PublicAccessBlock(
+        block_public_acls=True, ignore_public_acls=True, block_public_policy=True, restrict_public_buckets=True
+    )
+
+
 def _put_encryption(bucket: Bucket, body: bytes) -> Bucket:
     rule = _parse_single_rule(body)
     algorithm = rule.findtext("{*}ApplyServerSideEncryptionByDefault/{*}SSEAlgorithm", "")

@@ -66,6 +66,16 @@ def find_inapplicable_actions(statement: Statement) -> Iterator[str]:
             yield text
 
 
+def describe_idle_s3_deny(deny: Statement) -> str:
+    """Return why none of the S3 actions of a Deny applies to any of its resources; empty if one does."""
+    if deny.actions is None or not _has_no_action_for_its_resources(deny):
+        return ""
+    return (
+        f"This Deny has no effect: {quote_value(deny.actions.texts[0])} applies to none of its resources. "
+        "Use arn:aws:s3:::BUCKET for actions on a bucket, and arn:aws:s3:::BUCKET/* for its objects."
+    )
+
+
 def check_bucket_policy(document: PolicyDocument, bucket: str) -> None:
     """Raise MalformedPolicyDocumentException if Amazon S3 would reject this policy for the bucket."""
 

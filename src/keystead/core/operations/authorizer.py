@@ -1,6 +1,6 @@
 """The authorizer, which uses ``core.policy`` to evaluate each permission that an operation requires."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -28,7 +28,11 @@ from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_grant_retirement
 from keystead.core.policy.grants import Grant, NewGrant, depends_on_request_parameters, match_retiring_principal
 from keystead.core.policy.key_policy import check_policy_lockout
-from keystead.core.policy.named_principals import replace_arns_by_ids, require_existing_principals
+from keystead.core.policy.named_principals import (
+    rename_principals_in_policy,
+    replace_arns_by_ids,
+    require_existing_principals,
+)
 from keystead.core.policy.principals import Principal
 from keystead.core.policy.request import (
     EvaluationRequest,
@@ -167,7 +171,11 @@ class PolicyAuthorizer:
         """
         document = self._evaluate_with_rate_limit(context, lambda budget: parse_policy(policy, budget=budget))
         if is_new:  # otherwise it is only compared with the policy that a key already has
-            require_enforceable_policy(document, is_for_key=True)
+            replaced = _read_stored_policy(access.key, context.claims.existing_principals)
+            self._evaluate_with_rate_limit(
+                context,
+                lambda budget: require_enforceable_policy(document, is_for_key=True, replaced=replaced, budget=budget),
+            )
         compiled = compile_policy(document)
         self._last_validated.put(context.claims.account, compiled, compiled.memory_bytes)
         require_existing_principals(compiled, context.claims.existing_principals)
@@ -253,6 +261,13 @@ class PolicyAuthorizer:
 def _build_grant_index(encoded: bytes, budget: PolicyEvaluationBudget) -> GrantIndex:
     budget.spend(len(encoded) // GRANT_BYTES_DECODED_PER_CPU_STEP)
     return GrantIndex(encoded)
+
+
+def _read_stored_policy(key: VerifiedKeyRecord | None, ids_by_arn: Mapping[str, str]) -> Iterator[str]:
+    """Yield the policy of a key that has one, with these principals' ARNs in place of their unique IDs."""
+    if key is not None and (stored := key.attachments.get(POLICY_ATTACHMENT)):
+        arns = {unique_id: arn for arn, unique_id in ids_by_arn.items()}
+        yield rename_principals_in_policy(stored.decode(), lambda name: arns.get(name, name))
 
 
 def _get_caller(context: OperationContext) -> Principal:

@@ -3,33 +3,85 @@
 Stored policies are never checked, because one that no longer parsed would lock everybody out.
 """
 
+import re
+from collections.abc import Callable, Iterable
+from functools import cache
 from typing import Final
 
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.conditions import Condition
-from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement, check_statements
+from keystead.core.policy.document import (
+    Effect,
+    PolicyDocument,
+    PolicyElementValues,
+    PolicyKind,
+    Statement,
+    check_statements,
+    parse_policy,
+)
 from keystead.core.policy.known_keys import FEDERATED_PROVIDER_KEY, is_known_condition_key
 from keystead.core.policy.malformed import build_malformed_policy_error, quote_value
 from keystead.core.policy.operators import OPERATORS
 from keystead.core.policy.principals import FEDERATED_PREFIX, PROVIDER_ARN_MARKER
+from keystead.core.policy.targets import ANYTHING, KEY_ACTION_PREFIXES, Target, find_resource_targets, has_action_for
 from keystead.core.policy.variables import find_variables
 
-_KEY_ACTION_PREFIXES: Final = ("kms:", "keystead:")
+OBJECT_CONTEXT_CONDITION_KEY: Final = "kms:encryptioncontext:aws:s3:arn"
+BUCKET_ARN_PATTERN: Final = re.compile(r"arn:[^:]*:s3:[^:]*:[^:]*:(?:\$\{[^}]*\}|[^/$])+")
+"""An S3 ARN without an object's name. A slash inside a policy variable does not start one."""
+_INCOMPLETE_STATEMENT: Final = (
+    'A statement without an Action or without a Resource has no effect. Give it both, such as "Resource": "*".'
+)
 
 
-def require_enforceable_policy(document: PolicyDocument, *, is_for_key: bool = False) -> None:
-    """Raise MalformedPolicyDocumentException for a statement that would not do what it says."""
+def require_enforceable_policy(
+    document: PolicyDocument,
+    *,
+    is_for_key: bool = False,
+    replaced: Iterable[str] = (),
+    budget: PolicyEvaluationBudget | None = None,
+    describe_idle_deny: Callable[[Statement], str] = lambda _: "",
+) -> None:
+    """Raise MalformedPolicyDocumentException for a new statement that would not do what it says.
+
+    ``replaced`` yields the stored policies that this one replaces, with ARNs for their principals. Their statements are
+    not new. It is read only if there is a problem. ``describe_idle_deny`` adds the rules of another service.
+    """
+    budget = budget or PolicyEvaluationBudget()
+
+    @cache
+    def summarize_stored_statements() -> set[object]:
+        stored = (parse_policy(text, document.kind, budget) for text in replaced)
+        # Under an older Version, the variables of a stored statement would stop working.
+        comparable = (policy for policy in stored if document.supports_variables or not policy.supports_variables)
+        return {_summarize(statement) for policy in comparable for statement in policy.statements}
 
     def check(statement: Statement) -> None:
         problem = _describe_provider_problem(statement, document.kind)
+        if is_for_key and (statement.actions is None or statement.resources is None):
+            problem = problem or _INCOMPLETE_STATEMENT
         if statement.effect is Effect.DENY:
-            if is_for_key:
-                problem = problem or _describe_missed_key(statement)
-            problem = problem or _describe_missing_value(statement, document, is_for_key=is_for_key)
-        if problem:
+            problem = (
+                problem
+                or _describe_missing_value(statement, document, is_for_key=is_for_key)
+                or _describe_missed_target(statement, budget, is_for_key=is_for_key)
+                or _describe_bucket_context(statement)
+                or describe_idle_deny(statement)
+            )
+        if problem and _summarize(statement) not in summarize_stored_statements():
             raise build_malformed_policy_error(problem)
 
     check_statements(document.statements, check)
+
+
+def _summarize(statement: Statement) -> object:
+    """Return a value that is equal for statements that differ only in their Sid, or in the order of their lists."""
+    actions, resources = (
+        element and (element.negated, frozenset(element.texts)) for element in (statement.actions, statement.resources)
+    )
+    conditions = frozenset((str(condition), frozenset(condition.values)) for condition in statement.conditions)
+    return statement.effect, statement.principals, statement.all_but_principals, actions, resources, conditions
 
 
 def needs_condition_key(condition: Condition) -> bool:
@@ -57,11 +109,48 @@ def _describe_provider_problem(statement: Statement, kind: PolicyKind) -> str:
     return ""
 
 
-def _describe_missed_key(deny: Statement) -> str:
+def _describe_missed_target(deny: Statement, budget: PolicyEvaluationBudget, *, is_for_key: bool) -> str:
     if deny.actions is None or deny.resources is None:
-        return 'A Deny without an Action or without a Resource has no effect. Give it both, such as "Resource": "*".'
-    if not deny.resources.negated and all(":alias/" in text for text in deny.resources.texts):
-        return 'A Deny on an alias has no effect in a key policy. Use "Resource": "*".'
+        return ""
+    targets = find_resource_targets(deny.resources, budget)
+    if has_action_for(deny.actions, targets & Target.KEY if is_for_key else targets, budget):
+        return ""
+    if not targets and deny.resources.negated:
+        return "This Deny has no effect, because NotResource excludes every resource. Use Resource."
+    if problem := _describe_missed_action(deny.actions, budget, is_for_key=is_for_key):
+        return problem
+    action, resource = quote_value(deny.actions.texts[0]), quote_value(deny.resources.texts[0])
+    if is_for_key:
+        what = "an alias" if Target.ALIAS in targets else resource
+        return f'A Deny on {what} has no effect in a key policy. Use "Resource": "*".'
+    return (
+        f"This Deny has no effect: no request for {action} has the resource {resource}. A key's ARN ends with its ID. "
+        'To deny a key by its name, use "Resource": "*" and a condition on kms:ResourceAliases.'
+    )
+
+
+def _describe_missed_action(actions: PolicyElementValues, budget: PolicyEvaluationBudget, *, is_for_key: bool) -> str:
+    if has_action_for(actions, Target.KEY if is_for_key else ANYTHING, budget):
+        return ""
+    if actions.negated:
+        return "This Deny has no effect, because NotAction excludes every action. Use Action."
+    action = quote_value(actions.texts[0])
+    if has_action_for(actions, ANYTHING, budget):
+        return f"This Deny has no effect: key policies do not apply to {action}. Deny it in an identity policy."
+    return f"This Deny has no effect: no request needs the action {action}. Correct it."
+
+
+def _describe_bucket_context(deny: Statement) -> str:
+    for condition in filter(needs_condition_key, deny.conditions):
+        if fold_case(condition.key) != OBJECT_CONTEXT_CONDITION_KEY or condition.operator == "Null":
+            continue
+        operator = OPERATORS[condition.operator]
+        has_wildcard = operator.wildcards and any("*" in value or "?" in value for value in condition.values)
+        if not (operator.negated or has_wildcard) and all(map(BUCKET_ARN_PATTERN.fullmatch, condition.values)):
+            return (
+                f"This Deny has no effect: {condition.key} is always an object's ARN, even with BucketKeyEnabled. "
+                f"Use StringLike with {quote_value(f'{condition.values[0]}/*')}."
+            )
     return ""
 
 
@@ -79,7 +168,7 @@ def _describe_missing_value(deny: Statement, document: PolicyDocument, *, is_for
         keys += [variable.key for variable in find_variables(templates, variables=True)]
         for key in keys:
             if not is_known_condition_key(key):
-                may_be_claim = not key.startswith(("aws:", *_KEY_ACTION_PREFIXES))
+                may_be_claim = not key.startswith(("aws:", *KEY_ACTION_PREFIXES))
                 hint = " If it is a token's claim, test it in the role's trust policy." if may_be_claim else ""
                 return (
                     f"This Deny has no effect: no request has the condition key {quote_value(key)}. Correct it.{hint}"
@@ -91,4 +180,4 @@ def _has_only_key_actions(statement: Statement) -> bool:
     actions = statement.actions
     if actions is None or actions.negated:
         return False
-    return all(text.lower().startswith(_KEY_ACTION_PREFIXES) for text in actions.texts)
+    return all(text.lower().startswith(KEY_ACTION_PREFIXES) for text in actions.texts)

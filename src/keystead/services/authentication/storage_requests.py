@@ -22,6 +22,7 @@ from keystead.core.objects.bucket_settings import (
     SETTING_RENDERER_BY_OPERATION,
     SETTING_UPDATER_BY_OPERATION,
     change_setting,
+    choose_initial_block,
 )
 from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.policy_validation import check_bucket_policy
@@ -276,7 +277,10 @@ class StorageAuthorizer:
 
     def _list_denied_further_permissions(self, verified: _VerifiedRequest) -> list[str]:
         decide = self._make_permission_evaluator(verified)
-        further = access.list_further_permissions(verified.parsed, verified.request.deleted)
+        if verified.request.body == access.ASKS_FOR_READ_PERMISSIONS:
+            further = access.list_read_permissions(verified.parsed.target.bucket, verified.request.deleted)
+        else:
+            further = access.list_further_permissions(verified.parsed, verified.request.deleted)
         return [name for name, needed in further.items() if needed.is_denied_by(decide(needed, ())[1])]
 
     def _may_reveal_missing_object(self, verified: _VerifiedRequest) -> bool:
@@ -351,7 +355,7 @@ class StorageAuthorizer:
         )
         if verified.denied_deletions:
             content = " ".join(map(str, verified.denied_deletions))
-        elif verified.request.body == access.ASKS_FOR_FURTHER_PERMISSIONS:
+        elif verified.request.body in {access.ASKS_FOR_FURTHER_PERMISSIONS, access.ASKS_FOR_READ_PERMISSIONS}:
             content = " ".join(self._list_denied_further_permissions(verified))
         context = {
             **_build_condition_values(verified),
@@ -419,7 +423,7 @@ class StorageAuthorizer:
         """
         bucket, name = verified.bucket, verified.parsed.operation.name
         if name == _CREATE_BUCKET:
-            return _build_new_bucket(verified)
+            return _build_new_bucket(verified, self._format_level())
         if bucket is None or name not in _OPERATIONS_THAT_CONFIGURE_BUCKETS:
             return None
         body = _require_signed_body(verified.request, verified.claims) if name.startswith("Put") else b""
@@ -448,6 +452,9 @@ class StorageAuthorizer:
             return ""
         if not bucket.policy:
             raise ServiceError("NoSuchBucketPolicy", "The bucket policy does not exist")
+        return self._render_bucket_policy(bucket)
+
+    def _render_bucket_policy(self, bucket: Bucket) -> str:
         names = {unique_id: arn for arn, unique_id in self._find_existing_principals(bucket.policy).items()}
         return rename_principals_in_policy(
             bucket.policy, lambda principal_name: names.get(principal_name, principal_name)
@@ -460,7 +467,7 @@ class StorageAuthorizer:
         try:
             document = parse_policy(body)
             check_bucket_policy(document, bucket.name)
-            require_enforceable_policy(document)
+            require_enforceable_policy(document, replaced=[self._render_bucket_policy(bucket)] if bucket.policy else [])
             policy = compile_policy(document)
             existing = self._find_existing_principals(body.decode())
             require_existing_principals(policy, existing)
@@ -495,7 +502,8 @@ def _reject_public_bucket_policy(policy: str) -> None:
         raise ServiceError(
             "AccessDenied",
             f"Statement {number} allows every principal, but the bucket's BlockPublicPolicy setting forbids public "
-            "policies. List the accounts in Principal, or in a condition on aws:PrincipalAccount.",
+            "policies. List the accounts in Principal, or in a condition on aws:PrincipalAccount. "
+            "To admit every account, first run: aws s3api delete-public-access-block --bucket BUCKET",
         )
 
 
@@ -518,7 +526,7 @@ def _evaluate_request_or_alternatives(
     return next((found for found in decisions if isinstance(found, Allow)), decision)
 
 
-def _build_new_bucket(verified: _VerifiedRequest) -> Bucket | None:
+def _build_new_bucket(verified: _VerifiedRequest, level: int) -> Bucket | None:
     """Return the record for a new bucket; None if the caller's account already owns it.
 
     Raises ServiceError BucketAlreadyExists if another account does.
@@ -526,7 +534,11 @@ def _build_new_bucket(verified: _VerifiedRequest) -> Bucket | None:
     account, existing = verified.credential.holder.account, verified.bucket
     if existing is None:
         return Bucket(
-            name=verified.parsed.target.bucket, account=account, region=verified.location, created=verified.now
+            name=verified.parsed.target.bucket,
+            account=account,
+            region=verified.location,
+            created=verified.now,
+            public_access_block=choose_initial_block(level),
         )
     if existing.account == account:
         return None

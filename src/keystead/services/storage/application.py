@@ -32,7 +32,12 @@ from keystead.services.storage.handlers.bucket_changes import WHOLE_BUCKET_OPERA
 from keystead.services.storage.handlers.buckets import BucketHandler
 from keystead.services.storage.handlers.changes import ObjectMetadataHandler
 from keystead.services.storage.handlers.copies import CopyHandler
-from keystead.services.storage.handlers.deletions import delete_objects, find_protected_objects, split_deletions
+from keystead.services.storage.handlers.deletions import (
+    delete_objects,
+    find_protected_objects,
+    find_unreadable_objects,
+    split_deletions,
+)
 from keystead.services.storage.handlers.listings import ListingHandler
 from keystead.services.storage.handlers.missing_objects import hide_missing_object, report_delete_marker
 from keystead.services.storage.handlers.object_locks import ObjectLockHandler
@@ -235,6 +240,7 @@ class StorageApplication:
         """Serve DeleteObjects."""
         deletions, denied, is_quiet = split_deletions(request)
         protected = await find_protected_objects(self._store, self._key_provider, request, deletions)
+        protected |= await find_unreadable_objects(self._key_provider, request, deletions)
         denied += [entry.name for entry in deletions if entry.name in protected]
         deletions = [entry for entry in deletions if entry.name not in protected]
         headers = select_headers(request.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))

@@ -4,9 +4,11 @@ import pytest
 
 from keystead.admin.iam.principals import load_policy
 from keystead.core.identities.policy_validation import validate_new_policy
+from keystead.core.operations.table import OPERATIONS
 from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.request import get_principal_conditions
+from keystead.core.policy.targets import TARGETS_BY_ACTION
 from keystead.errors import ForbiddenError, ServiceError
 from tests.unit.core.policy import world
 from tests.unit.core.policy.world import PROVIDER, format_policy, make_statement
@@ -14,6 +16,7 @@ from tests.unit.core.policy.world import PROVIDER, format_policy, make_statement
 FEDERATED = {"Federated": PROVIDER}
 IS_PROVIDER = {"StringEquals": {"aws:FederatedProvider": PROVIDER}}
 IS_NOT_PROVIDER = {"StringNotEquals": {"aws:FederatedProvider": PROVIDER}}
+OBJECT_CONTEXT = "kms:EncryptionContext:aws:s3:arn"
 WITH_SESSION = FEDERATED | {"AWS": [world.ACCOUNT, world.SESSION_ARN]}
 
 
@@ -50,6 +53,13 @@ def test_a_stored_provider_only_takes_access_away(effect, elements, applies_to_s
         ("Allow", {"Condition": IS_PROVIDER}, "not supported"),
         ("Deny", {"Resource": None}, "Give it both"),
         ("Deny", {"Action": None}, "Give it both"),
+        ("Allow", {"Resource": None}, "Give it both"),
+        ("Deny", {"Action": "kms:DeleteKey"}, "no request needs"),
+        ("Deny", {"Action": ["kms:ReEncrypt", "keystead:Destroy*"]}, "no request needs"),
+        ("Deny", {"Action": "kms:CreateKey"}, "in an identity policy"),
+        ("Deny", {"Resource": "arn:aws:kms:*:*:key/ledger"}, "key/ledger"),
+        ("Deny", {"Resource": "arn:aws:s3:::ledger"}, "in a key policy"),
+        ("Deny", {"Condition": {"StringEquals": {OBJECT_CONTEXT: "arn:aws:s3:::payroll"}}}, "payroll/"),
         ("Deny", {"Resource": "arn:aws:kms:*:*:alias/a"}, "on an alias"),
         ("Deny", {"Action": "*", "Condition": {"StringEquals": {"ci:sub": "job"}}}, "ci:sub"),
         ("Deny", {"Condition": {"StringEquals": {"aws:userid": "${aws:usrid}"}}}, "aws:usrid"),
@@ -64,6 +74,11 @@ def test_a_key_policy_with_an_ignored_part_is_refused(effect, elements, message)
     "elements",
     [
         {"Principal": FEDERATED},
+        {"Action": ["kms:DeleteKey", "KMS:decrypt"]},
+        {"Action": "kms:ReEncrypt*"},
+        {"Action": "ec2:*"},
+        {"Resource": ["arn:aws:kms:*:*:key/ledger", "arn:aws:kms:*:*:key/mrk-*"]},
+        {"Condition": {"StringLike": {OBJECT_CONTEXT: ["arn:aws:s3:::payroll", "arn:aws:s3:::payroll/*"]}}},
         {"Condition": {"StringEquals": {"aws:SourceVpce": "a", "kms:EncryptionContext:A": "${aws:PrincipalTag/a}"}}},
         {"Condition": {"StringNotEquals": {"other:key": "a"}}},
     ],
@@ -90,3 +105,53 @@ def test_a_deny_with_a_variable_needs_the_version_that_has_variables():
     deny = make_statement("Deny", Principal=None, Resource="arn:aws:s3:::a/${aws:username}")
     with pytest.raises(ServiceError, match="2012-10-17"):
         validate_new_policy(format_policy(deny, version="2008-10-17"))
+
+
+def format_deny(action, resource, *others, **elements):
+    return format_policy(make_statement("Deny", Principal=None, Action=action, Resource=resource, **elements), *others)
+
+
+@pytest.mark.parametrize(
+    ("action", "resource"),
+    [
+        ("kms:DeleteKey", "*"),
+        ("kms:Decrypt", "arn:aws:kms:*:*:alias/ledger"),
+        ("kms:Decrypt", "arn:aws:kms:*:*:key/tenant-*"),
+        ("kms:Decrypt", "arn:aws:kms:::key/*"),
+        ("kms:CreateKey", "arn:aws:kms:*:*:key/*"),
+        ("*", "arn:aws:kms:*:${aws:PrincipalAccount}:key/ledger"),
+        ("s3:GetObject", "arn:aws:s3:::bucket"),
+    ],
+)
+def test_an_attached_deny_that_can_match_nothing_is_refused(action, resource):
+    with pytest.raises(ServiceError, match="has no effect"):
+        validate_new_policy(format_deny(action, resource))
+
+
+@pytest.mark.parametrize(
+    ("action", "resource"),
+    [
+        ("kms:*", "arn:aws:kms:*:*:alias/ledger"),
+        (["kms:Decrypt", "kms:UpdateAlias"], "arn:aws:kms:*:*:alias/ledger"),
+        ("kms:Decrypt", "arn:aws:kms:*:${aws:PrincipalAccount}:key/${aws:PrincipalTag/key}"),
+        ("kms:Decrypt", "arn:*:kms:*:*:*"),
+        ("kms:Decrypt", world.KEY),
+        ("iam:CreateGroup", "*"),
+        ("ec2:RunInstances", "arn:aws:ec2:*:*:instance/*"),
+    ],
+)
+def test_an_attached_deny_that_may_match_is_accepted(action, resource):
+    validate_new_policy(format_deny(action, resource))
+
+
+def test_a_stored_deny_stays_valid_until_it_changes():
+    stored = format_deny(["kms:DeleteKey", "kms:DestroyKey"], "*")
+    other = make_statement("Allow", Principal=None)
+    validate_new_policy(format_deny(["kms:DestroyKey", "kms:DeleteKey"], "*", other, Sid="Renamed"), replaced=[stored])
+    with pytest.raises(ServiceError, match="no request needs"):
+        validate_new_policy(format_deny("kms:DeleteKey", "*"), replaced=[stored])
+
+
+def test_the_action_of_every_operation_is_known():
+    actions = {f"kms:{name}" for name in OPERATIONS if "." not in name} | {"kms:ReEncryptFrom", "kms:ReEncryptTo"}
+    assert {action for action in TARGETS_BY_ACTION if action.startswith("kms:")} == actions - {"kms:ReEncrypt"}

@@ -77,6 +77,7 @@ def test_block_public_policy_rejects_policies_that_admit_unnamed_accounts(servic
 
 def test_restrict_public_buckets_keeps_other_accounts_out_while_the_policy_is_public(service):
     everyone_else = {name: value for name, value in PUBLIC_LIST_STATEMENT.items() if name != "Principal"}
+    change(service, "DELETE", "publicAccessBlock")
     change(
         service,
         "PUT",
@@ -135,7 +136,8 @@ def test_a_bucket_policy_may_name_an_idle_action_with_any_resource(service, acti
 
 
 def test_before_the_upgrade_is_finished_records_keep_the_released_format(service):
-    service.level = 3
+    service.level, service.record = 3, b""
+    service.record = service.expect_allowed("PUT", "/bucket").record
     assert (
         service.expect_denied("PUT", "/bucket?publicAccessBlock=", body=format_block(BlockPublicAcls="true"))
         == "InvalidRequest"

@@ -32,7 +32,7 @@ def _replace_inline_policies(context: IamRequestContext, identity: Identity, pol
 
 def _put_inline_policy(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401, one for each kind
     identity = authorize_and_find_identity(kind, action, context, request)
-    text = validate_new_policy(request.policy_document, issuers=context.store.issuers)
+    text = validate_new_policy(request.policy_document, issuers=context.store.issuers, replaced=identity.policies)
     return _replace_inline_policies(context, identity, {**identity.inline_policies, request.policy_name: text})
 
 

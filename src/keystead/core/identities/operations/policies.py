@@ -235,7 +235,10 @@ def _create_version(context: IamRequestContext, request: iam_shapes.CreatePolicy
             "you must "
             "delete an existing version.",
         )
-    text = validate_new_policy(request.policy_document, is_managed=True, issuers=context.store.issuers)
+    earlier = [version.text for version in policy.versions]
+    text = validate_new_policy(
+        request.policy_document, is_managed=True, issuers=context.store.issuers, replaced=earlier
+    )
     version = PolicyVersion(policy.newest + 1, text, context.now)
     default = version.number if request.set_as_default else policy.default
     changed = replace(policy, versions=(*policy.versions, version), newest=version.number, default=default)

@@ -120,7 +120,7 @@ def _update_description(context: IamRequestContext, request: iam_shapes.UpdateRo
 def _update_trust_policy(context: IamRequestContext, request: iam_shapes.UpdateAssumeRolePolicyRequest) -> IamResult:
     role = authorize_and_find_identity(ROLE_KIND, "iam:UpdateAssumeRolePolicy", context, request)
     trust = prepare_trust_policy(
-        request.policy_document, context.index.names, role.account, issuers=context.store.issuers
+        request.policy_document, context.index.names, role.account, issuers=context.store.issuers, replaced=role.trust
     )
     return IamResult(updated_store=replace_identity(context.store, role, replace(role, trust=trust)))
 

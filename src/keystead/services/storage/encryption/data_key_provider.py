@@ -85,13 +85,16 @@ class DataKeyProvider:
         return await self._authorization.authorize(replace(received.signed, **(records | extra_fields)))
 
     async def find_denied_permissions(
-        self, request: AuthorizedRequest, deleted: tuple[tuple[str, str], ...] = ()
+        self,
+        request: AuthorizedRequest,
+        deleted: tuple[tuple[str, str], ...] = (),
+        question: bytes = ASKS_FOR_FURTHER_PERMISSIONS,
     ) -> set[str]:
-        """Return the names of those of ``access.list_further_permissions`` that the caller lacks.
+        """Return the names of the permissions that ``question`` asks about, and that the caller lacks.
 
         An authentication service of version 0.10 names none. Raises the same errors as ``authorize_request``.
         """
-        decision = await self.authorize_request(request, deleted=deleted, body=ASKS_FOR_FURTHER_PERMISSIONS)
+        decision = await self.authorize_request(request, deleted=deleted, body=question)
         return set(decision.request.content.split())
 
     async def generate_data_key(self, request: AuthorizedRequest, *, has_parts: bool) -> DataKey:

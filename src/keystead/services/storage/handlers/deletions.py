@@ -14,6 +14,7 @@ from xml.etree.ElementTree import Element
 import msgspec
 from msgspec.structs import replace
 
+from keystead.core.objects.access import ASKS_FOR_READ_PERMISSIONS
 from keystead.core.objects.documents import XmlContent, encode_document, get_local_name, parse_document
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.requests import ObjectName
@@ -120,6 +121,18 @@ async def find_protected_objects(
     names = [name for name in denied if name.version in ("", NULL_VERSION)]
     are_unversioned = await gather_in_batches([partial(_has_null_version, store, name) for name in names])
     return set(compress(names, are_unversioned))
+
+
+async def find_unreadable_objects(
+    key_provider: DataKeyProvider, request: AuthorizedRequest, deletions: Sequence[Deletion]
+) -> set[ObjectName]:
+    """Return the deletions that compare the ETag of an object that the caller may not read."""
+    names = [entry.name for entry in deletions if entry.etag not in {"", "*"}]
+    if not names:
+        return set()
+    compared = tuple([(name.key, name.version) for name in names])
+    denied_positions = await key_provider.find_denied_permissions(request, compared, ASKS_FOR_READ_PERMISSIONS)
+    return {name for position, name in enumerate(names) if str(position) in denied_positions}
 
 
 async def _has_null_version(store: ObjectStore, name: ObjectName) -> bool:
