@@ -49,16 +49,25 @@ def shell(folder, monkeypatch):
     monkeypatch.setenv("KEYSTEAD_DATA", str(folder / "data"))
 
 
-def list_command_lines(command: str, file: str):
-    """Yield the command's failing call once for each of its input files, with this file in that place."""
-    path = tuple(command.split())
-    parameters = COMMANDS_BY_PATH[path].params
-    base = [word for word in FAILURES[command][0] if word not in (*MISSING_DATA_OPTIONS, *MISSING_PROFILE_OPTIONS)]
+def build_arguments(command: str, parameters) -> list[str]:
+    """Return the arguments of the command's failing call, but for the running installation."""
+    base = list(FAILURES[command][0])
+    for name, _ in (MISSING_DATA_OPTIONS, MISSING_PROFILE_OPTIONS):
+        if name in base:
+            del base[base.index(name) : base.index(name) + 2]
     # Whatever a command does must stay in this folder.
     if "--via" in base:
         base += ["--ssh", "false"]
     if "--root" not in base and any("--root" in parameter.opts for parameter in parameters):
         base += ["--root", "nowhere"]
+    return base
+
+
+def list_command_lines(command: str, file: str):
+    """Yield the command's failing call once for each of its input files, with this file in that place."""
+    path = tuple(command.split())
+    parameters = COMMANDS_BY_PATH[path].params
+    base = build_arguments(command, parameters)
     arguments = [parameter for parameter in parameters if not parameter.opts[0].startswith("-")]
     for parameter in parameters:
         name = parameter.opts[0]

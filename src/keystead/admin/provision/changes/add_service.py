@@ -35,7 +35,7 @@ from keystead.core.domain.change_request import AddOperator
 from keystead.core.domain.fingerprints import compute_operator_fingerprint
 from keystead.core.domain.state import DomainState, Operator, derive_operator_id
 from keystead.core.text import decode_text
-from keystead.errors import ForbiddenError, NotFoundError
+from keystead.errors import ForbiddenError, NotFoundError, UsageError
 from keystead.host import endpoint, service_names
 from keystead.host.advice import get_layout
 from keystead.host.certificate_store import HTTPS_SERVICES, publish_trust
@@ -125,8 +125,9 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
             print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
     _print_setup_remark(host, service_name)
     request_full_backup(host.state)
-    if options.given:
-        report_unapplied_options(options, require_installation(host.state), is_new=False)
+    unapplied = options.given and report_unapplied_options(options, require_installation(host.state), is_new=False)
+    if unapplied and service_name in host.configurations:
+        raise UsageError(f"{', '.join(unapplied)} has no effect", "change the host as described above, or omit it")
     for problem in find_key_store_problems(host.state):
         print_message(f"warning: {problem.what}: {problem.next_step}")
     if (

@@ -70,12 +70,14 @@ def remove_operator_key(root: Path, path: Path, digest_of_copy: str, *, as_json:
     has_other_links = path.stat().st_nlink > 1
     _overwrite_and_delete(path, len(content))
     if has_other_links:
-        print_message(f"warning: the key is still on this host, because {path} had another hard link")
+        print_message(
+            f"the key is still on this host, because {path} had another hard link", "move that file to another computer"
+        )
     if as_json:
         print_json({"removed": str(path), "operator": operator.name})
     else:
         print_lines(f"deleted {path}; your copy is now the key of {operator.name}")
-    return ExitStatus.DONE
+    return ExitStatus.WAITING if has_other_links else ExitStatus.DONE
 
 
 def _overwrite_and_delete(path: Path, size_bytes: int) -> None:

@@ -14,7 +14,11 @@ from keystead.admin.provision.setup.certificate_choice import announce_new_certi
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.existing_services import keep_existing_services
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
-from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.admin.provision.setup.unapplied_options import (
+    record_first_options,
+    refuse_new_options,
+    report_unapplied_options,
+)
 from keystead.admin.provision.up import announce_new_previews
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.backup.settings.value import InstallationSettings, read_settings_file
@@ -79,6 +83,7 @@ def initialize_host(
     with production_host.lock_host(options, starts_later=not options.start) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
             unapplied = report_unapplied_options(options, complete, keys, credentials, is_new=False)
+            refuse_new_options(options, unapplied)
             if as_json or not options.takes_over:
                 _report_that_host_is_already_set_up(complete, options.state_directory, unapplied, as_json=as_json)
         else:
@@ -91,6 +96,7 @@ def initialize_host(
                 credentials = credentials or root_key.choose_file(directory_for_secrets, root_user)
                 _ensure_secret(credentials, root_key.format_credentials_file(root_user))
             _print_report(_build_report(host, keys, root_user, credentials), has_pods=has_pods, as_json=as_json)
+            record_first_options(options)
             production_host.remove_staging_directory(incoming)
             report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
         production_host.warn_about_unencrypted_disks(options)

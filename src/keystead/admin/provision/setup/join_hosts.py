@@ -20,7 +20,11 @@ from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.setup.inherit import inherit_options
 from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
+from keystead.admin.provision.setup.unapplied_options import (
+    record_first_options,
+    refuse_new_options,
+    report_unapplied_options,
+)
 from keystead.admin.provision.up import read_certificate_names
 from keystead.backup.settings.reading import read_settings
 from keystead.backup.settings.value import MIN_FORMAT_LEVEL_FOR_SETTINGS, InstallationSettings
@@ -361,7 +365,7 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         complete = production_host.find_complete_installation(incoming, options)
         _require_invited_domain(complete or incoming.read_installation(), invitation)
         if complete is not None:
-            report_unapplied_options(options, complete, is_new=False)
+            refuse_new_options(options, report_unapplied_options(options, complete, is_new=False))
             _print_already_set_up(complete, options.state_directory, as_json=as_json)
             production_host.start_services(options)
             return ExitStatus.DONE
@@ -376,6 +380,7 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         system.HostDisk(host.state, public=True).write(JOIN_REQUEST_FILE, content)
         _write_file_listing_other_hosts(options.root, invitation.hosts)
         _print_report(_build_report(host, msgspec.json.decode(content, type=HostJoinRequest)), as_json=as_json)
+        record_first_options(options)
         production_host.remove_staging_directory(incoming)
         report_unapplied_options(options, host.installation, is_new=True)
         production_host.warn_about_unencrypted_disks(options)

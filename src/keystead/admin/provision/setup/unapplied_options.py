@@ -19,16 +19,18 @@ from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.option_table import Choice, list_given_choices
 from keystead.core.domain.quorum import OperatorThreshold
-from keystead.errors import OperatorError
+from keystead.errors import OperatorError, UsageError
 from keystead.host import service_names as names
+from keystead.host.advice import get_arguments
 from keystead.host.config import production
 from keystead.host.config.reconfigure import derive_settings
 from keystead.host.config.schema import HardwareSecurityModule
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE
-from keystead.host.data_directory import Installation
+from keystead.host.data_directory import RUN_DIRECTORY, Installation
 from keystead.host.endpoint import read_public_name
 from keystead.host.setup_record import read_setup_record
 from keystead.host.small_files import read_small_file
+from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 
@@ -37,6 +39,7 @@ OPTIONS_OF_THE_RUN: Final = frozenset(
 )
 """These apply to a complete host too, or are refused if they contradict it."""
 _IDENTITY_TLS_OPTIONS: Final = ("--identity-tls-cert", "--identity-tls-key")
+_FIRST_OPTIONS_FILE: Final = "first-options.json"
 _MODULES_PAGE: Final = "docs/how-to/add-and-remove-modules.md"
 _OPERATORS_PAGE: Final = "docs/how-to/operators-and-quorums.md"
 
@@ -78,6 +81,41 @@ def report_unapplied_options(
         named = ", ".join(comparison.option for comparison in differing if comparison.how_to_change == how_to_change)
         print_message(f"not applied, because this host has another setting: {named}", how_to_change)
     return [comparison.option for comparison in differing]
+
+
+def record_first_options(options: HostOptions) -> None:
+    """Remember the options that have set up a host, because a script may repeat them for ever."""
+    HostDisk(options.state_directory / RUN_DIRECTORY).write(_FIRST_OPTIONS_FILE, msgspec.json.encode(_group_values()))
+
+
+def refuse_new_options(options: HostOptions, unapplied: Sequence[str]) -> None:
+    """Raise UsageError if a complete host does not follow an option that it was not set up with.
+
+    Compose runs the command at each start, and a host of an earlier version has no record, so neither is refused.
+    """
+    recorded = HostDisk(options.state_directory / RUN_DIRECTORY).read(_FIRST_OPTIONS_FILE)
+    if recorded is None or not DEPLOYMENT_TARGETS[options.layout].has_units:
+        return
+    first, current = msgspec.json.decode(recorded, type=dict[str, list[str]]), _group_values()
+    if new := [option for option in unapplied if current.get(option) != first.get(option)]:
+        raise UsageError(
+            f"nothing was changed, because this host is already set up without this {', '.join(new)}",
+            "change the host as described above, or omit the option",
+        )
+
+
+def _group_values() -> dict[str, list[str]]:
+    """Return the values of each option in the running command line. ``--no-strict`` is a value of ``--strict``."""
+    values: dict[str, list[str]] = {}
+    current: list[str] = []
+    for word in get_arguments():
+        if word.startswith("--"):
+            name, *rest = word.split("=", 1)
+            current = values.setdefault(name.replace("--no-", "--"), [])
+            current += [name, *rest]
+        else:
+            current.append(word)
+    return values
 
 
 def compare_options(

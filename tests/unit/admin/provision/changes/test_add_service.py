@@ -251,7 +251,7 @@ def test_modules_restart_last_and_only_for_services_that_concern_them() -> None:
 def test_a_port_for_a_service_that_exists_is_not_ignored_silently(capsys: pytest.CaptureFixture[str]) -> None:
     root = make_host("host", *INIT_OPTIONS["kmip"])
     capsys.readouterr()
-    assert run_add_service(root, "kmip", "--kmip-port", "5698") == 0
+    assert run_add_service(root, "kmip", "--kmip-port", "5698") == ExitStatus.USAGE
     printed = capsys.readouterr().err
     assert "already had the kmip service" in printed
     assert "--kmip-port" in printed

@@ -228,7 +228,7 @@ def test_a_repeated_init_names_the_commands_that_apply_its_options(capsys: Captu
     options = f"{PUBLIC} --events --cores 3 --issuer-host issuer.example --audit-archive syslog+tls://logs {STORAGE}"
     before = read_all(host.root)
     capsys.readouterr()
-    host.init(options)
+    assert host.run(f"init --operator-key ada {options}") == ExitStatus.USAGE
     assert read_all(host.root) == before
     for advice in re.findall("to apply: (.*)", capsys.readouterr().err):
         assert run_advised(advice) == 0
@@ -255,6 +255,7 @@ def test_a_repeated_init_names_every_option_that_differs(capsys: Capture) -> Non
         f"--identity --identity-name a --kmip --kmip-port 1 {certificates} --device hsm.toml --device hsm.toml",
         "--kmip --kmip-tls-name a --database postgresql://k@db/k --database-password-file access-key --credentials c",
     )
+    (host.state / "run" / "first-options.json").unlink()  # as on a host of an earlier version, which is not refused
     named = set()
     for line in lines:
         capsys.readouterr()
@@ -263,6 +264,14 @@ def test_a_repeated_init_names_every_option_that_differs(capsys: Capture) -> Non
     options = {option.opts[0] for option in build_cli("init").commands["init"].params}
     # That option is checked against the programs of this machine before it is compared.
     assert named == options - OPTIONS_OF_THE_RUN - {"--own-database"}
+
+
+def test_an_option_of_the_first_init_may_be_repeated_after_the_host_has_changed(capsys: Capture) -> None:
+    host = Host().init("--port 8443")
+    assert host.run("host endpoint --port 9443") == 0
+    host.init("--port=8443")
+    assert "not applied" in capsys.readouterr().err
+    assert host.run("init --operator-key ada --port 443") == ExitStatus.USAGE
 
 
 def test_options_that_existing_data_cannot_follow_are_named(capsys: Capture) -> None:
@@ -309,7 +318,9 @@ def test_an_operator_key_is_deleted_only_if_its_copy_is_good(capsys: Capture) ->
         assert host.run(command) == ExitStatus.REFUSED
         assert path.exists()
     os.link("ada", "copy")
-    assert host.run(f"host remove-operator-key ada --copy-sha256 {hashlib.sha256(key).hexdigest()}") == 0
+    assert (
+        host.run(f"host remove-operator-key ada --copy-sha256 {hashlib.sha256(key).hexdigest()}") == ExitStatus.WAITING
+    )
     assert not Path("ada").exists()
     assert Path("copy").read_bytes() == key
     assert "the key is still on this host" in capsys.readouterr().err
