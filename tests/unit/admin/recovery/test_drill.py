@@ -65,7 +65,7 @@ def test_a_drill_follows_a_renewal_in_memory_and_neither_changes_nor_signs_anyth
     host.back_up()
     (medium / "passphrase-slot-0").write_bytes(bytes(9))  # every other command removes this leftover
     before = read_files(medium)
-    assert site.drill()["proof"] == "checked"
+    assert site.drill(status=6)["proof"] == "checked"
     assert "repeat it with --medium DIRECTORY\n" in site.messages
     monkeypatch.setattr(IdentityKey, "sign", None)
 
@@ -78,7 +78,7 @@ def test_a_drill_follows_a_renewal_in_memory_and_neither_changes_nor_signs_anyth
 
 def test_only_a_drill_that_opens_every_key_on_the_host_counts_for_the_member(site, host):
     site.drill(*WITH_MEDIUM)
-    site.drill("--data", host.data)
+    site.drill("--data", host.data, status=6)
     (of_key,) = read_drills(host.data)
     assert of_key.member == NO_MEMBER
     site.drill(*WITH_MEDIUM, "--data", host.data)
