@@ -2,12 +2,15 @@
 
 Usage: python tenants.py sign-up|encrypt|decrypt|erase TENANT
 
-$APPLICATION_ARN is the application's user or role. README.md shows how to give it access.
+$APPLICATION_ARN is the application's user or role. It cannot destroy a tenant's key, so run "erase" with the
+credentials of a separate principal. README.md shows how to give access to both.
 """
 
 import json
 import os
 import sys
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 
 import aws_encryption_sdk
 import boto3
@@ -20,15 +23,18 @@ sdk = aws_encryption_sdk.EncryptionSDKClient()
 def build_key_policy(application: str) -> str:
     """Return the policy of a tenant's key."""
     account = application.split(":")[4]
+    deadline = (datetime.now(UTC) + timedelta(hours=1)).isoformat(timespec="seconds")
     statements = [
-        # Keeps the key manageable, and lets the application's access to 'tenant/*' apply.
+        # Keeps the key manageable, and lets the jobs that were granted for 'tenant/*' apply.
         {"Effect": "Allow", "Principal": {"AWS": f"arn:aws:iam::{account}:root"}, "Action": "kms:*", "Resource": "*"},
-        # The application has these permissions only here, so it cannot name or shred any other key.
+        # The application may name or discard only this key, and only while the key is new and has no name.
         {
+            "Sid": "NameNewKey",
             "Effect": "Allow",
             "Principal": {"AWS": application},
-            "Action": ["kms:CreateAlias", "keystead:ShredKey"],
+            "Action": ["kms:CreateAlias", "kms:ScheduleKeyDeletion"],
             "Resource": "*",
+            "Condition": {"Null": {"kms:ResourceAliases": "true"}, "DateLessThan": {"aws:CurrentTime": deadline}},
         },
     ]
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
@@ -36,6 +42,8 @@ def build_key_policy(application: str) -> str:
 
 def sign_up(tenant: str) -> str:
     """Create the tenant's key, unless it has one, and return its ARN."""
+    with suppress(kms.exceptions.NotFoundException):
+        return find_key(tenant)
     key = kms.create_key(
         Policy=build_key_policy(os.environ["APPLICATION_ARN"]),
         # The check demands that the creator can change the policy. Here, only the account's administrators can.
@@ -43,11 +51,13 @@ def sign_up(tenant: str) -> str:
     )["KeyMetadata"]["Arn"]
     try:
         kms.create_alias(AliasName=f"alias/tenant/{tenant}", TargetKeyId=key)
-    except kms.exceptions.AlreadyExistsException:
-        existing = find_key(tenant)
-        if existing != key:  # they are the same if boto3 has repeated a request that had succeeded
-            keystead.shred_key(KeyId=key)
-        return existing
+    except kms.exceptions.ClientError:
+        # If boto3 has repeated a request that had succeeded, the key has its name, and its deletion is denied.
+        with suppress(kms.exceptions.ClientError):
+            kms.schedule_key_deletion(KeyId=key, PendingWindowInDays=7)
+        with suppress(kms.exceptions.NotFoundException):
+            return find_key(tenant)
+        raise
     return key
 
 

@@ -3,7 +3,8 @@
 import asyncio
 import sys
 from collections.abc import Coroutine, Iterator, Mapping
-from contextlib import AbstractContextManager, closing
+from concurrent.futures import Future
+from contextlib import AbstractContextManager, AsyncExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -24,11 +25,14 @@ from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core import common_metrics, metrics
 from keystead.core.audit.identity_events import build_event_for_local_action
 from keystead.core.failures import Failure, FailureCode
+from keystead.core.identities.newer_users import FORGOTTEN_USERS_PROBLEM
 from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM, OUTDATED_STORE_PROBLEM
 from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.core.request_ids import RequestIdGenerator
+from keystead.errors import RepositoryError
 from keystead.host import cores, service_names, system
 from keystead.host.config import other_hosts, schema
+from keystead.host.newer_users import FirstRoundSignal, NewerUsersMailbox
 from keystead.host.volume_monitor import VolumeMonitor
 from keystead.identifiers import Region
 from keystead.persistence.domain.domain_directory import (
@@ -36,7 +40,7 @@ from keystead.persistence.domain.domain_directory import (
     poll_for_new_domain_tokens,
     read_data_format_level,
 )
-from keystead.persistence.engines.engine import is_emergency_switch_on
+from keystead.persistence.engines.engine import is_emergency_switch_on, open_database_context
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining
@@ -45,6 +49,8 @@ from keystead.services.authentication.authenticator import Authenticator
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore, IdentityStoreCache
 from keystead.services.authentication.deactivated_keys import DeactivatedKeyRecorder
+from keystead.services.authentication.error_reporting import report_errors
+from keystead.services.authentication.forgotten_users import NewerUsersFollower
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.lag_monitor import LagMonitor
@@ -55,6 +61,8 @@ from keystead.transport import unix
 from keystead.transport.clients.identity_store_client import IdentityStoreClient
 from keystead.transport.modules import connected_modules, session_keeper
 
+_MAX_WAIT_FOR_TARGET_SECONDS: Final = 10.0
+"""How long a hanging backup target, or a stopped coordinator, can delay the start."""
 _GIL_SWITCH_INTERVAL_SECONDS: Final = 0.0001
 """How long the request-serving thread waits for a worker thread to release the GIL. Python's default is 5 ms."""
 
@@ -149,8 +157,14 @@ class _AuthenticationProcess:
             log.create_throttled_logger("register_not_shared"),
             _create_domain_change_recorder(trail).record_identity_store_merge,
         )
+        self._follower = NewerUsersFollower(
+            self._credentials,
+            DiskWithIdentityStoreCache(self._file_cache),  # each lock needs its own handle
+            _create_domain_change_recorder(trail).record_identity_store_merge,
+        )
         self._lag = LagMonitor(
             self._credentials,
+            disk,
             lambda: self._first_domain.state,
             lambda: self._first_domain.files.format_level,
             self._clock,
@@ -189,7 +203,13 @@ class _AuthenticationProcess:
             running = [tasks.create_task(work) for work in self._create_background_tasks()]
             if process_number == 1:
                 running += [tasks.create_task(work) for work in self._create_once_per_host_tasks()]
+            is_compared: Future[None] = Future()
+            running.append(tasks.create_task(run_on_own_thread(partial(self._follow_backup_target, is_compared))))
+            if FirstRoundSignal(Path(configuration.regions[0].domain_directory)).has_target:
+                # Otherwise a reverted host would accept revoked credentials in its first seconds.
+                await asyncio.wait([asyncio.wrap_future(is_compared)], timeout=_MAX_WAIT_FOR_TARGET_SECONDS)
             if configuration.register:
+                self._lag.resume()
                 running.append(tasks.create_task(self._monitor_lag(process_number)))
             listener = await self._network.listen(
                 unix.make_worker_address(configuration.listen, process_number), self._accept_connection
@@ -281,6 +301,27 @@ class _AuthenticationProcess:
             self._identity_requests,
         )
 
+    async def _follow_backup_target(self, is_compared: Future[None]) -> None:
+        """Act on what the coordinator finds in its backup target, and report when its first round is dealt with."""
+        documents = Path(self._configuration.regions[0].domain_directory)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(FirstRoundSignal(documents).wait(), _MAX_WAIT_FOR_TARGET_SECONDS)
+        async with AsyncExitStack() as stack:
+            url = self._configuration.register
+            mailbox = NewerUsersMailbox(
+                await stack.enter_async_context(open_database_context(url)) if url else documents
+            )
+            while True:
+                # Other tasks report a database that fails.
+                with (
+                    report_errors(self._log.create_throttled_logger("register_not_followed")),
+                    suppress(RepositoryError),
+                ):
+                    await self._follower.follow(mailbox)
+                if not is_compared.done():
+                    is_compared.set_result(None)
+                await asyncio.sleep(joining.POLL_INTERVAL_SECONDS)
+
     async def _monitor_lag(self, process_number: int) -> None:
         reporter = self._identity if process_number == 1 else None
         await run_on_own_thread(
@@ -293,6 +334,8 @@ class _AuthenticationProcess:
 
     def _find_failure(self) -> Failure | None:
         """Return why this process cannot authenticate requests; None if it can."""
+        if self._credentials.has_forgotten_users:
+            return Failure(FORGOTTEN_USERS_PROBLEM, FailureCode.USERS_FORGOTTEN)
         if self._credentials.is_outdated and self._credentials.file.ciphertext is None:
             return Failure(MISSING_STORE_PROBLEM, FailureCode.USERS_MISSING)
         if self._credentials.is_outdated:

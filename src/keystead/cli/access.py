@@ -28,6 +28,7 @@ class Job(StrEnum):
     GENERATE_MAC = "generate-mac"
     VERIFY_MAC = "verify-mac"
     CREATE = "create"
+    ERASE = "erase"
     VIEW = "view"
     ADMIN = "admin"
 
@@ -97,8 +98,9 @@ def grant(  # noqa: PLR0913, options of a command
         typer.Option(
             "--job",
             metavar="JOB",
-            help="encrypt, decrypt, reencrypt, sign, verify, generate-mac or verify-mac; for a prefix, also create; "
-            "or, for all keys, view or admin. Re-encrypting files needs encrypt and decrypt. Can be repeated.",
+            help="encrypt, decrypt, reencrypt, sign, verify, generate-mac or verify-mac; for a prefix, also create or "
+            "erase; or, for all keys, view or admin. Re-encrypting files needs encrypt and decrypt. "
+            "Can be repeated.",
             show_default="both jobs that the key is for; with a new profile, those granted before",
         ),
     ] = None,
@@ -193,9 +195,9 @@ def revoke(  # noqa: PLR0913, options of a command
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Revoke access to keys. Without --key, --job or --context, revoke all and delete the user's access keys.
+    """Revoke access to keys. Without --key, --job or --context, end all Allows, credentials and sessions.
 
-    Says what access remains to the keys of those jobs, also through roles. It does not read other keys.
+    Denies and the permissions boundary stay. Exits with 6 if it sees access remain, or another host lacks the change.
     """
     from keystead.client.access.jobs import AccessOptions, revoke_access
 

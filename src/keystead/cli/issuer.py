@@ -75,6 +75,9 @@ def put(  # noqa: PLR0913, options of a command
             help="Also accept OAuth access tokens, and tokens that were issued to other applications.",
         ),
     ] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Do not ask if roles already trust an earlier provider with this name.")
+    ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
@@ -93,7 +96,7 @@ def put(  # noqa: PLR0913, options of a command
         accepts_access_tokens=accept_access_tokens,
         accepts_unverified_email=accept_unverified_email,
     )
-    raise typer.Exit(print_result(put_issuer(data, name, options), as_json=as_json))
+    raise typer.Exit(print_result(put_issuer(data, name, options, confirmed=yes), as_json=as_json))
 
 
 @app.command()

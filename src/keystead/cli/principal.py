@@ -306,7 +306,7 @@ def reinstate_principals(
 ) -> None:
     """Bring back a removed user or role, without its credentials and policies, so that key policies apply again.
 
-    With an older data directory, restore all principals, on all hosts. Access keys revoked since then work again.
+    With an older data directory, restore all principals, on all hosts. Credentials revoked since then stay revoked.
     """
     from keystead.admin.iam.removal import reinstate_principal
     from keystead.admin.iam.sealing_keys import restore_identity_store

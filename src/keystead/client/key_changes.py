@@ -7,6 +7,7 @@ import warnings
 from base64 import b64decode
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from functools import cache, partial
 from getpass import GetPassWarning, getpass
 from pathlib import Path
@@ -34,10 +35,12 @@ from keystead.core.keys import specs
 from keystead.core.text import decode_text, is_utf16
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.clock import HostClock
 from keystead.host.output_file import create_output_file, require_unused_path
 from keystead.host.questions import require_yes
 from keystead.host.small_files import MAX_FILE_BYTES, read_small_stream
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.identifiers import AccountId
 from keystead.primitives import owner_keys
 from keystead.primitives.digest import sha256
 
@@ -50,6 +53,8 @@ _PERMISSIONS_BY_RESTRICTED_ACTION: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """The permissions that ``kms:*`` does not include, by their name in ``keystead key allow``."""
 _MIN_DELETION_WINDOW_DAYS: Final = 7
+_TIME_TO_NAME_KEY: Final = timedelta(hours=1)
+"""Far more than a valid signature lets the clocks differ."""
 _OLDER_COPIES_NOTE: Final = "older backups still hold the usable key; see docs/how-to/suspend-a-key.md"
 _DEFINITE_REFUSALS: Final = (
     "AlreadyExistsException",
@@ -123,13 +128,14 @@ def add_named_key(
     tags = [{"TagKey": name, "TagValue": value} for name, value in key.tags.items()]
     if existing := find_key(client, alias):
         raise build_name_taken_error(key.name, existing["KeyState"])
+    is_creator = not _may_name_new_keys(client)
     metadata = client.request(
         "CreateKey",
         Description=key.description,
         KeySpec=key.spec,
         KeyUsage=key.usage,
         Tags=tags or None,
-        Policy=key.policy,
+        Policy=_add_right_to_name(client, key.policy) if is_creator else key.policy,
         Origin=None if import_material is None else "EXTERNAL",
     )["KeyMetadata"]
     try:
@@ -138,17 +144,46 @@ def add_named_key(
             metadata["KeyState"] = "Enabled"
         client.request("CreateAlias", AliasName=alias, TargetKeyId=metadata["Arn"])
     except errors.ServiceError as error:
-        _discard_key_without_alias(client, metadata["Arn"], error, tell)
+        # For the job create, the key's policy allows the deletion only while the key has no name.
+        is_safe = is_creator or error.code in _DEFINITE_REFUSALS
+        _discard_key_without_alias(client, metadata["Arn"], tell, is_safe=is_safe)
         if error.code == "AlreadyExistsException":
             raise build_name_taken_error(key.name) from None
-        if f"kms:CreateAlias on resource: {metadata['Arn']}" in str(error):
-            # The service's message suggests an identity policy, which would let the caller name every key.
-            tell("if you have only --job create, use the API as in examples/tenants.py, or ask an administrator")
         raise
     except errors.OperatorError:
-        tell(f"{metadata['Arn']} was created, but may have no name")
+        _discard_key_without_alias(client, metadata["Arn"], tell, is_safe=is_creator)
         raise
     return build_report(metadata, [alias], tags)
+
+
+def _may_name_new_keys(client: "KmsClient") -> bool:
+    """Return whether the default key policy lets the caller name a key. With the job create, it does not."""
+    try:
+        (decision,) = client.request("Keystead.CheckPermissions", Actions=["kms:CreateAlias"])["Permissions"]
+    except errors.ServiceError:  # an earlier version needs a key
+        return True
+    return bool(decision["IsAllowed"])
+
+
+def _add_right_to_name(client: "KmsClient", policy: str | None) -> str | None:
+    """Return the given or the default key policy, with a statement that lets the caller name the new key."""
+    from keystead.core.identities.access_jobs import build_naming_statement  # noqa: PLC0415 - slow to import
+    from keystead.core.policy.key_policy import build_default_policy  # noqa: PLC0415 - likewise
+
+    caller = client.get_caller_identity()
+    deadline = datetime.fromtimestamp(HostClock().now() // 1000, UTC) + _TIME_TO_NAME_KEY
+    naming = build_naming_statement(caller.arn, deadline.isoformat())
+    if policy is None:
+        # The lockout safety check demands it. A policy of the caller's own must pass that check by itself.
+        naming["Action"].append("kms:PutKeyPolicy")
+    try:
+        document = msgspec.json.decode(policy or build_default_policy(AccountId(caller.account)), type=dict)
+        statements = document["Statement"]
+    except (msgspec.DecodeError, KeyError, RecursionError):  # the service says what is wrong
+        return policy
+    return json.dumps(
+        {**document, "Statement": [*(statements if isinstance(statements, list) else [statements]), naming]}
+    )
 
 
 def _print_new_key(report: KeyReport, *, as_json: bool) -> int:
@@ -170,21 +205,19 @@ def find_key(client: "KmsClient", key: str) -> dict[str, Any] | None:
         return None
 
 
-def _discard_key_without_alias(
-    client: "KmsClient", arn: str, cause: errors.ServiceError, tell: Callable[..., None]
-) -> None:
+def _discard_key_without_alias(client: "KmsClient", arn: str, tell: Callable[..., None], *, is_safe: bool) -> None:
     """Schedule the deletion of a new key after the import or CreateAlias has failed for it.
 
-    The key is kept if the alias may have been created despite the error.
+    ``is_safe`` is false if that could hit a key whose alias was created despite the error.
     """
-    if cause.code not in _DEFINITE_REFUSALS:
+    if not is_safe:
         tell(f"{arn} was created, but may have no name")
         return
     try:
         client.request("ScheduleKeyDeletion", KeyId=arn, PendingWindowInDays=_MIN_DELETION_WINDOW_DAYS)
     except (errors.ServiceError, errors.OperatorError):
         command = format_remote_command("key", "delete", arn)  # without the profile that has just failed
-        tell(f"the unused key {arn} remains without a name", f"an administrator can delete it: {command}")
+        tell(f"{arn} may remain without a name", f"if it has none, an administrator can delete it: {command}")
     else:
         tell(f"the unused key {arn} is scheduled for deletion")
 

@@ -27,6 +27,7 @@ class FailureCode(StrEnum):
     RECOVERY_KEYS_CHANGING = "recovery-keys-changing"
     USERS_MISSING = "users-missing"
     USERS_OUTDATED = "users-outdated"
+    USERS_FORGOTTEN = "users-forgotten"
     CUT_OFF = "cut-off"
     TRAIL_UNWRITABLE = "trail-unwritable"
     DROP_NEEDS_BACKUP = "drop-needs-backup"

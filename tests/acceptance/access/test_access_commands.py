@@ -4,6 +4,7 @@ import io
 import json
 import os
 import re
+import shlex
 import subprocess
 import uuid
 from base64 import b64decode
@@ -397,17 +398,78 @@ def test_the_job_create_leads_to_no_other_key(run, key: str, user: str) -> None:
     ):
         with pytest.raises(ServiceError, match="AccessDenied"):
             client.request(operation, **members)
-    assert "keys that it created" in run(f"access revoke {user}")
+    assert "still has access to" in run(f"access revoke {user}", ExitStatus.WAITING)
 
 
-def test_the_advice_after_a_refused_name_works(run, user: str) -> None:
+def test_the_job_create_destroys_no_named_key_whatever_its_policy_says(run, user: str) -> None:
+    run(f"access grant {user} --key {user}/* --job create --job encrypt")
+    run(f"access import {user}.profile")
+    principal = {"AWS": f"arn:aws:iam::000000000000:user/{user}"}
+    policy = json.dumps({"Statement": {"Effect": "Allow", "Principal": principal, "Action": "*", "Resource": "*"}})
+    Path("policy").write_text(policy)
+    own = json.loads(run(f"key create {user}/own --profile {user} --policy policy --json"))["arn"]
+    run(f"access revoke {user} --job create", ExitStatus.DONE)
+    client = create_client(ConnectionOptions(profile=user), user_agent="test")
+    for operation, members in (
+        ("Keystead.ShredKey", {"KeyId": own}),
+        ("Keystead.PutShreddingRule", {"KeyId": own, "AgeInDays": 30}),
+        ("Keystead.HandOverKey", {"KeyId": own}),
+        ("ScheduleKeyDeletion", {"KeyId": own}),
+        ("PutKeyPolicy", {"KeyId": own, "Policy": policy}),
+        ("DeleteAlias", {"AliasName": f"alias/{user}/own"}),
+    ):
+        with pytest.raises(ServiceError, match="explicit deny"):
+            client.request(operation, **members)
+
+
+def test_the_job_erase_shreds_the_keys_of_its_prefix_and_does_nothing_else(run, key: str, user: str) -> None:
+    run(f"access grant {user} --key {user}/* --job create --job encrypt")
+    advice = run(f"access grant {user} --key {user}/* --job erase", ExitStatus.REFUSED).partition("one: keystead ")[2]
+    assert "warning" not in run(" ".join(shlex.split(advice)))
+    eraser = f"{user}-eraser"
+    for name in (user, eraser):
+        run(f"access import {name}.profile")
+    run(f"key create {user}/own --profile {user}")
+    run(f"key create {user}/signing --profile {user} --spec ECC_NIST_P256")
+    run(f"key create {user}/administered")
+    run(f"encrypt plain --key {user}/own -o sealed --profile {user}")
+    run(f"decrypt sealed --profile {eraser}", ExitStatus.REFUSED)
+    run(f"key shred {key} --yes --profile {eraser}", ExitStatus.REFUSED)
+    run(f"key shred {user}/own --yes --profile {user}", ExitStatus.REFUSED)
+    assert eraser in run(f"access who {user}/own")
+    for name in ("own", "signing", "administered"):
+        run(f"key shred {user}/{name} --yes --profile {eraser}")
+    run(f"access revoke {user}")
+
+
+def test_a_later_grant_revives_nothing(run, key: str, user: str) -> None:
+    allow, deny = ({"Effect": effect, "Action": "kms:*", "Resource": "*"} for effect in ("Allow", "Deny"))
+    Path("policy").write_text(json.dumps({"Statement": [allow, deny | {"Action": "kms:Sign"}]}))
+    run(f"principal put user/{user} --policy policy")
+    assert "existed before" in run(f"access grant {user} --job view")
+    assert "the Allows of policy" in run(f"access revoke {user}")
+    run(f"access grant {user} --key other-{key}/*")
+    run(f"access import {user}.profile")
+    run(f"encrypt plain --key {key} -o sealed --profile {user}", ExitStatus.REFUSED)
+    assert "kms:Sign" in run(f"principal show user/{user}")
+
+
+def test_a_revocation_waits_only_while_what_it_names_is_still_allowed(run, key: str, user: str) -> None:
+    run(f"access grant {user} --key {key} --key {key[:-1]}*")
+    run(f"access revoke {user} --key {key} --job encrypt", ExitStatus.WAITING)
+    run(f"access revoke {user} --key {key[:-1]}*", ExitStatus.WAITING)
+    run(f"access grant {user} --key {key}")
+    run(f"access revoke {user} --key {key} --job encrypt")
+    run(f"access grant {user} --job view")
+    run(f"access revoke {user} --key {key}")
+
+
+def test_a_refused_name_leaves_no_usable_key(run, user: str) -> None:
     run(f"access grant {user} --key {user}/* --job create")
     run(f"access import {user}.profile")
-    said = run(f"key create {user}/cli --profile {user}", ExitStatus.REFUSED)
-    assert "examples/tenants.py" in said
-    assert "PutKeyPolicy" not in said
-    run(said.partition("delete it: keystead ")[2].splitlines()[0] + " --yes")
     said = run(f"key create other-{user} --profile {user}", ExitStatus.REFUSED)
+    (unused,) = re.findall("the unused key (.*) is scheduled for deletion", said)
+    assert json.loads(run(f"key show {unused} --json"))["state"] == "PendingDeletion"
     assert f"{user}/*" in run(f"{read_last_advice(said)} --json")
 
 
@@ -416,11 +478,10 @@ def test_revoking_a_prefix_says_what_remains(run, user: str) -> None:
     mistyped = run(f"access revoke {user} --key {user}*")
     assert "nothing for" in mistyped
     assert f"{user}/*" in mistyped.partition("these jobs remain:")[2]
-    assert "ShredKey" in run(f"access revoke {user} --job create")
-    said = run(f"access revoke {user} --key {user}/*")
-    assert "ShredKey" in said
-    run(said.partition("remove it: keystead ")[2].splitlines()[0])
-    assert user not in run("principal list --json")
+    said = run(f"access revoke {user} --job create")
+    assert "keys that it created" in said
+    run(said.partition("to end that, run: keystead ")[2].splitlines()[0])
+    assert json.loads(run(f"access list {user} --json")) == []
 
 
 def test_the_usage_of_an_rsa_key_is_not_guessed(run, key: str) -> None:

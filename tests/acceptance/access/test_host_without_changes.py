@@ -10,6 +10,7 @@ from tempfile import TemporaryDirectory
 import pytest
 from botocore.exceptions import ClientError
 
+from keystead.host.exit_status import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import run_keystead_command
@@ -84,7 +85,8 @@ def revoke_behind_a_broken_link(first, second, root):
     second.processes["link"].wait()
     for command in (("replace-keys",), ("revoke", created["AccessKeyId"])):
         done = run(first, "principal", *command)
-        assert (done.returncode, "not confirmed by host-b" in done.stderr) == (0, True), done.stderr
+        status = ExitStatus.WAITING if "revoke" in command else ExitStatus.DONE
+        assert (done.returncode, "not confirmed by host-b" in done.stderr) == (status, True), done.stderr
     wait_until(lambda: not is_ready(second))
     assert list_keys(second, leaver) == "DependencyTimeoutException"
     assert is_ready(first)

@@ -58,6 +58,7 @@ def test_a_tenant_is_erased_with_a_receipt_and_another_keeps_its_data(folder: Pa
     before = [
         (f"{program} sign-up other; echo kept | {program} encrypt other > other.enc; {program} sign-up other", []),
         (f"{program} decrypt other < order.enc || echo refused", ["refused"]),
+        (f"{program} erase acme || echo refused", ["refused"]),
     ]
     after = [("keystead decrypt order.enc || echo erased", ["erased"]), ("keystead decrypt other.enc", ["kept"])]
     with start_as_declared(PAGE, folder) as service:

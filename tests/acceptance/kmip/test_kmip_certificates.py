@@ -120,7 +120,11 @@ def test_the_operator_learns_what_stops_a_client_and_other_clients_keep_working(
         wait_until(lambda: "KMIP" not in read_warnings())
 
         run("principal", "remove", "user/nas")
-        assert "existing objects of the name nas (1)" in run("kmip", "add-client", "nas", "-o", str(tmp_path / "new"))
+        adding = ("kmip", "add-client", "nas", "-o", str(tmp_path / "new"))
+        refusal = run_keystead_command(*adding, "--data", str(data))
+        assert (refusal.returncode, (tmp_path / "new").exists()) == (3, False)
+        assert run_keystead_command(*refusal.stderr.partition("first run: keystead ")[2].split()).returncode == 0
+        assert "objects of the name nas (1)" in run(*adding)
         assert "objects" not in run("kmip", "add-client", "other", "-o", str(tmp_path / "other"))
     with running_keystead(data):
         assert "start keystead up with --kmip" in read_warnings()

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from keystead.admin.domain import documents, files, host_removal, peers, signing
-from keystead.admin.domain.other_regions import warn_of_other_regions
+from keystead.admin.domain.other_regions import warn_of_remaining_operator
 from keystead.admin.domain.revived_keys import read_revived_keys
 from keystead.admin.domain.trust_advice import warn_of_remaining_tls_keys
 from keystead.backup.state import copy_mark
@@ -27,6 +27,7 @@ from keystead.errors import (
 )
 from keystead.host import service_names, system, terminal
 from keystead.host.advice import format_command
+from keystead.host.exit_status import ExitStatus
 from keystead.output.printing import print_result
 from keystead.output.result import Remark, Result
 from keystead.primitives.openssh import OperatorKey
@@ -81,8 +82,8 @@ def install_approved_request(
     status = print_result(apply_approved_request(data, approved, key, module, timeout_seconds), as_json=as_json)
     change = change_request.CODEC.decode(approved.request).change
     warn_of_remaining_tls_keys(change, Path.cwd())
-    if isinstance(change, change_request.RemoveOperator):
-        warn_of_other_regions(Path.cwd(), "the operator was removed from only one region")
+    if isinstance(change, change_request.RemoveOperator) and warn_of_remaining_operator(Path.cwd(), change):
+        return status or ExitStatus.WAITING
     return status
 
 

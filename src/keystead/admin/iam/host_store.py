@@ -1,18 +1,25 @@
 """Lets the access commands read and write the identity store of this host."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from keystead.admin.iam.host_lookup import HostKeyLookup, LookupOptions, read_endpoint
-from keystead.admin.iam.principals import lock_identity_store, read_access_key_usage, read_identity_store
+from keystead.admin.iam.principals import IdentityChange, read_access_key_usage, read_identity_store
 from keystead.admin.iam.profile_trust import collect_certificates
+from keystead.admin.iam.stored_policies import PolicySearch, is_mentioned
 from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.store import Change, Outcome, Part
 from keystead.client.profile_file import Profile
+from keystead.core.access.administrators import list_unique_ids
 from keystead.core.access.callers import CallerDirectory
-from keystead.core.identities import principals
+from keystead.core.access.keys import KeyFacts
+from keystead.core.identities import client_certificates, principals
+from keystead.core.identities.access_jobs import omit_naming_statement
+from keystead.core.identities.managed_policies import index_default_versions
 from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
+from keystead.core.keys.attachments import KeyGrant
+from keystead.core.operations.access.grant_index import to_policy_grant
 from keystead.errors import NotFoundError, OperatorError
 from keystead.host.advice import get_cluster_options
 from keystead.host.system import HostClock
@@ -44,6 +51,27 @@ class HostStore:
         """Return all policies."""
         return CallerDirectory(read_identity_store(self._data), HostClock().now()), []
 
+    def read_managed_policies(self, _identity: Identity) -> Mapping[str, str]:
+        """Return the default version of every managed policy."""
+        return index_default_versions(read_identity_store(self._data).policies)
+
+    def find_keys_that_name(self, identity: Identity) -> tuple[list[KeyFacts], list[str]]:
+        """Search the repository of each region."""
+        keys = []
+
+        def collect(key: KeyFacts, grants: tuple[KeyGrant, ...]) -> Iterator[str]:
+            grantees = list_unique_ids(grant.grantee for grant in grants)
+            is_named = is_mentioned(identity, key.assumed_policy)
+            if (
+                is_named and is_mentioned(identity, omit_naming_statement(key.assumed_policy))
+            ) or identity.unique_id in grantees:
+                keys.append(replace(key, grants=tuple(map(to_policy_grant, grants))))
+                yield key.arn
+
+        search = PolicySearch(collect)
+        search.run(self._data)
+        return keys, search.gaps
+
     def read_usage(self, _keys: Iterable[LongTermKey]) -> AccessKeyUsage:
         """Return the last uses of all access keys."""
         return read_access_key_usage(self._data)
@@ -66,7 +94,8 @@ class HostStore:
 
     def apply(self, change: Change) -> Outcome:
         """Decide and write while the store is locked."""
-        with lock_identity_store(self._data, change.event) as credentials:
+        stored = IdentityChange(self._data, change.event)
+        with stored.lock() as credentials:
             identities, now = credentials.identities, HostClock().now()
             if change.may_create and all(identity.arn != change.arn for identity in identities):
                 unique_id = credentials.generate_id(principals.get_unique_id_prefix(change.arn))
@@ -76,6 +105,8 @@ class HostStore:
             identities = principals.put_identity(identities, after)
             for deleted in set(before.keys) - set(after.keys):
                 identities = principals.remove_access_key(identities, deleted.id)
+            if before.certificates and not after.certificates:
+                identities = client_certificates.remove_certificates(identities, before.arn, None)
             key = AccessKey("", b"")
             if change.adds_access_key:
                 key = generate_access_key("AKIA", SystemRandomness())
@@ -85,7 +116,7 @@ class HostStore:
             if ends_sessions:
                 now = HostClock().now()
                 credentials.revoke_sessions(before.unique_id, now, now)
-        return Outcome(before, key, self._name_installation(), ends_sessions)
+        return Outcome(before, key, self._name_installation(), ends_sessions, status=stored.status)
 
     def _name_installation(self) -> str:
         if options := get_cluster_options():

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.iam.principals import (
+    IdentityChange,
     describe_json_error,
     find_trust_problems,
     list_misplaced_claims,
@@ -23,11 +24,12 @@ from keystead.core.identities.principals import Identity
 from keystead.core.identities.revocations import add_revocation
 from keystead.core.identities.store import IdentityStore
 from keystead.core.policy.document import PolicyKind, parse_policy
-from keystead.core.policy.principals import FEDERATED_PREFIX
+from keystead.core.policy.principals import FEDERATED_PREFIX, PROVIDER_ARN_MARKER
 from keystead.core.text import find_lookalike
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable
 from keystead.host import service_names
 from keystead.host.config import production
+from keystead.host.questions import require_yes
 from keystead.host.system import HostClock
 from keystead.identifiers import AccountId
 from keystead.output.formatting import format_command
@@ -79,7 +81,7 @@ class IssuerOptions(msgspec.Struct, frozen=True, kw_only=True):
     accepts_unverified_email: bool = False
 
 
-def put_issuer(data: Path, name: str, options: IssuerOptions) -> Result:
+def put_issuer(data: Path, name: str, options: IssuerOptions, *, confirmed: bool) -> Result:
     """Register an issuer, or replace it, and return the ARN for trust policies."""
     if _AWS_STS_AUDIENCE in options.audiences:
         raise ForbiddenError(
@@ -98,14 +100,22 @@ def put_issuer(data: Path, name: str, options: IssuerOptions) -> Result:
         accepts_access_tokens=options.accepts_access_tokens,
         accepts_unverified_email=options.accepts_unverified_email,
     )
+    if roles := _list_inherited_roles(read_identity_store(data), name, options.url):
+        require_yes(
+            f"The trust policies of {', '.join(roles)} already name {name}, and may mean another provider. "
+            f"Let the users of {issuer.url} assume these roles?",
+            yes=confirmed,
+            otherwise="if it is another provider, give it another name",
+        )
     with lock_identity_store(data, "issuer-put") as credentials:
         stored, now = credentials.current, HostClock().now()
         before = next((known for known in stored.issuers if known.name == name), None)
         requested = issuer
         if before is not None:
             issuer = _keep_omitted_settings(before, requested, options)
-        # If the issuer was removed earlier, its old sessions must not become valid again.
-        ended = add_revocation(stored.ended, f"{name}|", now, now) if before is None else stored.ended
+        # The sessions of an earlier provider with this name must neither stay valid nor become valid again.
+        is_new = before is None or before.url != issuer.url
+        ended = add_revocation(stored.ended, f"{name}|", now, now) if is_new else stored.ended
         changed = replace(stored, issuers=issuers.put_issuer(stored.issuers, issuer), ended=ended)
         credentials.save_new_version(changed)
         account = stored.identities[0].account
@@ -116,15 +126,21 @@ def put_issuer(data: Path, name: str, options: IssuerOptions) -> Result:
         remarks += describe_next_fetch(issuer, changed.issuers, _read_authentication_metrics(data))
     if before is not None:
         remarks += _report_settings(before, requested, issuer)
-    elif roles := [role.arn for role in stored.identities if _names_issuer(role, issuer)]:
-        what = f"warning: these roles already name {name} in their trust policies, which now apply to its tokens"
-        remarks.append(Remark(f"{what}. If they mean a former provider, change them:", roles))
     return Result(report=_build_report(issuer, account, ()), lines=[issuer.format_arn(account)], remarks=remarks)
 
 
-def _names_issuer(role: Identity, issuer: issuers.Issuer) -> bool:
+def _list_inherited_roles(stored: IdentityStore, name: str, url: str) -> list[str]:
+    """Return the roles that would trust a provider only because it takes over a name."""
+    before = next((known.url for known in stored.issuers if known.name == name), None)
+    # As in AWS, a name that is its provider's URL can mean no other provider.
+    if url in {"", before or f"https://{name}"}:
+        return []
+    return [role.arn for role in stored.identities if _names_issuer(role, name)]
+
+
+def _names_issuer(role: Identity, name: str) -> bool:
     statements = parse_policy(role.trust, PolicyKind.TRUST).statements if role.trust else ()
-    provider = FEDERATED_PREFIX + issuer.format_arn(role.account)
+    provider = f"{FEDERATED_PREFIX}arn:aws:iam::{role.account}{PROVIDER_ARN_MARKER}{name}"
     return any(statement.principals and provider in statement.principals.names for statement in statements)
 
 
@@ -161,7 +177,7 @@ def _report_settings(before: issuers.Issuer, requested: issuers.Issuer, after: i
     if changes := list(_list_changed_settings(before, after)):
         yield Remark(f"changed the settings of {after.name}; repeat every option that should stay:", changes)
     has_lost_keys = not after.is_fetched and not set(before.keys) <= set(after.keys)
-    if changes or has_lost_keys:
+    if (changes or has_lost_keys) and after.url == before.url:
         command = format_command("principal", "end-sessions", f"{after.name}|")
         yield Remark(f"sessions from the former keys and settings stay valid; to revoke them, run: {command}")
 
@@ -247,11 +263,14 @@ def describe_next_fetch(
 
 def remove_issuer(data: Path, name: str) -> Result:
     """Remove an issuer, which invalidates the sessions obtained with its tokens."""
-    with lock_identity_store(data, "issuer-remove") as credentials:
+    change = IdentityChange(data, "issuer-remove")
+    with change.lock() as credentials:
         stored = credentials.current
         changed = replace(stored, issuers=issuers.remove_issuer(stored.issuers, name))
         credentials.save_new_version(changed)
-    return Result(report={"removed": name}, remarks=list(_warn_about_affected_roles(stored, changed)))
+    return Result(
+        report={"removed": name}, remarks=list(_warn_about_affected_roles(stored, changed)), status=change.status
+    )
 
 
 def list_issuers(data: Path) -> Result:

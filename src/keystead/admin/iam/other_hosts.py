@@ -13,7 +13,7 @@ from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities import store_reports
 from keystead.errors import KeysteadError
 from keystead.host.advice import format_remote_command
-from keystead.host.terminal import print_message
+from keystead.host.terminal import ExitStatus, print_message
 from keystead.identifiers import OperatorId
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
@@ -23,8 +23,8 @@ _WAIT_SECONDS: Final = 2 * store_reports.REPORT_INTERVAL_SECONDS
 _POLL_INTERVAL_SECONDS: Final = 0.1
 
 
-def warn_of_hosts_without_change(data: Path, database_url: str, own: OperatorId, generation: int) -> None:
-    """Wait briefly until all other hosts report this generation, and name those that do not."""
+def warn_of_hosts_without_change(data: Path, database_url: str, own: OperatorId, generation: int) -> ExitStatus:
+    """Wait briefly until all other hosts report this generation. Name those that do not, and return ``WAITING``."""
     try:
         domain = read_domain(DomainDocumentLocation(data=data))
         others = domain.state.get_operators_with_permission(Permission.VOUCH).keys() - {own}
@@ -37,8 +37,11 @@ def warn_of_hosts_without_change(data: Path, database_url: str, own: OperatorId,
                 f"on a running one, see {format_remote_command('status')}. A host that is cut off also issues sessions "
                 "for a minute (docs/how-to/assume-a-role.md#sessions-from-a-host-that-was-cut-off)",
             )
+        else:
+            return ExitStatus.DONE
     except (KeysteadError, OSError) as error:  # the command must still print its result, such as a new secret
         print_message(f"warning: the change is stored, but whether the other hosts have it is unknown: {error}")
+    return ExitStatus.WAITING
 
 
 async def _wait_for_hosts(url: str, state: DomainState, services: set[OperatorId], generation: int) -> set[OperatorId]:

@@ -44,7 +44,7 @@ KNOWN_ACTIONS: Final = frozenset(
         *("kms:ReEncryptFrom", "kms:ReEncryptTo"),
         *("keystead:CreateKmipObjects", "keystead:DescribeDomain", "keystead:LookupEvents"),
         *("keystead:ReKey", "keystead:ReKeyToOtherKey", "keystead:ReinstateKey", "keystead:RewrapObject"),
-        *("keystead:SearchKeys", "keystead:ShredKey", "keystead:SuspendKey"),
+        *("keystead:SearchKeys", "keystead:ShredAccountKey", "keystead:ShredKey", "keystead:SuspendKey"),
         *(f"{service}:{name}" for service, name in IDENTITY_OPERATIONS),
         *("sts:SetSourceIdentity", "sts:TagSession"),
     )

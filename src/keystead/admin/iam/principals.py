@@ -3,7 +3,7 @@
 import json
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -205,7 +205,8 @@ def add_signer_key(data: Path, name: str, public_key_text: str, *, as_json: bool
 def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
     """Delete an access key."""
     usage = read_access_key_usage(data)
-    with lock_identity_store(data, "revoke") as credentials:
+    change = IdentityChange(data, "revoke")
+    with change.lock() as credentials:
         deleted = [key for identity in credentials.identities for key in identity.keys if key.id == access_key_id]
         remaining = principals.remove_access_key(credentials.identities, access_key_id)
         root_credentials = endpoint.read_credentials(data)
@@ -219,7 +220,7 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
     warn_of_keys_in_use(usage, deleted)
     if as_json:
         print_json({"revoked": access_key_id})
-    return ExitStatus.DONE
+    return change.status
 
 
 def create_session(data: Path, name: str, options: TemporaryCredentialsOptions, *, as_json: bool) -> int:
@@ -391,25 +392,38 @@ def read_access_key_usage(data: Path) -> AccessKeyUsage:
     return AccessKeyUsage(uses, system.HostClock().now())
 
 
-@contextmanager
-def lock_identity_store(data: Path, subcommand: str) -> Iterator[CredentialStore]:
-    """Lock a data directory's identity store against changes by other processes and hosts; raises OperatorError.
+class IdentityChange:
+    """A change of the identity store, which the audit trail records under a subcommand of ``keystead principal``."""
 
-    Each change is recorded in the audit trail under this subcommand of ``keystead principal``. Afterwards, the hosts
-    that do not confirm it are named.
-    """
-    database = find_shared_database(data)
-    with (
-        open_store_directory(data) as disk,
-        translate_store_errors(),
-        open_audit_trail_for_command(data, subcommand) as (trail, event),
-        lock_for_change(disk, SystemRandomness(), database, ChangeRecorder(trail, event)) as credentials,
-    ):
-        yield credentials
-        generation = credentials.file.generation
-    # Also if nothing has changed: an operator may repeat a command to see whether it has arrived.
-    if database:
-        warn_of_hosts_without_change(data, database, trail.operator, generation)
+    def __init__(self, data: Path, subcommand: str) -> None:
+        self._data = data
+        self._subcommand = subcommand
+        self.status = ExitStatus.DONE
+        """The exit status of a revocation: ``WAITING`` if another host has not confirmed the change."""
+
+    @contextmanager
+    def lock(self) -> Iterator[CredentialStore]:
+        """Lock the store against other processes and hosts, and afterwards name those that lack the change.
+
+        Raises OperatorError.
+        """
+        database = find_shared_database(self._data)
+        with (
+            open_store_directory(self._data) as disk,
+            translate_store_errors(),
+            open_audit_trail_for_command(self._data, self._subcommand) as (trail, event),
+            lock_for_change(disk, SystemRandomness(), database, ChangeRecorder(trail, event)) as credentials,
+        ):
+            yield credentials
+            generation = credentials.file.generation
+        # Also if nothing has changed: an operator may repeat a command to see whether it has arrived.
+        if database:
+            self.status = warn_of_hosts_without_change(self._data, database, trail.operator, generation)
+
+
+def lock_identity_store(data: Path, subcommand: str) -> AbstractContextManager[CredentialStore]:
+    """Lock the identity store for a change that ends nobody's access, and so may reach other hosts later."""
+    return IdentityChange(data, subcommand).lock()
 
 
 def find_shared_database(data: Path) -> str:

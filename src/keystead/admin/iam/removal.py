@@ -10,12 +10,13 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.admin.audit.stored_trail import StoredTrail
 from keystead.admin.iam.principals import (
+    IdentityChange,
     lock_identity_store,
     print_identity,
     read_access_key_usage,
     read_identity_store,
 )
-from keystead.admin.iam.stored_policies import PolicySearch
+from keystead.admin.iam.stored_policies import PolicySearch, is_mentioned
 from keystead.client.access.access_key_usage import warn_of_keys_in_use
 from keystead.core.access.administrators import AdministratorFinder, list_unique_ids
 from keystead.core.access.callers import CallerDirectory
@@ -37,18 +38,14 @@ from keystead.host.terminal import print_message
 def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
     """Remove a principal, and only then look for the keys that this locks, so that nothing delays a revocation."""
     usage = read_access_key_usage(data)
-    with lock_identity_store(data, "remove") as credentials:
+    change = IdentityChange(data, "remove")
+    with change.lock() as credentials:
         before = credentials.current
         removed = principals.find_identity(before.identities, name)
         remaining = principals.remove_identity(before.identities, name)
         credentials.replace_identities(remaining)
     warn_of_keys_in_use(usage, removed.keys)
-    status = print_identity(removed, as_json=as_json)
-    if removed.kind == "root" and (count := sum(identity.account == removed.account for identity in remaining)):
-        print_message(
-            f"warning: the users and roles of account {removed.account} keep their access ({count})",
-            f"to close the account, remove each of them too; see {format_command('principal', 'list')}",
-        )
+    print_identity(removed, as_json=as_json)
     finder = AdministratorFinder(CallerDirectory(before, HostClock().now()))
 
     def name_if_locked(key: KeyFacts, _grants: object) -> Iterator[str]:
@@ -63,7 +60,7 @@ def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
         print_message("warning: the search for keys without an administrator is incomplete", *search.gaps)
     if search.findings or search.gaps:
         print_message(f"to bring the principal back without its credentials: {_format_way_back(removed)}")
-    return status
+    return change.status
 
 
 def _format_way_back(identity: Identity) -> str:
@@ -143,7 +140,7 @@ def _find_removed_identity(data: Path, identities: Identities, name: str) -> Ide
     """Return the only principal of this name whose removal the host has recorded; raises OperatorError."""
     names = [name] if "/" in name else [f"user/{name}", f"role/{name}"]
     arns = {principals.expand_to_arn(identities, entry) for entry in names}
-    found = {identity.unique_id: identity for identity in _read_removals(data) if identity.arn in arns}
+    found = {identity.unique_id: identity for identity in read_removals(data) if identity.arn in arns}
     if not found:
         raise errors.NotFoundError(
             f"{name} is not a data directory, and this host's audit trail has no unique ID of such a removed principal",
@@ -156,7 +153,8 @@ def _find_removed_identity(data: Path, identities: Identities, name: str) -> Ide
     return found.popitem()[1]
 
 
-def _read_removals(data: Path) -> Iterator[Identity]:
+def read_removals(data: Path) -> Iterator[Identity]:
+    """Yield the ARN and unique ID of each principal whose removal this host has recorded."""
     for directory in (data / AUTHENTICATION_SERVICE).glob(f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*"):
         for entry in StoredTrail(directory.name, directory).read_entries():
             for arn, details in zip(entry.keys, entry.use.contexts, strict=False):
@@ -167,7 +165,7 @@ def _read_removals(data: Path) -> Iterator[Identity]:
 def _print_returning_access(data: Path, identities: Identities, identity: Identity) -> None:
     search = PolicySearch(partial(_list_mentions, identity))
     search.run(data)
-    trusting = [f"the trust policy of {role.arn}" for role in identities if _is_mentioned(identity, role.trust)]
+    trusting = [f"the trust policy of {role.arn}" for role in identities if is_mentioned(identity, role.trust)]
     mentions = [*search.findings, *trusting] or [f"none was found for {identity.unique_id}"]
     print_message("these policies and grants apply again (bucket policies are not listed):", *mentions)
     if search.gaps:
@@ -180,13 +178,8 @@ def _print_returning_access(data: Path, identities: Identities, identity: Identi
 
 
 def _list_mentions(identity: Identity, key: KeyFacts, grants: tuple[KeyGrant, ...]) -> Iterator[str]:
-    if _is_mentioned(identity, key.assumed_policy):
+    if is_mentioned(identity, key.assumed_policy):
         yield f"the key policy of {_format_key(key)}"
     for grant in grants:
         if identity.unique_id in list_unique_ids((grant.grantee, grant.retiring)):
             yield f"grant {grant.grant_id} ({', '.join(grant.operations)}) on {_format_key(key)}"
-
-
-def _is_mentioned(identity: Identity, policy: str) -> bool:
-    # Searching the text also finds conditions. The first letter of an ID may be stored as a JSON escape.
-    return identity.unique_id[1:] in policy or f'"{identity.arn}"' in policy

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from keystead.admin.audit.stored_trail import StoredTrail
-from keystead.admin.iam.principals import find_shared_database, lock_identity_store
+from keystead.admin.iam.principals import IdentityChange, find_shared_database
 from keystead.core.identities.principals import find_identity
 from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS
 from keystead.core.identities.store import IdentityStore
@@ -18,7 +18,7 @@ from keystead.host.arguments import parse_time
 from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import print_json, print_lines, print_message
 
 _ACCESS_KEY_AND_PRINCIPAL_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
 """Prefixes of the ids of long-term access keys, users and roles."""
@@ -39,7 +39,8 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
     """
     now = HostClock().now()
     cutoff = _parse_cutoff(before, now) if before else now
-    with lock_identity_store(data, "end-sessions") as credentials:
+    change = IdentityChange(data, "end-sessions")
+    with change.lock() as credentials:
         revoked_name = _resolve_revocation_target(credentials.current, name)
         credentials.revoke_sessions(revoked_name, cutoff, now)
     if "|" in revoked_name or revoked_name.startswith("ASIA"):
@@ -55,7 +56,7 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
         print_lines(
             f"revoked the sessions of {name} that began before {cutoff_text}, and all sessions obtained with them"
         )
-    return ExitStatus.DONE
+    return change.status
 
 
 def _report_unknown_session(data: Path, name: str, now: int) -> None:

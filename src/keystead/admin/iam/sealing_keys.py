@@ -12,8 +12,8 @@ from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.iam import other_hosts
 from keystead.admin.iam.principals import (
+    IdentityChange,
     find_shared_database,
-    lock_identity_store,
     open_store_directory,
     read_identity_store,
     translate_store_errors,
@@ -45,7 +45,8 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
 
     The service has one key per purpose. ``chosen`` selects purposes by name; if it is empty, all keys are replaced.
     """
-    with lock_identity_store(data, "replace-keys") as credentials:
+    change = IdentityChange(data, "replace-keys")
+    with change.lock() as credentials:
         is_first = not credentials.has_rotatable_keys
         _require_finished_upgrade(data, credentials)
         purposes = [purpose for purpose in SealingKeyPurpose if is_first or not chosen or purpose in chosen]
@@ -63,9 +64,10 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
             f"earlier copies of it open only with a Keystead backup from before {format_time(now)}: keep the last "
             "such backup for as long as you need them, because automatic backups expire",
         )
+    status = change.status if end_sessions else ExitStatus.DONE
     if as_json:
         print_json(KeyReplacementReport(list(purposes), end_sessions))
-        return ExitStatus.DONE
+        return status
     print_lines(f"new keys for: {', '.join(purposes)}")
     if SealingKeyPurpose.SESSIONS in purposes:
         print_lines(
@@ -73,7 +75,7 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
             if end_sessions
             else "root sessions and MFA sessions are revoked; other sessions stay valid until they expire"
         )
-    return ExitStatus.DONE
+    return status
 
 
 def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool) -> int:
@@ -105,7 +107,7 @@ def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool
                 )
             _confirm_discarding(shared_generation - own_generation, has_users=bool(credentials.identities), yes=yes)
         before = credentials.current
-        credentials.restore_old_version(older, shared_generation, HostClock().now())
+        still_revoked = credentials.restore_old_version(older, shared_generation, HostClock().now())
         after = credentials.current
         generation = credentials.file.generation
     if database:
@@ -119,18 +121,27 @@ def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool
         )
     elif undone:
         print_message("warning: this undid later changes; repeat those that restricted access:", *undone)
-    if kept:
+    if still_revoked:
+        issue = format_command("principal", "key", "NAME")
+        print_message("these credentials stay revoked:", *still_revoked, f"to create another access key: {issue}")
+    _warn_of_kept_issuers(kept, source)
+    if as_json:
+        print_json(
+            {"principals": len(older.identities), "undone": undone, "kept": kept, "still_revoked": still_revoked}
+        )
+    else:
+        print_lines(f"restored {len(older.identities)} principals from {source}")
+    return ExitStatus.DONE
+
+
+def _warn_of_kept_issuers(changes: list[str], source: Path) -> None:
+    if changes:
         listing = format_command("principal", "issuer", "list", data=source)
         print_message(
             "warning: these later changes of issuers are not undone, and still decide who can assume roles:",
-            *kept,
+            *changes,
             f"to undo them, put or remove each issuer; to see them as they were: {listing}",
         )
-    if as_json:
-        print_json({"principals": len(older.identities), "undone": undone, "kept": kept})
-    else:
-        print_lines(f"restored {len(older.identities)} principals and their access keys from {source}")
-    return ExitStatus.DONE
 
 
 def _read_source(source: Path) -> IdentityStore:

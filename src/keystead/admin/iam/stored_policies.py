@@ -12,6 +12,7 @@ from typing import Final
 
 from keystead import errors
 from keystead.core.access.keys import KeyFacts
+from keystead.core.identities.principals import Identity
 from keystead.core.keys.attachments import KeyGrant, decode_aliases, decode_grants
 from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, POLICY_ATTACHMENT
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, locate_repository
@@ -22,6 +23,12 @@ from keystead.persistence.keys.key_reader import SqlKeyReader
 _TIMEOUT_SECONDS_PER_REGION: Final = 15
 _PAGE_KEYS: Final = 50
 _MAX_FINDINGS: Final = 100
+
+
+def is_mentioned(identity: Identity, policy: str) -> bool:
+    """Return whether a stored policy has a principal's unique ID or ARN, even if only in a condition."""
+    # The first letter of an ID may be stored as a JSON escape.
+    return identity.unique_id[1:] in policy or f'"{identity.arn}"' in policy
 
 
 class PolicySearch:

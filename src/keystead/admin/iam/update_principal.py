@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.iam.principals import (
+    IdentityChange,
     PrincipalAttachments,
     find_trust_problems,
     load_policy,
-    lock_identity_store,
     print_identity,
     read_identity_store,
     warn_of_misplaced_claims,
@@ -31,7 +31,7 @@ from keystead.host import system
 from keystead.host.advice import format_command
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.questions import require_yes
-from keystead.host.terminal import print_message
+from keystead.host.terminal import ExitStatus, print_message
 
 _VALUES_THAT_CLEAR_EACH_SETTING: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
     {
@@ -79,7 +79,8 @@ def put_principal(
     apply_options = _prepare_update(data, name, options)
     accepted: list[str] = []
     while True:
-        with lock_identity_store(data, "put") as credentials:
+        change = IdentityChange(data, "put")
+        with change.lock() as credentials:
             identities = credentials.identities
             arn = principals.expand_to_arn(identities, name)
             prefix = principals.get_unique_id_prefix(arn)
@@ -95,13 +96,15 @@ def put_principal(
                 for remark in warn_of_similar_names(identities, after):
                     print_message(remark.text)
                 warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), credentials.current.issuers)
-                return print_identity(principals.find_identity(changed, arn), as_json=as_json)
+                break
         # The lock is released while the user answers, so the next iteration checks again that nothing else would be
         # removed.
         print_message(f"this removes from {arn}:", *cleared)
         updating = format_command("principal", "update", name)
         require_yes("Remove these?", yes=confirmed, otherwise=f"to change only some settings, use {updating}")
         accepted = cleared
+    print_identity(principals.find_identity(changed, arn), as_json=as_json)
+    return change.status if any(list_removals(before, after)) else ExitStatus.DONE
 
 
 def _list_cleared_settings(before: Identity, after: Identity) -> list[str]:
@@ -117,7 +120,8 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
     if options == PrincipalUpdate():
         raise errors.UsageError("no changes were specified", "see keystead principal update --help")
     apply_options = _prepare_update(data, name, options)
-    with lock_identity_store(data, "update") as credentials:
+    change = IdentityChange(data, "update")
+    with change.lock() as credentials:
         before = principals.find_identity(credentials.identities, name)
         after = apply_options(before, credentials.current)
         credentials.replace_identities(principals.put_identity(credentials.identities, after))
@@ -125,7 +129,8 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
     _print_removals(before.arn, list(list_removals(before, after)))
     _explain_remaining_sessions(before, after)
     _report_unset_fields(before, options.removed_fields)
-    return print_identity(after, as_json=as_json)
+    print_identity(after, as_json=as_json)
+    return change.status if any(list_removals(before, after)) else ExitStatus.DONE
 
 
 def _explain_remaining_sessions(before: Identity, after: Identity) -> None:

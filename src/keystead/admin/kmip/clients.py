@@ -12,15 +12,23 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.domain import files
-from keystead.admin.iam.principals import lock_identity_store, read_identity_store
+from keystead.admin.iam.principals import IdentityChange, lock_identity_store, read_identity_store
+from keystead.admin.iam.removal import read_removals
 from keystead.admin.kmip.rsa_certificate import read_rsa_certificate
 from keystead.admin.kmip.server import ServerDescription, describe_server
 from keystead.core.identities import client_certificates, principals
 from keystead.core.identities.principals import ClientCertificate, Identities, Identity
 from keystead.core.identities.session import format_iso_time
 from keystead.core.key_text import normalize_key
-from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS, KMIP_POLICY_NAME
-from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, RepositoryError, UsageError
+from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS, KMIP_POLICY_NAME, get_owner_name
+from keystead.errors import (
+    ForbiddenError,
+    FormatError,
+    NotFoundError,
+    OperatorError,
+    RepositoryError,
+    UsageError,
+)
 from keystead.host.advice import get_layout
 from keystead.host.data_directory import locate_repository
 from keystead.host.directory_stamp import hide_from_git
@@ -96,6 +104,7 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
         _reject_server_certificate(authority + server.certificate + rsa_chain, certificate)
         contents[CA_CERTIFICATE_FILE] = authority
         contents[BUNDLE_FILE] = authority + chain
+    earlier_access = [] if is_renewal else _check_earlier_holder(data, name)
     # The files come first, because root acts as the service's user while the store is locked.
     with (
         postpone_signals(),  # or Ctrl-C would delete the key of a certificate that has just been registered
@@ -121,8 +130,9 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
     _print_next_steps(user, certificate, server)
     if BUNDLE_FILE in paths:
         _print_missing_certificates(data, server, chain)
-    if not is_renewal:
-        _print_existing_objects(data, user)
+    if earlier_access:
+        remedy = f"if the client is someone else, run {format_command('kmip', 'revoke', user.arn, '--all')}"
+        print_message(f"{user.arn} existed before, so the client shares:", *earlier_access, remedy)
     return ExitStatus.DONE
 
 
@@ -147,7 +157,8 @@ def restore_policy(data: Path, name: str, *, as_json: bool) -> int:
 def revoke_certificates(data: Path, name: str, fingerprint: str | None, *, as_json: bool) -> int:
     """Revoke one certificate of a client, or all of them. The user and its objects stay."""
     digest = None if fingerprint is None else _parse_fingerprint(fingerprint)
-    with lock_identity_store(data, "kmip-revoke") as credentials:
+    change = IdentityChange(data, "kmip-revoke")
+    with change.lock() as credentials:
         user = principals.find_identity(credentials.identities, _resolve_client(credentials.identities, name))
         credentials.replace_identities(
             client_certificates.remove_certificates(credentials.identities, user.arn, digest)
@@ -159,7 +170,7 @@ def revoke_certificates(data: Path, name: str, fingerprint: str | None, *, as_js
         print_lines(*[f"revoked {entry}" for entry in revoked])
     if len(revoked) == len(user.certificates):
         print_message(f"{user.name[2]} cannot connect any more; its objects stay, and add-client restores its access")
-    return ExitStatus.DONE
+    return change.status
 
 
 def list_clients(data: Path, *, as_json: bool) -> int:
@@ -331,20 +342,47 @@ def _print_missing_certificates(data: Path, server: ServerDescription, chain: by
         print_message(f"if the client cannot use ECDSA, {step}")
 
 
-def _print_existing_objects(data: Path, user: Identity) -> None:
-    """Say that a new client gets the objects of an earlier client with its name."""
-    count_objects = partial(kmip_index.count_objects, client=user.arn, with_destroyed=False)
-    remedy = f"if that is not intended, run {format_command('kmip', 'revoke', user.arn, '--all')}"
-    try:
-        count = run_on_database(locate_repository(data), count_objects)
-    except (OSError, OperatorError, RepositoryError):
-        print_message(
-            f"the client gets any objects that belong to the name {user.name[2]}, "
-            f"which {format_command('key', 'list')} shows"
+def _check_earlier_holder(data: Path, name: str) -> list[str]:
+    """Return what a new client shares with the user of its name; raises ForbiddenError for a removed client's name.
+
+    Objects belong to a name, so a namesake would get them.
+    """
+    identities = read_identity_store(data).identities
+    arn = _resolve_client(identities, name)
+    principals.get_unique_id_prefix(arn)  # refuses a malformed ARN
+    user = next((identity for identity in identities if identity.arn == arn), None)
+    shared = [f"its objects with the holder of the access key {key.id}" for key in (user.keys if user else ())]
+    count: int | None = None
+    with suppress(OSError, OperatorError, RepositoryError):  # in a container, this service may not read the keys
+        count = run_on_database(
+            locate_repository(data), partial(kmip_index.count_objects, client=arn, with_destroyed=False)
         )
+    if count == 0:
+        return shared
+    objects = f"the objects of the name {get_owner_name(arn)} ({count or 'if it has any'})"
+    if user is None or KMIP_POLICY_NAME not in user.policy_names:
+        _refuse_namesake(data, Identity(arn, "") if user is None else user, objects, has_objects=bool(count))
+    return [objects, *shared] if user else []
+
+
+def _refuse_namesake(data: Path, user: Identity, objects: str, *, has_objects: bool) -> None:
+    """Raise ForbiddenError if a user, which has no unique ID if it is new, would get the objects of a removed one."""
+    owner = user.account, "user", get_owner_name(user.arn)
+    removed = [
+        entry for entry in read_removals(data) if (entry.account, entry.kind, get_owner_name(entry.arn)) == owner
+    ]
+    if removed and all(entry.unique_id != user.unique_id for entry in removed):
+        way_back = format_command("principal", "reinstate", user.arn, "--unique-id", removed[-1].unique_id)
+        if user.unique_id:
+            way_back = f"{format_command('principal', 'remove', user.arn)} && {way_back}"
+    elif has_objects and not user.unique_id:  # another host has recorded the removal
+        way_back = format_command("principal", "put", user.arn)
+    else:
         return
-    if count:
-        print_message(f"the client gets the existing objects of the name {user.name[2]} ({count}); {remedy}")
+    raise ForbiddenError(
+        f"nothing was changed, because the client would get {objects}, which belong to a removed user",
+        f"choose another name. If it is the same client, first run: {way_back}",
+    )
 
 
 def _print_next_steps(user: Identity, added: ClientCertificate, server: ServerDescription) -> None:

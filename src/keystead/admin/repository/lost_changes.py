@@ -15,6 +15,7 @@ import msgspec
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.common.advice import format_backup_command
 from keystead.admin.common.finding import Finding, Severity
+from keystead.admin.iam.forgotten_users import give_up_forgotten_users, has_forgotten_users
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL, find_affected_keys
@@ -290,6 +291,9 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
         "Keys that were disabled and grants that were revoked will work again. "
         "Deletions, shredding rules, expiries and suspensions that were undone will be back. Accept this?"
     )
+    shared = find_shared_services_directory(data)
+    if lacks_users := has_forgotten_users(shared):
+        question = f"Access keys that were revoked and users that were removed will work again. {question}"
     print_message(
         "warning: this also accepts any loss that no host has reported yet. Only running hosts report losses, "
         "so start them first to see every affected key"
@@ -297,6 +301,8 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
     require_yes(question, yes=yes)
     _record_acceptance(data, report)
     epoch = _run_on_database(data, _accept_losses)
+    if lacks_users:
+        give_up_forgotten_users(shared)
     if as_json:
         print_json({"epoch": epoch, "accepted": report})
     else:

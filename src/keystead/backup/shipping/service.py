@@ -17,6 +17,7 @@ from keystead.core.common_metrics import Sample
 from keystead.core.failures import classify_backup_error
 from keystead.core.ports import Clock, Disk
 from keystead.errors import FormatError, KeysteadError
+from keystead.host.newer_users import FirstRoundSignal
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.installation.coordinator import EventLogger
 
@@ -39,8 +40,10 @@ class ContinuousBackup:
         full_backups: FullBackups | None = None,
         *,
         is_database_shared: bool = False,
+        first_round: FirstRoundSignal | None = None,
     ) -> None:
         """``disk`` is the coordinator's directory."""
+        self._first_round = first_round
         self._disk = disk
         self._build_shipper = build_shipper
         self._clock = clock
@@ -77,6 +80,8 @@ class ContinuousBackup:
             settings = self._read(state_files.SETTINGS_FILE)
             self._settings = settings
             self.has_compared |= settings is None
+            if settings is None and self._first_round is not None:
+                self._first_round.switch_off()
             self._complete_at_start = self._read_last_up_to_date_time()
             self._shipper, self._is_failing = None, False
             self._is_up_to_date = False
@@ -117,6 +122,8 @@ class ContinuousBackup:
             except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
                 failure = BackupFailure(sha256(settings), describe_failure(error), classify_backup_error(error))
                 self._report("continuous_backup_failed", reason=failure.reason)
+            if self._first_round is not None:
+                self._first_round.announce()
             self._is_failing = failure is not None
             self._is_up_to_date = failure is None and not has_backlog
             await self._publish_failure(failure)

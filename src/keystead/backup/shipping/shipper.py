@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.backup.shipping.gaps import GapFinder
+from keystead.backup.shipping.newest_users import find_newest_users
 from keystead.backup.state import state_files
 from keystead.backup.state.host_files import HostFiles
 from keystead.backup.state.origin import Origin
@@ -32,6 +33,7 @@ from keystead.core.backup.segments import (
     derive_stream_id,
 )
 from keystead.core.backup.stream_reports import StreamReport
+from keystead.core.identities.newer_users import NewerUsers
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.recorded_uses import list_merely_used_keys
@@ -43,6 +45,7 @@ from keystead.persistence.history.journal import SqlJournal, contains_checkpoint
 from keystead.persistence.keys import held_keys
 from keystead.persistence.stores.drill_log import update_drill_log
 from keystead.persistence.stores.sealed_file import parse_header
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 from keystead.persistence.stores.stream_reports import write_stream_report
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.coordinator.installation.coordinator import EventLogger
@@ -74,6 +77,8 @@ class JournalShipperDependencies(msgspec.Struct, frozen=True, kw_only=True):
     randomness: Randomness
     report: EventLogger
     is_database_shared: bool = False
+    pass_on_users: Callable[[NewerUsers], Awaitable[None]] | None = None
+    """Tells the authentication service that the target has newer users than this host."""
 
 
 class _FileSnapshot(msgspec.Struct, frozen=True):
@@ -124,6 +129,8 @@ class JournalShipper:
         self._is_synchronized = False
         self._has_reported_loss = False
         self._rollback_found = False
+        self._compared_users = NULL_SEGMENT_REFERENCE
+        """The segment up to which the target was searched for newer users."""
         self._recorded_revert = NULL_SEGMENT_REFERENCE
         """The segment that last showed that the host was reverted."""
         self._last: StoredSegment | None = None
@@ -274,6 +281,9 @@ class JournalShipper:
         notice = await run_in_thread(self._notices.compare_with_target)
         if notice is None or notice.end is None:
             return
+        if self._compared_users == NULL_SEGMENT_REFERENCE:
+            numbers = await run_in_thread(self._store.list_numbers, self._progress.segment.number)
+            await self._pass_on_newer_users(await run_in_thread(self._store.read_newest, numbers), numbers)
         if await self._context.is_member():
             await self._report_later_changes(notice.end)
         raise ChangesStopped("this host has gone back in time, and its backups had moved on: see keystead status")
@@ -296,6 +306,7 @@ class JournalShipper:
         own = self._progress.segment
         numbers = await run_in_thread(self._store.list_numbers, max(own.number - 1, 0))
         newest = await self._read_newest_segment(numbers)
+        await self._pass_on_newer_users(newest, numbers)
         try:
             is_continued = newest is not None and await self._can_resume_after_segment(newest)
         finally:  # lost keys and lost users are reported independently
@@ -329,6 +340,18 @@ class JournalShipper:
         if is_own and own.checkpoint is not None and await contains_checkpoint(self._context.database, own.checkpoint):
             return await run_in_thread(self._store.read_or_give_up, own.segment.number)
         return await run_in_thread(self._store.read_newest, numbers)
+
+    async def _pass_on_newer_users(self, newest: StoredSegment | None, numbers: list[int]) -> None:
+        """Pass on the users of segments that this host has no record of uploading, which it may have forgotten."""
+        if newest is None or newest.link in {self._progress.segment, self._compared_users}:
+            return
+        known = self._progress.generations.get(IDENTITY_STORE_NAME, 0)
+        versions = await run_in_thread(find_newest_users, self._store, numbers, known)
+        if versions and self._context.pass_on_users is not None:
+            # With a shared database, the other hosts have kept the changes that a reverted host has lost.
+            is_reverted = self._is_from_snapshot(newest.segment) and not self._context.is_database_shared
+            await self._context.pass_on_users(NewerUsers(tuple(versions), is_reverted))
+        self._compared_users = newest.link
 
     async def _void_drills_if_domain_reverted(self, newest: StoredSegment) -> None:
         """The lost versions may have changed the secret on a medium or in an HSM, which has not gone back."""

@@ -13,6 +13,7 @@ from keystead.core.backup.segments import BACKUP_ENCRYPTION_KEY_BYTES, SegmentCh
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
+from keystead.host.newer_users import FIRST_ROUND_FILE, NEWER_USERS_NAME
 from keystead.persistence.stores.sealed_file import parse_header
 from keystead.primitives.randomness import SystemRandomness
 
@@ -35,6 +36,8 @@ PREDECESSORS_FILE: Final = "continuous-backup.predecessors"
 DRILLS_FILE: Final = "drills"
 NOTICE_FILES: Final = frozenset({OWN_NOTICES_FILE, NEWER_NOTICE_FILE})
 HOST_ONLY_FILES: Final = NOTICE_FILES | {
+    NEWER_USERS_NAME,
+    FIRST_ROUND_FILE,
     SETTINGS_FILE,
     PROGRESS_FILE,
     LAST_FULL_BACKUP_FILE,

@@ -27,6 +27,7 @@ from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import DomainState
 from keystead.errors import RepositoryError
 from keystead.host.config.schema import CoordinatorConfiguration
+from keystead.host.newer_users import FirstRoundSignal, NewerUsersMailbox
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Database
@@ -45,6 +46,7 @@ def build_continuous_backup(
 ) -> ContinuousBackup:
     """Return the coordinator's continuous backup task, which is idle until an operator configures a target."""
     directory = _locate_directory(configuration)
+    documents, is_shared = Path(configuration.domain_directory), is_postgresql_url(configuration.repository)
     context = JournalShipperDependencies(
         database=database,
         disk=HostDisk(directory),
@@ -55,7 +57,8 @@ def build_continuous_backup(
         clock=HostClock(),
         randomness=SystemRandomness(),
         report=partial(log.log_throttled, "error"),
-        is_database_shared=is_postgresql_url(configuration.repository),
+        is_database_shared=is_shared,
+        pass_on_users=NewerUsersMailbox(database if is_shared else documents).put,
     )
 
     async def build_shipper(settings: BackupSettings) -> JournalShipper:
@@ -63,7 +66,6 @@ def build_continuous_backup(
         store = await run_in_thread(open_segment_store, settings.target, settings.s3, settings.stream_key)
         registers = database if context.is_database_shared else Path(settings.register_copies or directory.parent)
         domain = DomainId(bytes.fromhex(configuration.domain))
-        documents = Path(configuration.domain_directory)
         # In a thread, so that a leader renews its lease while the history is verified.
         files = await run_in_thread(HostFiles, directory.parent, documents, domain, registers, HostDisk)
         return JournalShipper(settings, store, files, context)
@@ -81,7 +83,8 @@ def build_continuous_backup(
         context.clock,
         context.report,
         full_backups,
-        is_database_shared=context.is_database_shared,
+        is_database_shared=is_shared,
+        first_round=FirstRoundSignal(documents),
     )
 
 

@@ -17,9 +17,10 @@ from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_sig
 from keystead.bootstrap.supervisor.backup_writer import watch_backup_requests
 from keystead.bootstrap.supervisor.children import Supervisor
 from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE
+from keystead.core.identities.newer_users import FORGOTTEN_USERS_ADVICE, FORGOTTEN_USERS_PROBLEM, read_notice_record
 from keystead.core.metrics import LOST_DATABASE_WRITES_METRIC
 from keystead.core.ports import Network, Randomness
-from keystead.errors import KeysteadError, OperatorError, PeerUnavailable, Refusal
+from keystead.errors import ForbiddenError, KeysteadError, OperatorError, PeerUnavailable, Refusal
 from keystead.host import endpoint, service_names, volumes
 from keystead.host.advice import format_command
 from keystead.host.config import supervised
@@ -326,7 +327,7 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
     served = await _start_region(plan, first, supervisor)
     regions = (served, *await asyncio.gather(*(_start_region(plan, location, supervisor) for location in further)))
     _start_remaining_services(plan, supervisor, regions)
-    await endpoint.wait_until_healthy(plan.host, plan.port, tls=plan.tls_cert is not None)
+    await _wait_for_front_end(plan)
     if plan.storage is not None:
         from keystead.host.object_store import wait_until_usable  # noqa: PLC0415  # see _start_remaining_services
 
@@ -355,6 +356,22 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
         )
         endpoint.write_endpoint_file(location.directory, endpoints)
     return regions
+
+
+async def _wait_for_front_end(plan: StartupPlan) -> None:
+    """Wait until keys can be used; raises ForbiddenError if the host waits for an operator's decision instead."""
+    from keystead.host.system import HostDisk  # noqa: PLC0415  # as in _start_region
+
+    disk = HostDisk(Path(service_names.AUTHENTICATION_SERVICE))
+    healthy = asyncio.create_task(endpoint.wait_until_healthy(plan.host, plan.port, tls=plan.tls_cert is not None))
+    try:
+        while not (await asyncio.wait([healthy], timeout=1))[0]:
+            if read_notice_record(disk).is_missing:
+                accept = format_command("repository", "accept-loss", data=Path(plan.data))
+                raise ForbiddenError(FORGOTTEN_USERS_PROBLEM, FORGOTTEN_USERS_ADVICE.format(accept))
+        healthy.result()
+    finally:
+        healthy.cancel()
 
 
 def _start_remaining_services(

@@ -11,7 +11,7 @@ from keystead.client.access.key_facts import build_facts_of_prefix, fetch_key_fa
 from keystead.client.access.key_lookup import LookupOpener
 from keystead.client.access.principal_names import join_actions
 from keystead.core.access.callers import CallerDirectory
-from keystead.core.access.keys import KeyFacts
+from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
 from keystead.core.access.permissions import KeyAccessFinder, Permission, PrincipalAccess, judge_actions
 from keystead.core.access.roles import RoleChains
 from keystead.core.identities.access_jobs import ACTIONS_BY_JOB, ALL_KEYS, CREATE_JOB, Access, Scope, is_prefix
@@ -89,6 +89,27 @@ def find_remaining_access(identity: Identity, around: Surroundings) -> Remaining
     reachable = [entry for entry in around.directory.list_identities(()) if entry.arn in arns]
     found = {arn: KeyAccessFinder(key, around.directory).list_access(reachable) for arn, key in around.keys.items()}
     return RemainingAccess({arn: access for arn, access in found.items() if access}, roles, around.list_unknown())
+
+
+def is_still_allowed(identity: Identity, asked: Access, around: Surroundings) -> bool:
+    """Return whether a principal, or a role that it can assume, may still do these jobs. No jobs stand for all.
+
+    Reading a key's metadata does not count, because most jobs include it.
+    """
+    arns = {identity.arn, *RoleChains(around.directory).list_roles(identity.arn)}
+    callers = [entry for entry in around.directory.list_identities(()) if entry.arn in arns]
+    for scope, jobs in asked.items():
+        # A job on all keys has not survived in a job on a prefix.
+        key = around.keys.get(scope.resource) or KeyFacts(arn=f"arn:aws:kms:any:{identity.account}:key/any", aliases=())
+        key = build_facts_of_prefix(scope.resource) if is_prefix(scope.resource) else key
+        patterns = [action for job in jobs for action in ACTIONS_BY_JOB[job]] or ["*"]
+        context = group_by_condition_key("kms:encryptioncontext:", scope.context)
+        for caller in callers:
+            for action, verdict in judge_actions(key, around.directory, caller, context).items():
+                is_job = any(fnmatchcase(action, pattern) for pattern in patterns)
+                if is_job and isinstance(verdict, Permission) and OPERATIONS_BY_ACTION[action].effect != "reading":
+                    return True
+    return False
 
 
 def find_obstacles(identity: Identity, granted: Access, around: Surroundings) -> Iterator[Obstacle]:

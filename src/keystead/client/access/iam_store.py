@@ -20,6 +20,7 @@ from keystead.client.kms_client import KmsClient, build_credentials
 from keystead.client.profile import suggest_setup
 from keystead.client.profile_file import Profile
 from keystead.core.access.callers import CallerDirectory
+from keystead.core.access.keys import KeyFacts
 from keystead.core.identities import principals
 from keystead.core.identities.iam_steps import IamStep, plan_iam_steps
 from keystead.core.identities.last_used import LastUse
@@ -82,6 +83,23 @@ class IamStore:
         unlisted = ["managed policies"] if self.list_unread("managed policies") else []
         left_out = [*identity.managed, *unlisted, UNREAD_ROLES, UNREAD_LIMITS]
         return CallerDirectory(stored, HostClock().now()), left_out
+
+    def read_managed_policies(self, identity: Identity) -> Mapping[str, str]:
+        """Return the default version of each managed policy that the caller may read."""
+        texts = {}
+        for arn in identity.managed:
+            try:
+                version = self._iam.request("GetPolicy", PolicyArn=arn)["Policy"]["DefaultVersionId"]
+                found = self._iam.request("GetPolicyVersion", PolicyArn=arn, VersionId=version)["PolicyVersion"]
+            except errors.ServiceError as error:  # must not prevent the rest of a revocation
+                self._unread[Unread(f"{arn} stays attached: {error}", _PERMISSION_ADVICE)] = "managed policies"
+            else:
+                texts[arn] = unquote(found["Document"])
+        return texts
+
+    def find_keys_that_name(self, _identity: Identity) -> tuple[list[KeyFacts], list[str]]:
+        """Return none, because only the host can search all key policies."""
+        return [], ["the policies and grants of other keys"]
 
     def read_usage(self, keys: Iterable[LongTermKey]) -> AccessKeyUsage:
         """Return the last uses of these access keys."""

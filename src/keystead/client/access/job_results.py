@@ -12,23 +12,26 @@ from keystead.client.access.effects import (
     find_obstacles,
     find_remaining_access,
     is_single_key,
+    is_still_allowed,
 )
 from keystead.client.access.principal_names import format_permissions, format_principal
 from keystead.client.access.store import UNREAD_LIMITS, UNREAD_ROLES, Outcome
 from keystead.core.access.keys import KeyFacts
 from keystead.core.identities import access_jobs
-from keystead.core.identities.access_jobs import ALL_KEYS, CREATE_JOB, Access, ContextPairs, Scope, is_prefix
+from keystead.core.identities.access_jobs import ALL_KEYS, Access, ContextPairs, Scope, is_prefix
+from keystead.core.identities.ended_access import keep_denials
 from keystead.core.identities.iam_steps import EMPTY_TRUST_POLICY
 from keystead.core.identities.principals import Identity
 from keystead.core.keys.kmip import KMIP_POLICY_NAME
 from keystead.host.advice import format_command
 from keystead.host.arguments import format_pair
+from keystead.host.exit_status import ExitStatus
 from keystead.output.coverage import Coverage
 from keystead.output.result import Remark, Result
 
 _SESSIONS_BY_KIND: Final = {
     "user": "sessions that an operator created for the user, and those of the roles that they assumed",
-    "role": "the role's sessions, which lose only these jobs, and those of the roles that they assumed",
+    "role": "the role's sessions, which lose only its policies, and those of the roles that they assumed",
 }
 """The sessions that do not end with a principal's access keys."""
 _MAX_ITEMS_IN_VERDICT: Final = 2
@@ -52,6 +55,7 @@ class Revocation(msgspec.Struct, frozen=True, kw_only=True):
     jobs: Sequence[str]
     context: ContextPairs
     outcome: Outcome
+    after: Identity
     revoked: Access
     kept: Access
     coverage: Coverage
@@ -77,9 +81,6 @@ def describe_grant(grant: StoredGrant, around: Surroundings, notes: Iterable[Rem
     policies = [part for part in around.left_out if part not in {UNREAD_ROLES, UNREAD_LIMITS}]
     if unchecked := msgspec.structs.replace(around, left_out=policies).list_unknown():
         remarks.append(Remark("whether the jobs work was not fully checked:", unchecked))
-    if any(CREATE_JOB in jobs for jobs in granted.values()):
-        advice = "to name a new key, the principal must allow itself kms:CreateAlias in that key's policy"
-        remarks.append(Remark(advice, ["see docs/how-to/give-access.md#a-key-per-tenant"]))
     report = {"principal": identity.arn, "installation": grant.installation, **_build_json("granted", granted)}
     return Result(
         report={**report, **grant.files, "obstacles": obstacles, "unknown": unknown},
@@ -102,6 +103,19 @@ def explain_credentials(identity: Identity, name: str) -> Iterator[Remark]:
         yield Remark("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
 
 
+def describe_earlier_holder(existing: Identity, granted: Access) -> Iterator[Remark]:
+    """Say what a new profile shares with whoever had the name before, in case that is someone else."""
+    earlier = {scope: jobs for scope, jobs in access_jobs.read_access(existing).items() if scope not in granted}
+    shared = [
+        *(f"access key {key.id}" for key in existing.keys),
+        *(f"KMIP certificate {certificate.fingerprint.hex()}" for certificate in existing.certificates),
+        *format_access(earlier, {}),
+        *(f"policy {name}" for name in access_jobs.list_other_policies(existing)),
+    ]
+    if shared:
+        yield Remark(f"{existing.arn} existed before; if the profile is for someone else, note that it keeps:", shared)
+
+
 def describe_revocation(
     revocation: Revocation, around: Surroundings, names: Mapping[str, str], notes: Iterable[Remark]
 ) -> Result:
@@ -111,8 +125,9 @@ def describe_revocation(
     remaining = find_remaining_access(identity, around)
     warnings = list(_warn_of_other_access(revocation, remaining.roles, around))
     gaps = list(_list_gaps(revocation, around))
-    caveat = _summarize_remaining(revocation.outcome, remaining, is_uncertain=bool(warnings or gaps))
+    caveat = _summarize_remaining(revocation, remaining, is_uncertain=bool(warnings or gaps))
     remarks = list(_describe_revoked(revocation, deleted, names))
+    status = ExitStatus.WAITING if _does_access_remain(revocation, remaining, around, names) else coverage.status
     if revocation.kept:
         remarks.append(Remark("these jobs remain:", format_access(revocation.kept, names)))
     elif not (coverage.unread or caveat):
@@ -122,27 +137,69 @@ def describe_revocation(
     remarks += _describe_remaining(identity, remaining, around.keys, names)
     open_sessions = ""
     if revocation.outcome.has_ended_sessions:
-        remarks.append(Remark("all sessions of the user are revoked, with those of the roles that it assumed"))
+        remarks.append(
+            Remark(f"all sessions of the {identity.kind} are revoked, with those of the roles that it assumed")
+        )
     elif revocation.is_total:
         open_sessions = _SESSIONS_BY_KIND[identity.kind]
         command = format_command("principal", "end-sessions", identity.arn)
         remarks.append(Remark(f"not ended: {open_sessions}; to end them, run on the host: {command}"))
     report: dict[str, object] = {"principal": identity.arn, "installation": revocation.outcome.installation}
     report |= {**_build_json("revoked", revocation.revoked), "deleted_access_keys": deleted}
+    report["also_removed"] = _list_other_removals(revocation)
     return Result(
         report={**report, "sessions_not_ended": open_sessions, "coverage": coverage, "remaining_access": remaining},
         remarks=[*remarks, *warnings, *_explain_reencrypt_job(revocation.kept), *notes],
-        status=coverage.status,
+        status=max(status, revocation.outcome.status),
     )
 
 
-def _summarize_remaining(outcome: Outcome, remaining: RemainingAccess, *, is_uncertain: bool) -> str:
+def _does_access_remain(
+    revocation: Revocation, remaining: RemainingAccess, around: Surroundings, names: Mapping[str, str]
+) -> bool:
+    """Return whether the principal is seen to keep some of the access that the command was asked to end."""
+    if revocation.is_total:
+        everything: Access = {Scope(arn): () for arn in around.keys}
+        is_trusted = bool(remaining.roles) or _may_keep_certificates(revocation)
+        return is_trusted or is_still_allowed(revocation.after, everything, around)
+    prefixes = [key.partition(":alias/")[2].removesuffix("*") for key in revocation.keys if is_prefix(key)]
+    for scope, jobs in revocation.kept.items():
+        has_prefix = scope.resource in names and names[scope.resource].startswith(tuple(prefixes))
+        if has_prefix and not revocation.context and not set(jobs).isdisjoint(revocation.jobs or jobs):
+            return True
+    asked: Access = {Scope(key, revocation.context): revocation.jobs for key in revocation.keys}
+    return is_still_allowed(revocation.after, asked or revocation.revoked, around)
+
+
+def _may_keep_certificates(revocation: Revocation) -> bool:
+    # IAM neither shows nor deletes certificates, only the policy that comes with them.
+    outcome = revocation.outcome
+    return revocation.is_total and not outcome.has_asked_other_hosts and KMIP_POLICY_NAME in outcome.before.policy_names
+
+
+def _list_other_removals(revocation: Revocation) -> list[str]:
+    """Name what was removed besides jobs and access keys. Documents are quoted, because no other copy may exist."""
+    before, after = revocation.outcome.before, revocation.after
+    if not revocation.is_total:
+        return []
+    others = set(access_jobs.list_other_policies(before))
+    documents = {f"policy {name}": text for name, text in before.inline_policies.items() if name in others}
+    documents |= {"the trust policy": before.trust} if before.trust else {}
+    return [
+        *(f"the Allows of {name}: {text}" for name, text in documents.items() if keep_denials(text) != text),
+        *(f"the Allows of {arn}" for arn in before.managed if arn not in after.managed),
+        *(f"KMIP certificate {certificate.fingerprint.hex()}" for certificate in before.certificates),
+    ]
+
+
+def _summarize_remaining(revocation: Revocation, remaining: RemainingAccess, *, is_uncertain: bool) -> str:
     """Say whether access remains; empty if none does."""
-    identity = outcome.before
+    identity = revocation.after
     if not (remaining.by_key or remaining.unknown or is_uncertain):
         return ""
-    if outcome.has_ended_sessions and not identity.certificates:
-        return "new credentials could bring some access back"
+    if revocation.outcome.has_ended_sessions and (remaining.by_key or remaining.roles):
+        remove = format_command("principal", "remove", identity.arn)
+        return f"warning: it has no credentials, but new ones would get the access below; to end that, run: {remove}"
     roles = {access.role for found in remaining.by_key.values() for access in found} - {"", identity.arn}
     if roles:
         return f"warning: it still has access through {_join_principals(roles, identity)}"
@@ -153,9 +210,7 @@ def _list_gaps(revocation: Revocation, around: Surroundings) -> Iterator[str]:
     """Yield what was not checked, apart from the parts of single keys."""
     outcome = revocation.outcome
     yield from (part for part in around.left_out if part != UNREAD_LIMITS)
-    may_have_credentials = outcome.before.certificates or not outcome.has_ended_sessions
-    concerns_all_keys = revocation.is_total or any(scope.resource == ALL_KEYS for scope in revocation.revoked)
-    if may_have_credentials and concerns_all_keys:
+    if not revocation.is_total and any(scope.resource == ALL_KEYS for scope in revocation.revoked):
         yield "the policies and grants of other keys"
     if not outcome.has_asked_other_hosts:
         yield "whether every host has the change"
@@ -189,12 +244,16 @@ def _describe_revoked(revocation: Revocation, deleted: Sequence[str], names: Map
     if unread:
         reasons = [f"{place.what}; {place.next_step}" for place in unread]
         yield Remark(f"the revocation at {installation} is not complete, so {arn} may keep its access", reasons)
-    if revoked or deleted:
-        lines = [*format_access(revoked, names), *(f"access key {key}" for key in deleted)]
+    lines = [
+        *format_access(revoked, names),
+        *(f"access key {key}" for key in deleted),
+        *_list_other_removals(revocation),
+    ]
+    if lines:
         yield _build_verdict(f"revoked from {arn} at {installation}", lines)
     matched = {name for scope, jobs in revoked.items() for name in (scope.resource, *jobs)}
     unmatched = [option for option in (*revocation.keys, *revocation.jobs) if option not in matched]
-    if not unread and (unmatched or not (revoked or deleted)):
+    if not unread and (unmatched or not lines):
         selection = format_jobs(unmatched or ["any key"], revocation.context)
         yield Remark(
             f"keystead access had granted {arn} nothing for {selection} at {installation}",
@@ -204,25 +263,25 @@ def _describe_revoked(revocation: Revocation, deleted: Sequence[str], names: Map
 
 def _warn_of_other_access(revocation: Revocation, roles: Sequence[str], around: Surroundings) -> Iterator[Remark]:
     """Yield the ways to keys that the evaluation of single keys does not show."""
-    identity, resources = revocation.outcome.before, [scope.resource for scope in revocation.revoked]
+    identity, resources = revocation.after, [scope.resource for scope in revocation.revoked]
     if "admin" in revocation.kept.get(Scope(ALL_KEYS), ()):
         yield Remark("warning: the job admin still lets it use all keys")
-    # The job create may have been revoked earlier, so this applies to every prefix.
-    if any(map(is_prefix, resources)):
-        remove = format_command("principal", "remove", identity.arn)
+    if (
+        any(map(is_prefix, resources))
+        and not revocation.is_total
+        and access_jobs.GUARD_POLICY_NAME in identity.policy_names
+    ):
         yield Remark(
-            "warning: it keeps what the keys' own policies allow: it may still destroy keys that it created (ShredKey)",
-            [f"to end that, delete its access keys, or remove it: {remove}"],
+            "warning: it keeps what it has allowed itself in the policies of the keys that it created",
+            [f"to end that, run: {format_command('access', 'revoke', identity.arn)}"],
         )
     is_about_single_keys = revocation.keys and all(map(is_single_key, (*revocation.keys, *resources)))
     if not is_about_single_keys or around.list_unknown():
-        if others := access_jobs.list_other_policies(identity):
+        if not revocation.is_total and (others := access_jobs.list_other_policies(identity)):
             yield Remark(f"warning: these policies remain, and may still allow access: {', '.join(others)}")
         if roles:
             yield Remark(f"warning: it can still assume {_join_principals(roles, identity)}, which may allow access")
-    # IAM shows no certificates, only the policy that comes with them.
-    may_have_certificates = around.left_out and KMIP_POLICY_NAME in identity.policy_names
-    if (identity.certificates or may_have_certificates) and not revocation.kept:
+    if _may_keep_certificates(revocation):
         command = format_command("kmip", "revoke", identity.arn, "--all")
         yield Remark(f"warning: its KMIP certificates stay valid; to revoke them, run on the host: {command}")
 

@@ -17,7 +17,16 @@ from keystead.client.access.principal_names import find_principal, format_princi
 from keystead.client.access.profiles import build_json_of_files, explain_profile, issue_profile, write_profile
 from keystead.client.access.store import AccessStore, Change
 from keystead.core.identities import access_jobs, principals
-from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, CREATE_JOB, ContextPairs, Scope, is_prefix
+from keystead.core.identities.access_jobs import (
+    ACCOUNT_JOBS,
+    ALL_KEYS,
+    ERASE_JOB,
+    PREFIX_JOBS,
+    ContextPairs,
+    Scope,
+    is_prefix,
+)
+from keystead.core.identities.ended_access import end_access
 from keystead.core.identities.principals import Identities, Identity
 from keystead.host.advice import format_replacement
 from keystead.output.coverage import Coverage, Unread
@@ -71,6 +80,7 @@ def grant_access(
         kept_resources = {scope.resource for scope in kept}
         granted = kept | {scope: jobs for scope, jobs in granted.items() if scope.resource not in kept_resources}
     _refuse_pointless_limits(arn, held, granted, store)
+    _refuse_erasing_by_creator(_add_jobs(granted, existing), granted, options.keys)
     change = Change(arn=arn, event="grant-access", decide=partial(_add_jobs, granted), may_create=True)
     notes = list(warn_of_similar_names(identities, existing))
     files: dict[str, object]
@@ -82,6 +92,7 @@ def grant_access(
         profile, outcome = write_profile(store, output, lookup.region, change)
         files = build_json_of_files(output, profile)
         notes += explain_profile(output, profile)
+        notes += job_results.describe_earlier_holder(existing, granted)
     around = _read_surroundings(store, change.decide(existing), [scope.resource for scope in granted], lookup.region)
     identity = principals.find_identity(tuple(around.directory.list_identities(())), arn)
     return job_results.describe_grant(
@@ -108,6 +119,20 @@ def _refuse_pointless_limits(
                     f"nothing was granted, because '{wider}' could lift the limit of '{narrower}'",
                     f"give both the same --context, or revoke the old one; see {format_command('access', 'list', arn)}",
                 )
+
+
+def _refuse_erasing_by_creator(changed: Identity, granted: access_jobs.Access, keys: Iterable[str]) -> None:
+    """Raise ForbiddenError if the principal would get the job erase, and the Deny of the job create would defeat it."""
+    if access_jobs.GUARD_POLICY_NAME in changed.policy_names and any(ERASE_JOB in jobs for jobs in granted.values()):
+        words = [
+            "grant",
+            f"{changed.arn}-eraser",
+            *(word for key in keys if key.endswith("*") for word in ("--key", key)),
+        ]
+        raise errors.ForbiddenError(
+            "nothing was granted, because a principal with the job create, now or earlier, may not shred keys",
+            f"give the job erase to a separate one: {format_command('access', *words, '--job', ERASE_JOB)}",
+        )
 
 
 def _add_jobs(granted: access_jobs.Access, identity: Identity) -> Identity:
@@ -202,7 +227,7 @@ def _build_table(reports: list[AccessReport], identities: Identities, store: Acc
 
 
 def revoke_access(store: AccessStore, name: str, options: AccessOptions, context: ContextPairs) -> Result:
-    """Take some jobs away from a principal. If nothing selects some, take all, and a user's credentials."""
+    """Take some jobs away from a principal. If nothing selects some, end all of its access."""
     identities = store.read_identities(name)
     identity = find_principal(identities, _expand_principal(identities, name))
     lookup = store.open_lookup(identity.account)
@@ -211,38 +236,41 @@ def revoke_access(store: AccessStore, name: str, options: AccessOptions, context
         lookup.describe(key, may_be_held=True)  # a mistyped ID must not pass for access that is already revoked
     usage = store.read_usage(identity.keys)
     revokes_all = not (wanted or options.jobs or context)
-    remove_jobs = partial(_remove_jobs, wanted, options.jobs, context)
-    # Sessions that an operator created depend on no access key, and could still assume roles.
-    ends_sessions = revokes_all and identity.kind == "user"
-    outcome = store.apply(
-        Change(arn=identity.arn, event="revoke-access", decide=remove_jobs, ends_sessions=ends_sessions)
-    )
+    decide = partial(_remove_jobs, wanted, options.jobs, context)
+    if revokes_all:
+        decide = partial(end_access, store.read_managed_policies(identity))
+    # Sessions that an operator created, and those of a role, depend on no access key.
+    outcome = store.apply(Change(arn=identity.arn, event="revoke-access", decide=decide, ends_sessions=revokes_all))
     identity = outcome.before
     revoked, kept = _split_access(access_jobs.read_access(identity), wanted, options.jobs, context)
     unread = store.list_unread("inline policies")
     notes = list(warn_of_similar_names(identities, identity))
     if revokes_all:
-        unread += store.list_unread("access keys")
+        unread += store.list_unread("access keys", "managed policies")
         notes += map(Remark, usage.list_warnings(identity.keys))
     revocation = job_results.Revocation(
         keys=wanted,
         jobs=options.jobs,
         context=context,
         outcome=outcome,
+        after=decide(identity),
         revoked=revoked,
         kept=kept,
         coverage=Coverage("revoked access", (), unread),
     )
     resources = sorted({*wanted, *(scope.resource for scope in revoked)})
     names = fetch_key_names(store.open_lookup, (*resources, *(scope.resource for scope in kept)))
-    around = _read_surroundings(store, remove_jobs(identity), filter(is_single_key, resources), lookup.region)
+    around = _read_surroundings(store, revocation.after, filter(is_single_key, resources), lookup.region)
+    if revokes_all:
+        naming, unsearched = store.find_keys_that_name(identity)
+        keys = {key.arn: key for key in naming} | dict(around.keys)
+        around = Surroundings(around.directory, [*around.left_out, *unsearched], keys)
     return job_results.describe_revocation(revocation, around, names, notes)
 
 
 def _remove_jobs(keys: list[str], jobs: tuple[str, ...], context: ContextPairs, identity: Identity) -> Identity:
     _, kept = _split_access(access_jobs.read_access(identity), keys, jobs, context)
-    identity = access_jobs.replace_access(identity, kept)
-    return identity if keys or jobs or context else msgspec.structs.replace(identity, keys=())
+    return access_jobs.replace_access(identity, kept)
 
 
 def _split_access(
@@ -284,8 +312,9 @@ def _choose_jobs(options: AccessOptions, context: ContextPairs, lookup: KeyLooku
         raise errors.UsageError(
             f"the job {account_jobs[0]} applies to all keys", "omit --key, or add a job for it, such as --job decrypt"
         )
-    if CREATE_JOB in key_jobs and not any(map(lookup.build_prefix_arn, options.keys)):
-        raise errors.UsageError("the job create needs a prefix of key names", "add one, such as --key 'tenant/*'")
+    for job in PREFIX_JOBS:
+        if job in key_jobs and not any(map(lookup.build_prefix_arn, options.keys)):
+            raise errors.UsageError(f"the job {job} needs a prefix of key names", "add one, such as --key 'tenant/*'")
     granted = dict(_choose_jobs_for_key(key, key_jobs, context, lookup) for key in options.keys)
     for job in key_jobs:
         if not any(job in jobs for jobs in granted.values()):
@@ -303,7 +332,7 @@ def _choose_jobs_for_key(
     try:
         metadata = lookup.describe(key)
     except errors.UnreachableError:
-        if not jobs or CREATE_JOB in jobs or lookup.build_arn(key) != key:
+        if not jobs or set(PREFIX_JOBS) & set(jobs) or lookup.build_arn(key) != key:
             raise
         return Scope(key, context), jobs
     arn, usage = metadata["Arn"], metadata["KeyUsage"]

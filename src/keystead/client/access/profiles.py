@@ -88,10 +88,12 @@ def retire_access_key(store: AccessStore, name: str, dialog: Dialog, *, confirme
             raise errors.OperatorError(f"the access keys of {name} have changed meanwhile", "check them, and try again")
         return _remove_access_key(old.id, current)
 
-    installation = store.apply(Change(arn=user.arn, event="revoke", decide=keep_new_key)).installation
+    outcome = store.apply(Change(arn=user.arn, event="revoke", decide=keep_new_key))
+    installation = outcome.installation
     return Result(
         report={"principal": user.arn, "installation": installation, "retired": old.id, "kept": new.id},
         remarks=[Remark(f"deleted the access key {old.id} of {name} at {installation}, and kept {new.id}")],
+        status=outcome.status,
     )
 
 

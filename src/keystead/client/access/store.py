@@ -1,6 +1,6 @@
 """What the access commands need from the place where principals are stored."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Literal, Protocol, TypeAlias
 
 import msgspec
@@ -9,7 +9,9 @@ from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.key_lookup import KeyLookup
 from keystead.client.profile_file import Profile
 from keystead.core.access.callers import CallerDirectory
+from keystead.core.access.keys import KeyFacts
 from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
+from keystead.host.exit_status import ExitStatus
 from keystead.output.coverage import Unread
 
 Part: TypeAlias = Literal["inline policies", "managed policies", "access keys"]
@@ -26,7 +28,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     event: str
     """Its name in the audit trail of a host."""
     decide: Callable[[Identity], Identity] = lambda identity: identity
-    """Returns the principal with the inline policies that it should have, and the access keys that it keeps."""
+    """Returns the principal with the policies that it should have, and the credentials that it keeps."""
     may_create: bool = False
     adds_access_key: bool = False
     ends_sessions: bool = False
@@ -43,6 +45,8 @@ class Outcome(msgspec.Struct, frozen=True):
     has_ended_sessions: bool = False
     has_asked_other_hosts: bool = True
     """Whether the command has named any host that lacks the change."""
+    status: ExitStatus = ExitStatus.DONE
+    """``WAITING`` if another host has not confirmed the change."""
 
 
 class AccessStore(Protocol):
@@ -59,6 +63,12 @@ class AccessStore(Protocol):
 
     def read_callers(self, identity: Identity) -> tuple[CallerDirectory, list[str]]:
         """Return the policies of a principal that was just changed, and of the roles, with what is left out."""
+
+    def read_managed_policies(self, identity: Identity) -> Mapping[str, str]:
+        """Return the documents of those of a principal's managed policies that can be read, by ARN."""
+
+    def find_keys_that_name(self, identity: Identity) -> tuple[list[KeyFacts], list[str]]:
+        """Return the keys whose policies or grants name a principal, and what was not searched."""
 
     def read_usage(self, keys: Iterable[LongTermKey]) -> AccessKeyUsage:
         """Return the last uses of at least these access keys."""

@@ -213,7 +213,8 @@ class _Analyzer:
             decisions[_format_grant(grant)] = decide(request, CompiledPolicy(PolicyKind.KEY, ()), best, (grant,))
         allowing = {label: decision for label, decision in decisions.items() if isinstance(decision, Allow)}
         yield from allowing
-        needs_identity_policy = any(len(decision.reasons) > 1 for decision in allowing.values())
+        # Only the job erase allows a request that no statement of the key policy is about.
+        needs_identity_policy = not allowing or any(len(decision.reasons) > 1 for decision in allowing.values())
         for policy in attached:
             if needs_identity_policy and policy.kind is PolicyKind.IDENTITY:
                 yield from (entry.label for entry in policy.find_matches(request) if entry.is_allow)

@@ -12,13 +12,16 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity
 from keystead.core.policy.condition_keys import fold_case
+from keystead.core.policy.decision import ERASE_ACTION, SHRED_ACTION
 from keystead.errors import UsageError
 from keystead.identifiers import parse_arn
 from keystead.primitives.digest import sha256
 
 ALL_KEYS: Final = "*"
 CREATE_JOB: Final = "create"
-"""This job applies only to a name prefix."""
+ERASE_JOB: Final = "erase"
+PREFIX_JOBS: Final = (CREATE_JOB, ERASE_JOB)
+"""These jobs apply only to a name prefix."""
 CONTEXT_JOBS: Final = frozenset({"encrypt", "decrypt", "reencrypt"})
 """Only the requests of these jobs have an encryption context."""
 ContextPairs: TypeAlias = frozenset[tuple[str, str]]
@@ -27,6 +30,7 @@ _MAX_CONTEXT_NAME_CHARACTERS: Final = 256
 _MAX_PREFIX_CHARACTERS_IN_POLICY_NAME: Final = 64
 _NAME_OPERATOR: Final = "ForAnyValue:StringLike"
 _NAME_CONDITION_KEY: Final = "kms:ResourceAliases"
+_NAMING_SID: Final = "NameNewKey"
 _POLICY_NAME_PREFIX: Final = "keystead-access-"
 _SEARCH_ACTIONS: Final = ("keystead:SearchKeys", "keystead:LookupEvents")
 ACTIONS_BY_JOB: Final[Mapping[str, tuple[str, ...]]] = {
@@ -38,6 +42,7 @@ ACTIONS_BY_JOB: Final[Mapping[str, tuple[str, ...]]] = {
     "generate-mac": ("kms:GenerateMac", "kms:DescribeKey"),
     "verify-mac": ("kms:VerifyMac", "kms:DescribeKey"),
     CREATE_JOB: ("kms:CreateAlias",),
+    ERASE_JOB: (SHRED_ACTION, ERASE_ACTION, "kms:DescribeKey"),
     "view": (*_SEARCH_ACTIONS, "kms:DescribeKey", "kms:GetKey*", "kms:GetPublicKey", "kms:List*"),
     "admin": (*_SEARCH_ACTIONS, "kms:*"),
 }
@@ -48,6 +53,20 @@ _DEFAULT_JOBS_BY_KEY_USAGE: Final[Mapping[str, tuple[str, ...]]] = {
     "SIGN_VERIFY": ("sign", "verify"),
     "GENERATE_VERIFY_MAC": ("generate-mac", "verify-mac"),
 }
+GUARD_POLICY_NAME: Final = f"{_POLICY_NAME_PREFIX}guard-named-keys"
+"""The Deny that comes with the job create. It outlasts the job, as do the key policies that the principal wrote."""
+_GUARD_STATEMENT: Final = {
+    "Sid": "GuardNamedKeys",
+    "Effect": "Deny",
+    "Action": [
+        *(SHRED_ACTION, "keystead:SuspendKey", "kms:ScheduleKeyDeletion", "kms:DeleteImportedKeyMaterial"),
+        # With these, it could lift the Deny from a key, or have someone else destroy it.
+        *("kms:DeleteAlias", "kms:UpdateAlias", "kms:PutKeyPolicy"),
+    ],
+    "Resource": "*",
+    "Condition": {"Null": {_NAME_CONDITION_KEY: "false"}},
+}
+_GUARD_POLICY: Final = json.dumps({"Version": "2012-10-17", "Statement": [_GUARD_STATEMENT]}, separators=(",", ":"))
 
 
 class Scope(NamedTuple):
@@ -120,7 +139,37 @@ def read_access(identity: Identity) -> dict[Scope, list[str]]:
 def list_other_policies(identity: Identity) -> list[str]:
     """Return the names of the policies that ``read_access`` does not cover."""
     inline = [name for name, text in identity.inline_policies.items() if _parse_policy(name, text) is None]
-    return [*inline, *identity.managed]
+    return [name for name in (*inline, *identity.managed) if name != GUARD_POLICY_NAME]
+
+
+def lacks_guard(identity: Identity) -> bool:
+    """Return whether a principal has the job create without its Deny, as earlier versions granted it."""
+    is_creator = any(CREATE_JOB in jobs for jobs in read_access(identity).values())
+    return is_creator and GUARD_POLICY_NAME not in identity.policy_names
+
+
+def build_naming_statement(creator: str, until: str) -> dict[str, Any]:
+    """Return what a key policy must allow the job create: to name the new key, or else to discard it.
+
+    ``until`` is a time in ISO 8601. Without it, the creator could take the key back whenever it loses its name.
+    """
+    return {
+        "Sid": _NAMING_SID,
+        "Effect": "Allow",
+        "Principal": {"AWS": creator},
+        "Action": ["kms:CreateAlias", "kms:ScheduleKeyDeletion", "kms:GetParametersForImport", "kms:ImportKeyMaterial"],
+        "Resource": "*",
+        "Condition": {"Null": {_NAME_CONDITION_KEY: "true"}, "DateLessThan": {"aws:CurrentTime": until}},
+    }
+
+
+def omit_naming_statement(key_policy: str) -> str:
+    """Return a key policy without that statement, which gives no lasting access."""
+    document = json.loads(key_policy)
+    if not isinstance(document["Statement"], list):
+        return key_policy
+    lasting = [entry for entry in document["Statement"] if entry.get("Sid") != _NAMING_SID or "Condition" not in entry]
+    return json.dumps({**document, "Statement": lasting})
 
 
 def replace_access(identity: Identity, access: Access) -> Identity:
@@ -130,6 +179,8 @@ def replace_access(identity: Identity, access: Access) -> Identity:
     """
     existing = identity.inline_policies
     policies, names = {}, {}
+    if any(CREATE_JOB in jobs for jobs in access.values()):
+        policies[GUARD_POLICY_NAME] = _GUARD_POLICY  # first, so that the job is never stored without it
     for name, text in existing.items():
         if parsed := _parse_policy(name, text):
             scope, _ = parsed

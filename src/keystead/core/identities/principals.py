@@ -238,14 +238,11 @@ def remove_identity(identities: Identities, name: str) -> Identities:
             "revoke its access keys with keystead principal revoke",
         )
     remaining = tuple(identity for identity in identities if identity is not removed)
-    if (
-        removed.kind == "root"
-        and removed.policies
-        and any(identity.account == removed.account for identity in remaining)
-    ):
+    others = [identity.arn for identity in remaining if identity.account == removed.account]
+    if removed.kind == "root" and others:
         raise ForbiddenError(
-            "this root user cannot be removed, because its policies still apply to other principals in the account",
-            "remove those principals first, or run keystead principal put without --policy to clear the policies",
+            f"nothing was removed, because its account's users and roles ({len(others)}) would keep their access",
+            f"remove each of them first, beginning with: keystead principal remove {others[0]}",
         )
     return remaining
 

@@ -72,11 +72,14 @@ def select_authentic_reports(rows: Iterable[bytes], state: DomainState) -> Store
 class LagDetector:
     """Decides from successive reports whether this host should leave its requests to others."""
 
-    def __init__(self) -> None:
+    def __init__(self, missed_generation: int = 0, now: float = 0.0) -> None:
+        """``missed_generation`` is the one for which the host had stopped serving before it was started at ``now``."""
         self._reports: dict[OperatorId, StoreReport] = {}
         self._renewal_times: dict[OperatorId, float] = {}
-        self._missing_generation = 0
-        self._missing_since = 0.0
+        self.missing_generation = missed_generation
+        self._missing_since = now - 2 * MAX_LAG_SECONDS
+        self._presumed = missed_generation, now + MAX_SILENCE_SECONDS
+        """The host that had that generation counts as serving until it has had the time to report again."""
 
     def observe(self, reports: StoreReports, now: float) -> None:
         """Note which hosts have renewed their report. ``now`` is a monotonic time in seconds."""
@@ -89,7 +92,8 @@ class LagDetector:
     def find_newest_generation(self, now: float) -> int:
         """Return the highest generation with which a host is serving; 0 if none is known to serve."""
         live = [self._reports[host] for host, time in self._renewal_times.items() if now - time < MAX_SILENCE_SECONDS]
-        return max((report.generation for report in live if report.is_serving), default=0)
+        generation, until = self._presumed
+        return max([generation if now < until else 0, *(report.generation for report in live if report.is_serving)])
 
     def check_lag(self, own_generation: int, now: float) -> bool:
         """Return whether a serving host has had a change for too long that this host lacks."""
@@ -97,6 +101,6 @@ class LagDetector:
         if newest <= own_generation:
             return False  # keeps the time, or each outage of the database would let revoked credentials in for longer
         # Wait for one generation at a time: under a steady stream of changes, a sound host is always slightly behind.
-        if not own_generation < self._missing_generation <= newest:
-            self._missing_generation, self._missing_since = newest, now
+        if not own_generation < self.missing_generation <= newest:
+            self.missing_generation, self._missing_since = newest, now
         return now - self._missing_since >= MAX_LAG_SECONDS

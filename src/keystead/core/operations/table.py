@@ -40,6 +40,7 @@ from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json import kmip as kmip_shapes
 from keystead.core.protocols.aws_json.model import GET_RESOURCES_OPERATION
 from keystead.errors import ServiceError
+from keystead.identifiers import AccountId, Region
 
 
 def _build_empty_key_lookup(_request: object, _account: object, _region: object) -> LookupOfRequiredKeys:
@@ -50,6 +51,13 @@ def _look_up_by_id_or_alias(token: TokenSelector) -> LookupPlanner:
     return lambda request, account, region: LookupOfRequiredKeys(
         (KeyLookup(parse_key_reference(request.key_id, account, region), token),)
     )
+
+
+def _look_up_key_if_given(
+    request: extension.CheckPermissionsRequest, account: AccountId, region: Region
+) -> LookupOfRequiredKeys:
+    references = [] if request.key_id is None else [parse_key_reference(request.key_id, account, region)]
+    return LookupOfRequiredKeys(tuple(KeyLookup(reference, "none") for reference in references))
 
 
 def _look_up_by_id(token: TokenSelector) -> LookupPlanner:
@@ -437,7 +445,7 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name=extension.CHECK_PERMISSIONS_OPERATION,
-        lookup=_look_up_by_id_or_alias("none"),
+        lookup=_look_up_key_if_given,
         permissions=authorization.get_composite_permissions,
         handler=permissions.check_permissions,
         effect="reading",

@@ -11,6 +11,9 @@ from keystead.errors import ServiceError
 
 DESCRIBE_DOMAIN_ACTION: Final = "keystead:DescribeDomain"
 """An account has this permission only if the operators grant it explicitly (ADR 0066)."""
+SHRED_ACTION: Final = "keystead:ShredKey"
+ERASE_ACTION: Final = "keystead:ShredAccountKey"
+"""Named exactly in an identity policy, this extends its ShredKey to the keys whose policies the account may change."""
 ERROR_TEXT_ON_THIS_RESOURCE: Final = " on this resource"
 ERROR_TEXT_ON_CIPHERTEXT_RESOURCE: Final = " on the resource associated with this ciphertext"
 """Stands in an error message in place of the ARN of a key that must not be revealed."""

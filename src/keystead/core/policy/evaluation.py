@@ -11,7 +11,8 @@
 5. The account's service control policies, if present, must always allow the request. An action that concerns the whole
    service needs a service control policy that allows it by its exact name.
 
-For a request that is not on a key, the allow comes from identity policies alone.
+For a request that is not on a key, the allow comes from identity policies alone. ``_evaluate_erasure`` has the one
+exception to rule 2.
 """
 
 from typing import Final, TypeAlias
@@ -79,7 +80,14 @@ def evaluate(
     denied = denied or _find_explicit_deny(request, identity, budget)
     if denied is not None:
         return decision.ExplicitDeny(denied)
-    if key_statements is not None:
+    if key_policy is not None and key_statements is not None:
+        erasure = (
+            _evaluate_erasure(request, key_policy, identity, budget)
+            if request.action == decision.SHRED_ACTION
+            else None
+        )
+        if isinstance(erasure, decision.Allow):
+            return erasure
         return _evaluate_key_access(request, key_statements.allows, identity, grants, budget)
     # Fail closed: identity policies alone must never grant access to a key whose policy was left out.
     if _is_key_arn(request.resource):
@@ -204,6 +212,30 @@ def _evaluate_key_access(
     if isinstance(result, decision.ImplicitDeny) and _is_s3_request_with_default_key(request):
         return _apply_limiting_policies(_ALWAYS_ENFORCED_POLICY_KINDS, request, identity, (reason,), budget)
     return result
+
+
+def _evaluate_erasure(
+    request: EvaluationRequest, key_policy: CompiledPolicy, identity: AttachedPolicies, budget: PolicyEvaluationBudget
+) -> decision.PolicyDecision | None:
+    """Evaluate ShredKey for a caller with the job erase, which needs no statement in each key's policy.
+
+    It applies only where the key policy lets the account decide on PutKeyPolicy. Whoever gave the job could then have
+    given that action, and with it ShredKey.
+    """
+    is_eraser = request.principal.account == request.resource_account and any(
+        allows_action_by_exact_name(statement.source, decision.ERASE_ACTION)
+        and statement.match_request(request, budget)
+        for policy in identity
+        if policy.kind is PolicyKind.IDENTITY
+        for statement in policy.statements
+    )
+    if not is_eraser:
+        return None
+    statements = key_policy.get_statements_for_action("kms:PutKeyPolicy", budget)
+    _, reason = statements.allows.match(request, budget, _ACCOUNT)
+    if reason is None or statements.denies.match(request, budget, _ACCOUNT)[1] is not None:
+        return None
+    return _evaluate_identity_policies(request, identity, (reason,), budget)
 
 
 def _is_s3_request_with_default_key(request: EvaluationRequest) -> bool:

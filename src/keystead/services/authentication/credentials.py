@@ -13,6 +13,7 @@ from keystead.core.common_metrics import Sample
 from keystead.core.identities.kmip_permissions import may_get_objects
 from keystead.core.identities.principals import AccessKey, Identities, Identity, add_access_key, put_identity
 from keystead.core.identities.revocations import add_revocation, revoke_old_sessions_on_reactivation
+from keystead.core.identities.revoked_credentials import remove_revoked_credentials
 from keystead.core.identities.session import StsSession
 from keystead.core.identities.size_quotas import is_addition_to_full_store
 from keystead.core.identities.store import (
@@ -43,8 +44,10 @@ class CredentialReader(Protocol):
 
     has_missed_change: bool
     """Set when a lookup fails while the file is newer than the loaded version. The caller resets it."""
-    is_outdated: bool
-    """Whether the store is missing, or lacks the changes of a serving host, so that it must authenticate nobody."""
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the store is known to lack changes, so that it must authenticate nobody."""
 
     async def load_newest(self) -> None:
         """Wait until the newest version of the identity store has been loaded from disk."""
@@ -113,8 +116,16 @@ class CredentialStore(CredentialReader):
         self._loading = threading.Lock()
         self._extra_reads = MAX_RELOADS_AFTER_FAILED_LOOKUPS
         self._snapshot = self._open_snapshot(self.file.read_ciphertext())
-        self.is_outdated = False
+        self.is_lagging = False
+        """Whether the store is missing, or lacks the changes of a serving host."""
+        self.has_forgotten_users = False
+        """Whether the store lacks changes that the backup target has."""
         self.has_missed_change = False
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the store is known to lack changes, so that it must authenticate nobody."""
+        return self.is_lagging or self.has_forgotten_users
 
     @property
     def identities(self) -> Identities:
@@ -222,13 +233,17 @@ class CredentialStore(CredentialReader):
         self._store_file.save_new_version(stored)
         self._load_if_changed()
 
-    def replace_keys(self, purposes: Iterable[SealingKeyPurpose], now: int, *, revoke_sessions: bool = False) -> None:
+    def replace_keys(
+        self, purposes: Iterable[SealingKeyPurpose], now: int, *, revoke_sessions: bool = False, after_version: int = 0
+    ) -> None:
         """Durably replace the encryption keys that ``purposes`` selects, such as the key for session tokens.
 
         The caller must hold the directory's lock. If the key for session tokens is replaced, root and MFA sessions end
         (``core.identities.session.is_usable``). Other sessions stay valid unless ``revoke_sessions`` is set.
         """
-        self._store_file.replace_keys(self.current, purposes, now, revoke_sessions=revoke_sessions)
+        self._store_file.replace_keys(
+            self.current, purposes, now, revoke_sessions=revoke_sessions, after_version=after_version
+        )
         self._load_if_changed()
 
     def save_keys_and_settings(self, updated: IdentityStore, now: int, *, replace_all: bool) -> None:
@@ -254,19 +269,22 @@ class CredentialStore(CredentialReader):
         stored = self.current
         self.save_new_version(replace(stored, ended=add_revocation(stored.ended, name, before, now)))
 
-    def restore_old_version(self, older: IdentityStore, after_version: int, now: int) -> None:
+    def restore_old_version(self, older: IdentityStore, after_version: int, now: int) -> list[str]:
         """Durably restore the identities and policies of an older version of the identity store.
 
         They are written as a new version with new encryption keys. Its version number is greater than
         ``after_version``. A host without a store takes all of the older one, because nothing else has the keys that
-        open its buckets and key stores.
+        open its buckets and key stores. Credentials that were revoked since are left out, and their names returned.
         """
         present = self.current
-        base = older if self.file.ciphertext is None else present
+        has_store = self.file.ciphertext is not None
+        base = present if has_store else older
+        older, still_revoked = remove_revoked_credentials(older, present) if has_store else (older, [])
         ended = revoke_old_sessions_on_reactivation(base.ended, present.identities, older.identities, now)
         stored = replace(base, identities=older.identities, policies=older.policies, ended=ended)
         self._store_file.replace_keys(stored, SealingKeyPurpose, now, after_version=after_version)
         self._load_if_changed()
+        return still_revoked
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
         """Return the credential; None if the access key is unknown or does not belong to the session."""

@@ -8,7 +8,7 @@ from typing import Final
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities import store_reports
 from keystead.core.identities.primary_contact import PrimaryContact
-from keystead.core.ports import Clock
+from keystead.core.ports import Clock, Disk
 from keystead.errors import RepositoryError
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import open_database_context
@@ -18,6 +18,7 @@ from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.error_reporting import report_errors
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
+_MISSED_GENERATION_FILE: Final = "missed-generation"
 _READ_INTERVAL_SECONDS: Final = 1.0
 _CHANGE_POLL_INTERVAL_SECONDS: Final = 0.25
 """Short, because a command on another host waits for the report of its change."""
@@ -32,23 +33,33 @@ class LagMonitor:
     def __init__(
         self,
         credentials: CredentialStore,
+        disk: Disk,
         state: Callable[[], DomainState],
         format_level: Callable[[], int],
         clock: Clock,
         report_error: Callable[[str], None],
     ) -> None:
-        """``state`` returns the newest state of the domain."""
+        """``disk`` is the service's directory, and ``state`` returns the newest state of the domain."""
         self._credentials = credentials
         self._state = state
         self._format_level = format_level
         self._clock = clock
         self._report_error = report_error
+        self._disk = disk
+        stored = disk.read(_MISSED_GENERATION_FILE) or b""
+        self._missed_generation = int(stored) if stored.isdigit() else 0
         self._detector = store_reports.LagDetector()
         self._contact = PrimaryContact()
 
     def is_cut_off(self) -> bool:
         """Return whether other hosts may have made changes for over a minute without this process learning of them."""
         return self._contact.is_lost(self._clock.monotonic()) and self._has_other_hosts()
+
+    def resume(self) -> None:
+        """Go on refusing requests if the host did so before this start. Call it before the service listens."""
+        now = self._clock.monotonic()
+        self._detector = store_reports.LagDetector(self._missed_generation, now)
+        self._credentials.is_lagging = self._detector.check_lag(self._credentials.file.generation, now)
 
     async def run(self, database_url: str, reporter: OperatorIdentity | None, is_serving: Callable[[], bool]) -> None:
         """Run until cancelled. Only one process of a host reports, and the others pass None as ``reporter``."""
@@ -60,6 +71,8 @@ class LagMonitor:
                 await asyncio.sleep(_READ_INTERVAL_SECONDS)
                 with report_errors(self._report_error):
                     await self._compare_with_database(database)
+                    if reporter is not None:
+                        self._remember_lag()
 
     async def _poll_primary(self, database: Database) -> None:
         while True:
@@ -72,13 +85,19 @@ class LagMonitor:
     async def _compare_with_database(self, database: Database) -> None:
         if self._credentials.file.ciphertext is None:
             # A new host has no store if all others were lost before they sent it. It would reject every access key.
-            self._credentials.is_outdated = await fetch_encrypted_file(database, IDENTITY_STORE_NAME) is not None
+            self._credentials.is_lagging = await fetch_encrypted_file(database, IDENTITY_STORE_NAME) is not None
             return
         if self._has_other_hosts():
             with suppress(RepositoryError):  # other tasks report that. The known reports still have to grow old
                 self._detector.observe(await read_store_reports(database, self._state()), self._clock.monotonic())
         generation = self._credentials.file.generation
-        self._credentials.is_outdated = self._detector.check_lag(generation, self._clock.monotonic())
+        self._credentials.is_lagging = self._detector.check_lag(generation, self._clock.monotonic())
+
+    def _remember_lag(self) -> None:
+        generation = self._detector.missing_generation
+        if self._credentials.is_lagging and generation != self._missed_generation:
+            self._disk.write(_MISSED_GENERATION_FILE, b"%d" % generation)
+            self._missed_generation = generation
 
     async def _write_reports(
         self, database: Database, reporter: OperatorIdentity, is_serving: Callable[[], bool]

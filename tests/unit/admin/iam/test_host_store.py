@@ -2,7 +2,6 @@
 
 import json
 import os
-import shlex
 from pathlib import Path
 
 import msgspec
@@ -79,12 +78,19 @@ def test_who_points_to_the_other_regions_of_a_key(access, monkeypatch, asked, ot
     assert json.loads(access(*advice, "--json").out)["key"] == other
 
 
-def test_revoking_everything_names_the_kmip_certificates_that_remain(access, data):
+def test_revoking_everything_ends_kmip_certificates(access, data):
     publish_data_format_level(HostDisk(data / "domain"), 4)
     assert run_cli(["kmip", "add-client", "nas", "--output", str(data / "nas"), "--data", str(data)]) == ExitStatus.DONE
-    advice = access("revoke", "nas").err.partition("keystead kmip ")[2].partition("\n")[0]
-    assert run_cli(["kmip", *shlex.split(advice)]) == ExitStatus.DONE
-    assert "KMIP" not in access("revoke", "nas").err
+    assert "KMIP certificate " in access("revoke", "nas").err
+    _, client = CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).identities
+    assert (client.certificates, client.policies) == ((), ())
+
+
+def test_revoking_everything_ends_the_sessions_of_a_role(access, shell, data):
+    shell.run_for_json("put", "role/app")
+    session = shell.run_for_json("session", "role/app", "--name", "job")
+    access("revoke", "role/app")
+    assert not is_valid(data, session)
 
 
 def test_a_grant_takes_no_bare_name_for_a_role(access, shell, data, capsys):

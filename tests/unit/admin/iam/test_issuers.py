@@ -182,13 +182,28 @@ def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell
     assert (status, "names the provider shop.example" in told) == (ExitStatus.DONE, True)
     assert shell.run_principal("check")[0] == ExitStatus.WAITING
     assert shell.put("shop", "--audience", "keys")[2] == ""
-    inherited = shell.put("shop.example", "--audience", "keys", "--membership-claim", "groups")[2]
-    assert "role/sub" in inherited.partition("already name shop.example in their trust policies")[2]
     assert shell.put("shop.example", "--audience", "keys", "--membership-claim", "groups")[2] == ""
     assert put_role("groups")[::2] == (ExitStatus.DONE, "")
     assert shell.run_principal("check")[0] == ExitStatus.DONE
     assert "role/groups: Statement 1 has no effect" in shell.put("shop.example", "--audience", "keys")[2]
     assert "role/sub: Statement 1 names the provider" in shell.run("remove", "shop.example")[2]
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_another_provider_gets_the_roles_of_a_name_only_after_a_yes(shell: Shell, tmp_path: Path, is_removed) -> None:
+    arn = shell.put("login", "--audience", "keys", "--url", "https://old.example")[1].strip()
+    statement = {"Effect": "Allow", "Principal": {"Federated": arn}, "Action": "sts:AssumeRoleWithWebIdentity"}
+    statement["Condition"] = {"StringEquals": {"login:sub": "ada"}}
+    (tmp_path / "trust").write_text(json.dumps({"Statement": statement}))
+    assert shell.run_principal("put", "role/payments", "--trust", str(tmp_path / "trust"))[0] == ExitStatus.DONE
+    assert shell.put("login", "--audience", "keys", "--url", "https://old.example")[0] == ExitStatus.DONE
+    if is_removed:
+        shell.run("remove", "login")
+    before = shell.read_identity_store()
+    status, _, told = shell.put("login", "--audience", "keys", "--url", "https://new.example")
+    assert (status, "role/payments" in told, shell.read_identity_store()) == (ExitStatus.REFUSED, True, before)
+    assert shell.put("login", "--audience", "keys", "--url", "https://new.example", "--yes")[0] == ExitStatus.DONE
+    assert shell.read_identity_store().ended[0].before > before.ended[0].before
 
 
 def test_replacing_an_issuer_reports_each_setting_that_changes(shell: Shell) -> None:

@@ -229,8 +229,10 @@ def test_older_principals_can_be_reinstated(shell: Shell, data: Path, tmp_path_f
     shell.run_for_json("replace-keys")
     assert shell.run_for_exit_status("reinstate", str(backup)) == ExitStatus.REFUSED
     assert len(shell.run_for_json("list")) == 1
-    assert shell.run_for_json("reinstate", str(backup), "--yes")["principals"] == 2
-    assert shell.run_for_json("list")[1]["access_keys"] == [key]
+    report = shell.run_for_json("reinstate", str(backup), "--yes")
+    assert (report["principals"], [key in name for name in report["still_revoked"]]) == (2, [True])
+    root, ben = shell.run_for_json("list")
+    assert (len(root["access_keys"]), ben["access_keys"]) == (1, [])
     CredentialStore(HostDisk(other / "authentication"), SystemRandomness()).create_root_user(AccountId("999999999999"))
     assert shell.run_for_exit_status("reinstate", str(other)) == ExitStatus.REFUSED
     assert len(shell.run_for_json("list")) == 2

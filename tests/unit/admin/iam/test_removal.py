@@ -29,22 +29,14 @@ def test_credentials_policies_and_sessions_do_not_return(shell, data):
     assert store.find(new["AccessKeyId"], new["SessionToken"].encode()) is not None
 
 
-def test_removing_a_root_user_says_that_the_rest_of_its_account_keeps_its_access(shell, capsys):
+def test_a_root_user_is_removed_only_after_the_rest_of_its_account(shell, capsys):
     root, user = "arn:aws:iam::111122223333:root", "arn:aws:iam::111122223333:user/carol"
-
-    def remove(name: str) -> str:
-        assert shell.run_for_exit_status("remove", name) == ExitStatus.DONE
-        return capsys.readouterr().err
-
-    shell.run_for_json("put", root)
-    shell.run_for_json("put", "user/dana")
-    assert "keep their access" not in remove(root)
-    shell.run_for_json("put", root)
-    shell.run_for_json("put", user)
-    advice = remove(root).partition("keep their access (1)")[2].splitlines()[1]
-    assert run_cli([*advice.partition(" keystead ")[2].split(), "--json"]) == ExitStatus.DONE
-    assert user in capsys.readouterr().out
-    assert "keep their access" not in remove("user/dana")
+    for name in (root, user, "user/dana"):
+        shell.run_for_json("put", name)
+    assert shell.run_for_exit_status("remove", root) == ExitStatus.REFUSED
+    advice = capsys.readouterr().err.partition("beginning with: keystead ")[2]
+    assert run_cli(advice.split()) == ExitStatus.DONE
+    assert shell.run_for_exit_status("remove", root) == ExitStatus.DONE
 
 
 def test_a_namesake_keeps_its_own_id(shell, capsys):

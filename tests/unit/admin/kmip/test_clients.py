@@ -144,7 +144,7 @@ def test_adding_a_client_keeps_user_settings_and_updating_the_user_keeps_certifi
         (("add-client", "role/app", "--output", "new"), "not an IAM user"),
         (("add-client", "two words", "--output", "new"), "not a root user, user or role"),
         (("add-client", "n" * 65, "--output", "new"), "not a valid name"),
-        (("add-client", "NAS", "--output", "new"), "except for case"),
+        (("add-client", "NAS", "--output", "new"), "differs only in case"),
         (("add-client", "nas", "--output", "new"), "already a KMIP client"),
         (("add-client", "other"), "needs a certificate"),
         (("add-client", "other", "--output", "nas"), "already exists"),
@@ -234,7 +234,7 @@ def test_the_files_are_written_and_removed_as_the_user_who_runs_the_command(monk
     assert not Path("new").exists()
     present.clear()
     assert run_kmip_command("add-client", "nas", "--output", "new/nas") == 0
-    assert present == [True, True]
+    assert present[-2:] == [True, True]
 
 
 def test_the_audit_trail_names_the_fingerprint():

@@ -67,6 +67,7 @@ from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainSe
 from keystead.core.domain_key_rotation.replicas import Replica
 from keystead.core.failures import CURE_SEPARATOR, Failure, FailureCode
 from keystead.core.identities.fetch_report import DOWNLOAD_FAILED_METRIC_NAME
+from keystead.core.identities.newer_users import FORGOTTEN_USERS_PROBLEM
 from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM, OUTDATED_STORE_PROBLEM
 from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, ModuleStatus
@@ -270,6 +271,8 @@ def report_alarming_metrics() -> Iterator[Finding]:
     )
     yield from judge_report("authentication", problem=MISSING_STORE_PROBLEM)
     yield from judge_report("authentication", problem=OUTDATED_STORE_PROBLEM)
+    forgotten = build_report(FORGOTTEN_USERS_PROBLEM, [FailureCode.USERS_FORGOTTEN])
+    yield from judge_report("authentication", *forgotten.samples, problem=forgotten.problem)
     registered = MonitoringReport("", (denied,))
     yield from kmip_status.find_missing_service_warnings(registered, None, DATA, has_other_hosts=False)
     yield from judge(database=replace(SOUND.database, kmip_deletions=[PendingObject("nas", "KEY", b"")]))

@@ -67,6 +67,7 @@ def revoke(key, *roles, user=USER, keys=(KEY,), revoked=DECRYPT, is_remote=False
         jobs=() if keys else ("decrypt",),
         context=frozenset(),
         outcome=Outcome(user, AccessKey("", b""), PLACE, has_asked_other_hosts=not is_remote),
+        after=user,
         revoked=revoked,
         kept={},
         coverage=Coverage(""),

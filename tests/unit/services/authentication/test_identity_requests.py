@@ -40,7 +40,7 @@ def test_get_caller_identity_returns_the_caller(service):
 
 
 def test_a_host_that_lacks_changes_accepts_no_credentials(service):
-    service.credentials.is_outdated = True
+    service.credentials.is_lagging = True
     status, read = service.send_request("sts", "Action=GetCallerIdentity", service.root)
     assert (status, read["Error"]["Code"]) == (503, "ServiceUnavailable")
 

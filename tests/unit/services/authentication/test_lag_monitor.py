@@ -3,29 +3,38 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from keystead.core.identities.store_reports import StoreReport, StoreReports
 from keystead.errors import RepositoryUnavailable
+from keystead.host.system import HostDisk
+from keystead.identifiers import OperatorId
 from keystead.services.authentication import lag_monitor
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import SimClock
+
+REPORTER: Any = SimpleNamespace()
 
 
 class Host:
     """One process of an authentication service, and the database as it sees it."""
 
-    def __init__(self, host_count: int) -> None:
+    def __init__(self, host_count: int, disk: HostDisk) -> None:
+        self.disk = disk
         self.reaches_primary = True
         self.stored_generation = 1
         self.file = SimpleNamespace(generation=1, ciphertext=b"store")
         services = dict.fromkeys(range(host_count))
         state: Any = SimpleNamespace(get_operators_with_permission=lambda _: services)
-        credentials: Any = SimpleNamespace(file=self.file)
+        self.credentials: Any = SimpleNamespace(file=self.file)
         loop: Any = asyncio.get_running_loop()
-        self.monitor = lag_monitor.LagMonitor(credentials, lambda: state, lambda: 10, SimClock(loop), pytest.fail)
+        self.monitor = lag_monitor.LagMonitor(
+            self.credentials, disk, lambda: state, lambda: 8, SimClock(loop), pytest.fail
+        )
 
     async def fetch(self, statement: str, _values: object = ()) -> list[tuple[int]]:
         if not self.reaches_primary:
@@ -42,10 +51,10 @@ Story = Callable[[Host], Awaitable[None]]
 
 
 @pytest.fixture
-def run_story(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+def run_story(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., None]:
     def run(story: Story, host_count: int = 3, *, reaches_primary: bool = True) -> None:
         async def main() -> None:
-            host = Host(host_count)
+            host = Host(host_count, HostDisk(tmp_path))
             host.reaches_primary = reaches_primary
 
             @asynccontextmanager
@@ -53,7 +62,7 @@ def run_story(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
                 yield host
 
             monkeypatch.setattr(lag_monitor, "open_database_context", open_database)
-            running = asyncio.create_task(host.monitor.run("database", None, lambda: True))
+            running = asyncio.create_task(host.monitor.run("database", REPORTER, lambda: True))
             await story(host)
             assert not running.done()
 
@@ -100,4 +109,26 @@ def test_a_host_that_is_always_slightly_behind_is_not_cut_off(run_story):
         host.stored_generation = 2
         assert not any([await host.is_cut_off_after(1) for _ in range(120)])
 
+    run_story(story)
+
+
+def test_a_host_that_has_lacked_a_change_refuses_requests_from_its_next_start_on(run_story, monkeypatch):
+    async def report_newer_store(_database, _state) -> StoreReports:
+        other = OperatorId(bytes(16))
+        return {other: StoreReport(other, 2, is_serving=True, time=int(asyncio.get_running_loop().time()))}
+
+    async def story(host: Host) -> None:
+        await asyncio.sleep(15)
+        assert host.credentials.is_lagging
+        restarted = Host(3, host.disk)
+        restarted.monitor.resume()
+        running = asyncio.create_task(restarted.monitor.run("database", None, lambda: True))
+        for _ in range(60):
+            assert restarted.credentials.is_lagging
+            await asyncio.sleep(0.5)
+        restarted.file.generation = 2
+        await asyncio.sleep(2)
+        assert (restarted.credentials.is_lagging, running.done()) == (False, False)
+
+    monkeypatch.setattr(lag_monitor, "read_store_reports", report_newer_store)
     run_story(story)

@@ -100,7 +100,7 @@ def test_a_request_with_a_wrong_secret_gets_no_proof():
 
 def test_an_outdated_service_judges_no_request_and_sends_its_client_elsewhere():
     client = Client().log_in()
-    client.service.credentials.is_outdated = True
+    client.service.credentials.is_lagging = True
     client.submit_with_wrong_secret()
     results = authentication.decode_message_to_front_end(client.received[0])
     assert (results.vouchers, results.verdicts[0].code) == ((b"",), "DependencyTimeoutException")

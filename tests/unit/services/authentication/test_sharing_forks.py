@@ -115,10 +115,12 @@ def test_reinstating_an_older_store_applies_to_all_hosts():
     first, second, _ = hosts.all
     older = first.credentials.current
     first.revoke(hosts.key)
+    add_users(first, "ada")
     settle(hosts)
     second.credentials.restore_old_version(older, 0, DEFAULT_TIME_MS)
     settle(hosts)
-    assert hosts.list_accepting_hosts() == ["a", "b", "c"]
+    assert {len(host.credentials.identities) for host in hosts.all} == {len(older.identities)}
+    assert hosts.list_accepting_hosts() == []
 
 
 def test_before_level_4_a_fork_of_equal_generations_keeps_revocations_and_the_released_format():

@@ -89,9 +89,9 @@ def find_continuous_backup_problems(
         yield Finding(
             "host-rolled-back",
             Severity.PROBLEM,
-            "this host has gone back in time: the backup target has newer users, key stores or domain documents, so "
-            "revoked access keys may work again",
-            f"restore them ({_CONTINUOUS_BACKUP_DOCS_PATH}), or repeat those changes and run {full_backup}",
+            "this host has gone back in time: the backup target has newer users, key stores or domain documents. "
+            "The host takes the newer users itself if it can read them",
+            f"restore them ({_CONTINUOUS_BACKUP_DOCS_PATH}), or repeat the other changes and run {full_backup}",
         )
     elif report.needs_full_backup:
         what = "the continuous backup cannot be restored up to now without a new full backup"

@@ -7,21 +7,26 @@ only their own permissions, because the module receives the identity policies of
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import ActionOnResource, OperationContext, OperationResult
 from keystead.core.policy.decision import AccessDenied
+from keystead.core.policy.request import ANY_KEY_WILDCARD
 from keystead.core.protocols.aws_json import extension
+from keystead.identifiers import key_arn
 
 
 def check_permissions(
     context: OperationContext, request: extension.CheckPermissionsRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return the decision on each action, in the order of the request."""
-    (key,) = keys
-    decisions = [_check_action(context, key, action) for action in request.actions]
-    return OperationResult(extension.CheckPermissionsResponse(key_id=key.metadata.arn, permissions=decisions))
+    key = keys[0] if keys else None
+    # The default key policy leaves the decision to identity policies, as for a key that does not exist yet.
+    arn = key_arn(context.region, context.account, ANY_KEY_WILDCARD) if key is None else key.metadata.arn
+    decisions = [_check_action(context, ActionOnResource(action, arn, key)) for action in request.actions]
+    return OperationResult(extension.CheckPermissionsResponse(key_id=arn, permissions=decisions))
 
 
-def _check_action(context: OperationContext, key: VerifiedKeyRecord, action: str) -> extension.PermissionDecision:
+def _check_action(context: OperationContext, access: ActionOnResource) -> extension.PermissionDecision:
+    action = access.action
     try:
-        context.authorizer.authorize(context, ActionOnResource(action, key.metadata.arn, key))
+        context.authorizer.authorize(context, access)
     except AccessDenied as denied:
         return extension.PermissionDecision(action=action, is_allowed=False, reason=denied.message)
     return extension.PermissionDecision(action=action, is_allowed=True)

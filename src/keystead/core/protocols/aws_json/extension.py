@@ -674,7 +674,8 @@ class SearchKeysResponse(Shape, frozen=True, kw_only=True):
 class CheckPermissionsRequest(Shape, frozen=True, kw_only=True):
     """Reports whether the caller is allowed to perform the given actions on a key, and the reason for each denial."""
 
-    key_id: shapes.KeyIdType
+    key_id: shapes.KeyIdType | None = None
+    """If omitted, a new key with the default policy."""
     actions: Annotated[list[ActionName], Meta(min_length=1, max_length=32)]
     """Such as ``kms:DisableKey``."""
 

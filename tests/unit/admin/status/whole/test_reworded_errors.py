@@ -128,7 +128,9 @@ def test_errors_of_the_authentication_service_and_the_front_end(host, monkeypatc
     health = FrontEndHealth(modules=True, authentication=False, repository=True)
     originals = getattr(authentication, text), health.problem
     front_end = MagicMock(_health=MagicMock(get_health=AsyncMock(return_value=health)))
-    process = MagicMock(_credentials=MagicMock(is_outdated=True, file=MagicMock(ciphertext=ciphertext)))
+    process = MagicMock(
+        _credentials=MagicMock(is_outdated=True, has_forgotten_users=False, file=MagicMock(ciphertext=ciphertext))
+    )
     process._trail.directory_name = "audit"
     process._find_failure = partial(authentication._AuthenticationProcess._find_failure, process)
     advice = []

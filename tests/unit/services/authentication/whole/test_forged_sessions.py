@@ -115,4 +115,7 @@ def test_reinstating_an_older_store_revives_no_session(service, removed):
     store.replace_identities(without_role if removed == "role" else remove_access_key(store.identities, alice[0]))
     store.restore_old_version(older, 0, DEFAULT_TIME_MS + 1_000)
     assert not is_accepted(service, session)
-    assert is_accepted(service, service.assume_role(alice, roles.APP, now=DEFAULT_TIME_MS + 1_000))
+    if removed == "role":
+        assert is_accepted(service, service.assume_role(alice, roles.APP, now=DEFAULT_TIME_MS + 1_000))
+    else:
+        assert store.find(alice[0], None) is None

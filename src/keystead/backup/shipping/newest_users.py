@@ -1,0 +1,30 @@
+"""Finds the newest identity stores in the segments of a target."""
+
+from collections.abc import Iterator, Sequence
+
+from keystead.backup.target.targets import SegmentStore
+from keystead.core.identities.newer_users import StoreVersion
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
+
+
+def find_newest_users(store: SegmentStore, numbers: Sequence[int], known: int) -> list[StoreVersion]:
+    """Return the last version of each chain, if its generation is above ``known``; raises OSError, PeerUnavailable.
+
+    The newest chain is not enough, because one that follows an earlier revert begins with the older users.
+    """
+    versions = []
+    while (newest := store.read_newest(numbers)) is not None:
+        first = newest.segment.chain.first_number
+        if (generation := newest.segment.generations.get(IDENTITY_STORE_NAME, 0)) > known:
+            chain = [number for number in numbers if number >= first]
+            versions.append(StoreVersion(generation, next(_read_version(store, chain, generation), b"")))
+        numbers = [number for number in numbers if number < first]
+    return versions
+
+
+def _read_version(store: SegmentStore, chain: Sequence[int], generation: int) -> Iterator[bytes]:
+    for _, segment in filter(None, store.read_each(reversed(chain))):
+        if segment.generations.get(IDENTITY_STORE_NAME) != generation:
+            return
+        if sealed := segment.registers.get(IDENTITY_STORE_NAME):
+            yield sealed
