@@ -50,7 +50,7 @@ class Layout(ABC):
         """Return the next step for a service whose log says what is wrong."""
         return f"read its log: {self.locate_log(service)}"
 
-    def format_program(self, _words: Sequence[object] = (), /) -> str:
+    def format_program(self) -> str:
         """Return the program and options that precede the words of a command."""
         return "keystead"
 
@@ -156,7 +156,7 @@ class KubernetesLayout(Layout):
     def locate_log(self, service: str) -> str:
         return self._format_kubectl(service, "logs", "--all-containers", "--prefix", "--tail=100")
 
-    def format_program(self, _words: Sequence[object] = (), /) -> str:
+    def format_program(self) -> str:
         return shlex.join(("keystead", *self._options))
 
     def _format_kubectl(self, service: str, *words: str) -> str:

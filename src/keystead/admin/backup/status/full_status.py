@@ -4,13 +4,11 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from keystead.admin.backup.common import advice, ways
+from keystead.admin.backup.common import ways
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.ways_back import WayBack, find_ways_back
 from keystead.core.domain.state import DomainState
-from keystead.host.advice import get_layout
-from keystead.host.layout import LayoutName
 from keystead.output.formatting import format_elapsed
 from keystead.persistence.database import Database
 from keystead.persistence.domain.backups import read_last_backup_content
@@ -60,8 +58,6 @@ async def read_backup_report(
 
 def describe_backup(backup: BackupReport | None, now: int) -> str:
     """Return the text about the last backup. It promises no restore, because this host has not read it back."""
-    if backup is None and get_layout().name is LayoutName.COMPOSE:
-        return f"none yet: {advice.COMPOSE_BACKUP_ADVICE}"
     if backup is None:
         return "none yet: see keystead backup setup --help (docs/how-to/back-up-and-restore.md)"
     summary = f"{format_elapsed(backup.taken, now)} ago, unencrypted"
