@@ -68,7 +68,7 @@ def pass_check(engine: Engine) -> None:
     type_section(engine, PAGE, "Archive the audit trails")
     digest = engine.type(CD_COMMAND, "mv operator/operator_key .", "sha256sum operator_key").split()[0]
     *preparing, checking = (line.replace("DIGEST", digest) for line in read_commands("Pass the status check"))
-    engine.type(CD_COMMAND, "mv recovery.key safe.key", "docker compose up --detach --wait", *preparing)
+    engine.type(CD_COMMAND, "mv recovery.key ~/disks/safe.key", "docker compose up --detach --wait", *preparing)
     wait_until(lambda: engine.attempt(CD_COMMAND, checking).returncode == 0)
 
 

@@ -54,7 +54,7 @@ def test_the_everyday_jobs_work_on_another_port_and_after_a_prune(engine: Engine
     pass_check(engine)
     # Without the script on the path, clients are those of the host.
     shell = partial(engine.attempt, "cd checkout/deploy/container")
-    operator = Operator(shell, keystead="./keystead", drill="backup drill --recovery-key /dev/stdin < safe.key")
+    operator = Operator(shell, keystead="./keystead", drill="backup drill --recovery-key /dev/stdin < ~/disks/safe.key")
     shorten_retirement(operator)
     run_everyday_jobs(operator)
 
