@@ -7,7 +7,7 @@ import json
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -17,6 +17,7 @@ from unittest.mock import patch
 import botocore.session
 from botocore.config import Config
 
+from keystead.host.exit_status import ExitStatus
 from tests import kmip_messages as kmip
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import KmipClientFiles
@@ -81,7 +82,7 @@ def _check(layout: Layout, clients: "_Clients", questions: Questions, step: str)
             questions.ask_for_status(terminal)
     clients.write_more()
     clients.read_all()
-    _replace_reader(terminals[0], clients.history)
+    _replace_reader(terminals[0], clients.history, is_whole=is_whole)
 
     def require_backed_up() -> None:
         report = json.loads(layout.run_drill())
@@ -104,17 +105,20 @@ def _check(layout: Layout, clients: "_Clients", questions: Questions, step: str)
         questions.ask_as_client(terminal)
 
 
-def _replace_reader(terminal: Terminal, history: History) -> None:
+def _replace_reader(terminal: Terminal, history: History, *, is_whole: bool) -> None:
     """Change who can use the first key, so that an outdated answer is a wrong one."""
     if history.reader:
-        retry_slowly(partial(_require_success, terminal, f"access revoke {history.reader}"))
+        accepted = (
+            {ExitStatus.DONE} if is_whole else {ExitStatus.DONE, ExitStatus.WAITING}
+        )  # a lost host confirms nothing
+        retry_slowly(partial(_require_success, terminal, f"access revoke {history.reader}", accepted))
     history.reader = f"reader-{len(history.keys_by_step)}"
     retry_slowly(partial(_require_success, terminal, f"access grant {history.reader} --key {history.keys_by_step[0]}"))
 
 
-def _require_success(terminal: Terminal, command: str) -> None:
+def _require_success(terminal: Terminal, command: str, accepted: Container[int] = (ExitStatus.DONE,)) -> None:
     result = terminal.run(command)
-    assert result.returncode == 0, f"on {terminal.name}: {command}\n{result.stdout}{result.stderr}"
+    assert result.returncode in accepted, f"on {terminal.name}: {command}\n{result.stdout}{result.stderr}"
 
 
 def retry_slowly(require: Callable[[], Any]) -> Any:

@@ -289,6 +289,14 @@ KMIP_CLIENT_PERMITTED_METRIC: Final = define_metric(
     "0 if the policies or the permissions boundary of a KMIP client allow it to get no object at all",
     "client",
 )
+UNGUARDED_CREATOR_METRIC: Final = define_metric(
+    "authentication service",
+    "gauge",
+    "keystead_unguarded_key_creator",
+    "1 for each principal that has the job create without the Deny that keeps it from destroying named keys",
+    "principal",
+    "prefix",
+)
 IDENTITY_SERVICE_HOSTNAMES_METRIC: Final = define_metric(
     "identity service",
     "gauge",

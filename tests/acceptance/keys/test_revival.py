@@ -81,7 +81,9 @@ def test_a_deletion_that_was_held_for_weeks_is_undone_with_a_signers_consent(tmp
             for command in (("key", "undelete", without_signers), ("access", "who", "payroll", "--data", data)):
                 assert "not destroyed yet" in run(*command, status=ExitStatus.NOT_FOUND).stderr
             run("access", "grant", "role/app", "--key", "pay*", "--data", data)
-            revocation = run("access", "revoke", "role/app", "--key", "payroll", "--data", data).stderr
+            revocation = run(
+                "access", "revoke", "role/app", "--key", "payroll", "--data", data, status=ExitStatus.WAITING
+            ).stderr
             assert f"nothing for {arn}" in revocation
             assert "not destroyed yet" in revocation
 

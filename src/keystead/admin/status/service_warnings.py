@@ -232,6 +232,20 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> Itera
         what = "the authentication service cannot write its audit trail, so it refuses new sessions and user changes"
         yield Finding("identity-trail-failing", Severity.WARNING, what, _TRAIL_ADVICE)
     yield from kmip_status.find_client_warnings(report, now)
+    yield from _find_unguarded_creators(report)
+
+
+def _find_unguarded_creators(report: MonitoringReport) -> Iterator[Finding]:
+    for sample in report.samples:
+        if sample.metric == metrics.UNGUARDED_CREATOR_METRIC.name:
+            principal, prefix = sample.labels
+            options = ("--key", prefix.partition(":alias/")[2], "--region", prefix.split(":")[3], "--job", "create")
+            what = f"{principal} can destroy the keys that it has created, because its job create has no Deny"
+            step = (
+                "if it erases keys, first give the job erase to a separate principal. "
+                f"Then run: {format_command('access', 'grant', principal, *options)}"
+            )
+            yield Finding("key-creator-unguarded", Severity.WARNING, what, step)
     yield from kmip_status.find_permission_warnings(report)
     for url, cause in list_issuer_key_download_failures(report.samples).items():
         what = f"cannot fetch the keys of the issuer {url}: {cause}"

@@ -142,10 +142,12 @@ def list_other_policies(identity: Identity) -> list[str]:
     return [name for name in (*inline, *identity.managed) if name != GUARD_POLICY_NAME]
 
 
-def lacks_guard(identity: Identity) -> bool:
-    """Return whether a principal has the job create without its Deny, as earlier versions granted it."""
-    is_creator = any(CREATE_JOB in jobs for jobs in read_access(identity).values())
-    return is_creator and GUARD_POLICY_NAME not in identity.policy_names
+def find_unguarded_prefix(identity: Identity) -> str:
+    """Return a prefix for which a principal has the job create without its Deny, as earlier versions granted it."""
+    # The search of the texts spares parsing the policies of every principal.
+    if GUARD_POLICY_NAME in identity.policy_names or not any("kms:CreateKey" in text for text in identity.policies):
+        return ""
+    return next((scope.resource for scope, jobs in read_access(identity).items() if CREATE_JOB in jobs), "")
 
 
 def build_naming_statement(creator: str, until: str) -> dict[str, Any]:
