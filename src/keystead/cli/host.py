@@ -3,7 +3,6 @@
 The options for all host settings are therefore in this module.
 """
 
-import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -38,13 +37,13 @@ _OPTIONS_OF_THE_DATA: Final = (
 OPTION_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
     "Domain and account": ("--operator-key", "--quorum", "--region", "--account-id", "--bounded-history"),
     "After a restore": ("--recovery-key", "--take-over"),
-    "Address and TLS for clients": ("--host", "--port", "--tls-", "--public-name"),
+    "Address and TLS for clients": ("--host", "--port", "--tls-", "--no-tls", "--public-name"),
     "Database and other hosts": ("--database", "--own-database", "--name", "--address", "--fingerprint"),
     "Modules and hardware": ("--modules", "--device", "--cores", "--strict", "--key-stores", "--attestation-root"),
     "Quotas": ("--request-quota", "--most-keys"),
-    "Audit and monitoring": ("--audit-", "--events", "--metrics-port"),
+    "Audit and monitoring": ("--audit-", "--no-audit-", "--events", "--metrics-port"),
     "Object storage": ("--storage", "--weed", "--object-store"),
-    "Roles and identity providers": ("--identity", "--issuer-host"),
+    "Roles and identity providers": ("--identity", "--no-identity-", "--issuer-host"),
     "KMIP": ("--kmip",),
 }
 """The headings in the help of the commands that set up a host, with the prefixes of their options."""
@@ -106,6 +105,7 @@ CoresOption = Annotated[
     typer.Option(
         min=1,
         metavar="NUMBER",
+        envvar="KEYSTEAD_CORES",
         help="Cores to use. Determines the number of front ends, authentication services and, on a new host, modules.",
         show_default="all that the host or container allows",
     ),
@@ -386,6 +386,9 @@ def up(  # noqa: PLR0913, options of a command
     tls_name: TlsName = None,
     tls_cert: TlsCert = None,
     tls_key: Annotated[Path | None, typer.Option(help="Private key of the certificate, PEM.")] = None,
+    no_tls: Annotated[  # noqa: ARG001 - read through the context, like the other two
+        bool, typer.Option("--no-tls", help="Do not keep the certificate of the last start.")
+    ] = False,
     public_name: PublicName = "",
     attestation_root: Annotated[
         list[Path] | None,
@@ -424,6 +427,9 @@ def up(  # noqa: PLR0913, options of a command
     ] = MAX_KEYS_PER_ACCOUNT,
     audit_archive: AuditArchives = None,
     audit_keep: AuditKeep = DEFAULT_AUDIT_RETENTION_DAYS,
+    no_audit_archive: Annotated[  # noqa: ARG001
+        bool, typer.Option("--no-audit-archive", help="Do not keep the audit archive of the last start.")
+    ] = False,
     events: EventsOption = False,
     metrics_port: Annotated[
         int | None,
@@ -464,6 +470,9 @@ def up(  # noqa: PLR0913, options of a command
         ),
     ] = None,
     identity_name: IdentityNames = None,
+    no_identity_name: Annotated[  # noqa: ARG001
+        bool, typer.Option("--no-identity-name", help="Do not keep the identity service's names of the last start.")
+    ] = False,
     issuer_host: IssuerHosts = None,
     kmip: KmipOption = False,
     kmip_port: Annotated[
@@ -478,18 +487,19 @@ def up(  # noqa: PLR0913, options of a command
     device: DevicesOption = None,
     cores: CoresOption = None,
 ) -> None:
-    """Run all of Keystead on this host, with as many processes as its cores can use."""
+    """Run all of Keystead on this host, with as many processes as its cores can use.
+
+    A restart keeps the last TLS certificate, --audit-archive and --identity-name. Repeat all other options.
+    """
     from keystead.admin.provision.up import UpOptions, run_all_services
 
-    # The trial image names itself here, because --tls-name in its entry point would rule out --tls-cert.
-    default_names = [] if tls_cert else os.environ.get("KEYSTEAD_DEFAULT_TLS_NAMES", "").split()
     options = UpOptions(
         data=data,
         host=host,
         port=port,
         regions=tuple(region or ()),
         account_id=account_id,
-        tls_names=(*default_names, *(tls_name or ())),
+        tls_names=tuple(tls_name or ()),
         tls_cert=tls_cert,
         tls_key=tls_key,
         public_name=public_name,
@@ -515,6 +525,7 @@ def up(  # noqa: PLR0913, options of a command
         devices=tuple(device or ()),
         cores=cores or ALL_CORES,
         command_line=format_given_options(context, omitted=_OPTIONS_OF_THE_DATA),
+        given=list_given_options(context),
     )
     raise typer.Exit(run_all_services(options))
 

@@ -11,7 +11,7 @@ import typer
 
 from keystead.errors import UsageError
 from keystead.host.advice import format_arguments, is_among
-from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY, OPTIONS_BY_SWITCH
 from keystead.host.terminal import print_message
 
 _SSH_OPTIONS: Final = ("--ssh", "--remote-command")
@@ -25,6 +25,7 @@ NEEDED_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
 }
 """By command or group, each option that has an effect only together with one of some others."""
 OVERRIDING_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
+    "up": OPTIONS_BY_SWITCH,
     "login": {"--port": ("--device",), "--redirect-uri": ("--device",)},
     "audit show": {"--data": ("--trail",)},
     "usage": {"--data": ("--trail",), "--csv": ("--json",)},

@@ -39,6 +39,7 @@ def find_problem(*words: str) -> str:
         ("init --strict --no-strict", "--strict or --no-strict was given 2 times, but takes one value"),
         ("domain request -o a --output b abandon", "--output was given 2 times, but takes one value"),
         ("up --storage-port 1", "--storage-port has no effect without --storage"),
+        ("up --no-tls --tls-name a", "--no-tls has no effect together with --tls-name"),
         ("rotation begin --ssh a", "--ssh has no effect without --via"),
         ("host trust renew --ssh a", "--ssh has no effect without hosts"),
         ("host trust renew --ssh a host-a", ""),

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from keystead.admin.common import clone_checks
 from keystead.admin.database_options import check_database_url
+from keystead.admin.provision import kept_options
 from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import cores, directory_stamp, endpoint, service_names, terminal, traces
@@ -20,6 +21,7 @@ from keystead.host.advice import format_command
 from keystead.host.config import request_quotas, schema, service_table
 from keystead.host.config.schema import HOST_AND_PORT_PATTERN
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, HostSettings, TlsServerSettings, select_tls_servers
+from keystead.host.config.supervised_settings import read_last_options
 from keystead.host.data_directory import (
     DEFAULT_ACCOUNT,
     DEFAULT_REGION,
@@ -81,13 +83,16 @@ class UpOptions(HostSettings, frozen=True, kw_only=True):
     """Files that describe the hardware security modules for the first start."""
     command_line: str = ""
     """The options that an operator has to repeat after a restore."""
+    given: frozenset[str] = frozenset()
+    """The names of the options that do not have their defaults."""
 
 
 def run_all_services(options: UpOptions) -> int:
     """Run all services until a signal stops them."""
     sqlite.require_supported_version()
-    require_tls_unless_loopback(options.host, tls=options.tls_cert is not None or bool(options.tls_names))
     directory = DataDirectory(options.data.resolve())
+    options = _complete_options(directory.path, options)
+    require_tls_unless_loopback(options.host, tls=options.tls_cert is not None or bool(options.tls_names))
     endpoint.reject_production_data_directory(directory.path)
     for path in (directory.path, *(directory.path / REGIONS_DIRECTORY / region for region in options.regions)):
         require_no_unfinished_restore(path)
@@ -99,7 +104,7 @@ def run_all_services(options: UpOptions) -> int:
     lock = directory.lock()
     try:
         directory_stamp.write_stamp(directory.path)
-        _warn_about_unapplied_tls_names(directory.path, options)
+        _check_names_of_generated_certificates(directory.path, options)
         with ExitStack() as listeners:
             timeout_seconds = 0.0 if directory.read_installation() is None else _PORT_RELEASE_TIMEOUT_SECONDS
             listener = listeners.enter_context(
@@ -118,6 +123,29 @@ def run_all_services(options: UpOptions) -> int:
             return Watchdog((SUPERVISE_COMMAND, plan.to_json()), inherited, terminal.try_print_message).run()
     finally:
         os.close(lock)
+
+
+def _complete_options(data: Path, options: UpOptions) -> UpOptions:
+    """Add the options that are kept from the last start, and the trial image's TLS names; raises UsageError."""
+    kept = kept_options.read_kept_settings(data, options.given, has_identity_service=options.identity_port is not None)
+    command_line = f"{options.command_line} {shlex.join(kept_options.list_words(kept))}".strip()
+    options = replace(options, **kept, command_line=command_line)
+    if "--audit-keep" in options.given and not options.audit_archives:
+        _refuse_unless_repeated(
+            data, f"--audit-keep={options.audit_keep}", "--audit-keep has no effect", "add --audit-archive, or omit it"
+        )
+    if options.tls_cert is not None or "--no-tls" in options.given:
+        return options
+    # The trial image names itself here, because --tls-name in its entry point would rule out --tls-cert.
+    default_names = os.environ.get("KEYSTEAD_DEFAULT_TLS_NAMES", "").split()
+    return replace(options, tls_names=tuple(dict.fromkeys((*default_names, *options.tls_names))))
+
+
+def _refuse_unless_repeated(data: Path, option: str, problem: str, next_step: str) -> None:
+    """Raise UsageError for an option without effect. A restart only gets a message, because it must not fail."""
+    if option not in read_last_options(data):
+        raise UsageError(problem, next_step)
+    print_message(problem, next_step)
 
 
 def announce_new_previews(directory: DataDirectory, plan: StartupPlan) -> None:
@@ -201,7 +229,8 @@ def _bind_identity_service_port(host: str, front_end_port: int) -> socket.socket
     return bind_listener(host, 0)
 
 
-def _warn_about_unapplied_tls_names(data: Path, options: UpOptions) -> None:
+def _check_names_of_generated_certificates(data: Path, options: UpOptions) -> None:
+    """Raise UsageError for a new name that an existing certificate lacks."""
     for service, names in service_table.select_generated_certificates(options, options.tls_names).items():
         option = "--tls-name" if service == service_names.FRONT_END_SERVICE else f"--{service}-tls-name"
         certificate = data / service / TLS_CERTIFICATE_FILE
@@ -211,23 +240,29 @@ def _warn_about_unapplied_tls_names(data: Path, options: UpOptions) -> None:
             known = {name.lower() for name in read_certificate_names(certificate)}
         except NotFoundError:
             continue  # the service reports a damaged certificate
-        if missing := [name for name in names if name.lower() not in known]:
-            terminal.print_message(
-                f"warning: {option} was not applied: the existing certificate lacks {', '.join(missing)}",
-                "clients pin that certificate, so each of them would need the new one",
-                f"to replace it at the next start: rm {shlex.quote(str(certificate))}",
-            )
+        for name in names if option in options.given else ():
+            if name.lower() not in known:
+                _refuse_unless_repeated(
+                    data,
+                    f"{option}={name}",
+                    f"{option} has no effect, because the existing certificate lacks {name}",
+                    "clients pin that certificate, so each of them would need a new one; "
+                    f"omit the name, or have the next start replace it: rm {shlex.quote(str(certificate))}",
+                )
 
 
-def _warn_about_unapplied_history_option(directory: DataDirectory, options: UpOptions) -> None:
+def _check_history_option(directory: DataDirectory, options: UpOptions) -> None:
+    """Raise UsageError unless the option describes the domain as it is, or as its first start made it."""
     from keystead.admin.domain import documents  # noqa: PLC0415  # slow to import
+    from keystead.core.domain.genesis import verify_genesis_document  # noqa: PLC0415
 
-    settings = documents.read_domain(documents.DomainDocumentLocation(data=directory.path)).state.parameters
-    if settings.has_bounded_history != options.has_bounded_history:
-        print_message(
-            "warning: --bounded-history and --no-bounded-history apply only to a new installation, "
-            f"and this one's history is {'bounded' if settings.has_bounded_history else 'not bounded'}; "
-            "see docs/how-to/bound-the-history.md"
+    domain = documents.read_domain(documents.DomainDocumentLocation(data=directory.path))
+    states = (domain.state, verify_genesis_document(domain.genesis))
+    if all(state.parameters.has_bounded_history != options.has_bounded_history for state in states):
+        raise UsageError(
+            "--bounded-history and --no-bounded-history apply only to a new installation, "
+            f"and this one's history is {'not bounded' if options.has_bounded_history else 'bounded'}",
+            "omit the option; to change that, see docs/how-to/bound-the-history.md",
         )
 
 
@@ -259,7 +294,7 @@ def build_plan(
     check_account_and_regions(account, regions)
     directory.check_new_regions(regions)
     if installation is not None and options.has_bounded_history is not None:
-        _warn_about_unapplied_history_option(directory, options)
+        _check_history_option(directory, options)
     if installation is not None and (warning := clone_checks.find_machine_warning(directory.path)):
         print_message(f"warning: {warning.what}", warning.next_step)
     _check_files(options)

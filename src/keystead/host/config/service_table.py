@@ -51,11 +51,7 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Port to listen on."""
     cores: int = ALL_CORES
     """Number of cores that the host's services use together."""
-    tls_cert: Annotated[
-        Path | None,
-        Option("--tls-cert", service_names.FRONT_END_SERVICE, "tls_cert"),
-        Protection(service_names.FRONT_END_SERVICE, "tls_cert", "connections are no longer encrypted"),
-    ] = None
+    tls_cert: Annotated[Path | None, Option("--tls-cert", service_names.FRONT_END_SERVICE, "tls_cert")] = None
     """Certificate chain, PEM."""
     tls_key: Annotated[Path | None, Option("--tls-key", service_names.FRONT_END_SERVICE, "tls_key")] = None
     """Private key of the certificate, PEM."""
@@ -78,9 +74,7 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     key_stores: Path | None = None
     """TOML file with the backends of custom key stores; None if there are none."""
     audit_archives: Annotated[
-        tuple[str, ...],
-        Option("--audit-archive", service_names.AUDIT_ARCHIVER_SERVICE, "destinations"),
-        Protection(service_names.AUTHENTICATION_SERVICE, "archiver", "audit trails are no longer archived"),
+        tuple[str, ...], Option("--audit-archive", service_names.AUDIT_ARCHIVER_SERVICE, "destinations")
     ] = ()
     """Directories and URLs that the audit trails are copied to; without any, the host has no archiver."""
     audit_keep: Annotated[int, Option("--audit-keep", service_names.AUDIT_ARCHIVER_SERVICE)] = (
@@ -89,11 +83,7 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Days for which archived audit files stay on this disk."""
     events: Annotated[bool, Option("--events", service_names.EVENT_READER_SERVICE)] = False
     """Whether accounts can look up who used their keys."""
-    identity_names: Annotated[
-        tuple[str, ...],
-        Option("--identity-name", service_names.IDENTITY_SERVICE, "names"),
-        Protection(service_names.IDENTITY_SERVICE, "names", "the identity service accepts every name"),
-    ] = ()
+    identity_names: Annotated[tuple[str, ...], Option("--identity-name", service_names.IDENTITY_SERVICE, "names")] = ()
     """Each ``HOST`` or ``HOST:PORT`` that clients use for the identity service; if empty, any name is accepted."""
     issuer_hosts: Annotated[tuple[str, ...], Option("--issuer-host", service_names.JWKS_FETCHER_SERVICE, "hosts")] = ()
     """Hosts from which the keys of identity providers are fetched; without any, the host has no fetcher."""

@@ -353,14 +353,16 @@ def test_a_name_that_the_existing_kmip_certificate_lacks_is_reported_with_a_reme
 
     def start(name: str) -> str:
         kmip = TlsServerSettings(port=0, tls_names=(name,))
-        with pytest.raises(OperatorError):  # the other region ends the start before any service runs
-            run_all_services(make_options(tmp_path, port=0, regions=("eu-west-1",), kmip=kmip))
-        return capsys.readouterr().err
+        with pytest.raises(OperatorError) as refusal:  # the other region ends the start before any service runs
+            run_all_services(
+                make_options(tmp_path, port=0, regions=("eu-west-1",), kmip=kmip, given={"--kmip-tls-name"})
+            )
+        return f"{refusal.value.problem}; {refusal.value.next_step}"
 
-    assert not start("OLD.example")
-    warning = start("new.example")
-    assert "--kmip-tls-name was not applied: the existing certificate lacks new.example" in warning
-    subprocess.run(shlex.split(warning.rpartition(": ")[2]), check=True)
+    assert "created for region" in start("OLD.example")
+    refusal = start("new.example")
+    assert "--kmip-tls-name has no effect, because the existing certificate lacks new.example" in refusal
+    subprocess.run(shlex.split(refusal.rpartition(": ")[2]), check=True)
     assert read_subject_names(ensure_server_certificate(tmp_path / "kmip", ["new.example"])) == ("new.example",)
 
 
@@ -399,12 +401,16 @@ def test_an_existing_installation_does_not_take_a_chosen_access_key(tmp_path: Pa
         run_all_services(make_options(tmp_path, port=0, regions=("eu-west-1",), is_development=True))
 
 
-def test_a_name_that_the_generated_certificate_lacks_is_reported(tmp_path: Path, capsys) -> None:
+def test_a_name_that_the_generated_certificate_lacks_is_refused_except_in_a_restart(tmp_path: Path) -> None:
     make_initialized_directory(tmp_path, "us-east-1")
     ensure_server_certificate(tmp_path / "cryptography", ["old.example"])
-    with pytest.raises(OperatorError):  # the other region ends the start before any service runs
-        run_all_services(make_options(tmp_path, port=0, regions=("eu-west-1",), tls_names=("new.example",)))
-    assert "--tls-name was not applied: the existing certificate lacks new.example" in capsys.readouterr().err
+    options = make_options(tmp_path, port=0, regions=("eu-west-1",), tls_names=("new.example",), given={"--tls-name"})
+    with pytest.raises(UsageError, match=r"the existing certificate lacks new\.example"):
+        run_all_services(options)
+    (tmp_path / "run").mkdir(exist_ok=True)
+    (tmp_path / "run" / "options").write_text("--tls-name=new.example")
+    with pytest.raises(ForbiddenError, match="created for region"):  # which ends the start before any service runs
+        run_all_services(options)
 
 
 def test_a_url_is_not_a_name_for_a_certificate(tmp_path: Path) -> None:

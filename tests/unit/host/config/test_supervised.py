@@ -189,7 +189,7 @@ def test_a_start_names_each_protecting_option_that_it_omits(
     assert not capfd.readouterr().err
     write_all(MINIMAL_PLAN)
     warnings = capfd.readouterr().err
-    for option in ("--tls-cert", "--most-keys", "--request-quota", "--identity-name", "--audit-archive"):
+    for option in ("--most-keys", "--request-quota"):
         assert warnings.count(option) == 1
 
 

@@ -1,0 +1,62 @@
+"""A restart of ``keystead up`` keeps its protections until an option turns them off."""
+
+import shutil
+import tomllib
+
+import pytest
+
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.probes import wait_until
+from tests.acceptance.service import only_sqlite, run_keystead_command, running_keystead
+from tests.certificates import create_localhost_certificate
+from tests.questions import find_repetition
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), only_sqlite("the directory is copied")]
+
+IDENTITY = ("--identity", "--identity-port", "0")
+
+
+def read_setting(data, service, name):
+    return tomllib.loads((data / "run" / f"{service}.toml").read_text()).get(name)
+
+
+def test_a_restart_keeps_the_certificate_the_archive_and_the_names(tmp_path):
+    data, archive = tmp_path / "data", tmp_path / "archive"
+    archive.mkdir()
+    certificate, key = create_localhost_certificate(tmp_path)
+    protections = (f"--tls-cert={certificate}", f"--tls-key={key}", "--identity-name=sts.example")
+    with running_keystead(data, *IDENTITY, *protections, f"--audit-archive={archive}", "--audit-keep=400"):
+        pass
+    archived = {path: path.stat().st_size for path in archive.rglob("*")}
+
+    with running_keystead(data, *IDENTITY) as service:
+        assert service.endpoint.startswith("https://")
+        run_keystead_command("principal", "put", "user/ada", "--data", str(data)).check_returncode()
+        wait_until(lambda: {path: path.stat().st_size for path in archive.rglob("*")} != archived)
+    assert read_setting(data, "identity", "names") == ["sts.example"]
+    assert read_setting(data, "authentication", "audit_keep") == 400
+    assert str(archive) in (data / "run" / "options").read_text(), "a restore must be able to name it"
+
+    copy = shutil.copytree(data, tmp_path / "copy", ignore=shutil.ignore_patterns("*.sock", "*.keeper"))
+    refused = run_keystead_command("up", "--data", str(copy))
+    assert refused.returncode == ExitStatus.USAGE
+    with running_keystead(copy, *find_repetition(refused.stderr)[3:], "--no-tls") as service:
+        assert service.endpoint.startswith("http://")
+    with running_keystead(copy):
+        assert read_setting(copy, "authentication", "archiver")
+
+    for switches in (("--no-audit-archive", "--no-identity-name"), ()):
+        with running_keystead(copy, *IDENTITY, *switches) as service:
+            assert service.endpoint.startswith("http://")
+        assert not read_setting(copy, "authentication", "archiver")
+        assert not read_setting(copy, "identity", "names")
+
+
+def test_a_restart_keeps_a_generated_certificate_and_refuses_what_would_not_apply(tmp_path):
+    data = tmp_path / "data"
+    for options in (("--tls-name=localhost", "--bounded-history"), ()):
+        with running_keystead(data, *options) as service:
+            assert service.endpoint.startswith("https://")
+    for option in ("--no-bounded-history", "--tls-name=other.example", "--audit-keep=1"):
+        refused = run_keystead_command("up", "--data", str(data), "--port", "0", option)
+        assert (refused.returncode, option.partition("=")[0] in refused.stderr) == (ExitStatus.USAGE, True)
