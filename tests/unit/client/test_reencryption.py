@@ -9,7 +9,7 @@ import pytest
 from keystead.cli.app import run_cli
 from keystead.client import messages, reencryption
 from keystead.client.isolated_profile import create_isolated_client
-from keystead.errors import ForbiddenError, OperatorError
+from keystead.errors import ForbiddenError, OperatorError, ServiceError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.exit_status import ExitStatus
 from tests.unit.client.scripted_server import serve_responses
@@ -25,6 +25,11 @@ class OneKeyService:
 
     def request(self, operation, **members):
         return {"KeyMetadata": {"Arn": ARN}, "KeyId": ARN, "Plaintext": b64encode(bytes(32)), "CiphertextBlob": "AAAA"}
+
+
+class AnotherKeyService(OneKeyService):
+    def request(self, operation, **members):
+        return super().request(operation, **members) | {"KeyId": ARN.replace("1111", "2222")}
 
 
 @pytest.fixture
@@ -61,6 +66,38 @@ def test_new_keys_do_not_silently_replace_a_key_outside_a_kms(file, monkeypatch,
     monkeypatch.setattr(reencryption, "create_client", lambda *_, **__: OneKeyService())
     assert run_cli(["reencrypt", str(file), "--key", ARN]) == ExitStatus.REFUSED
     assert "add --give-up-key raw-rsa/" in capfd.readouterr().err
+
+
+def test_a_file_stays_if_its_new_data_key_may_not_be_decrypted(file, monkeypatch):
+    class EncryptingService(OneKeyService):
+        def request(self, operation, **members):
+            if operation == "Decrypt":
+                raise ServiceError("AccessDeniedException", "you may only encrypt")
+            return super().request(operation, **members)
+
+    clients = {"old": OneKeyService(), "new": EncryptingService()}
+    monkeypatch.setattr(reencryption, "create_isolated_client", lambda name, _: clients[name])
+    old_keys = messages.DataKeyProvider(AnotherKeyService(), ["old"], {})
+    file.write_bytes(before := b"".join(messages.encrypt_stream(io.BytesIO(b"anvils"), old_keys)))
+    with pytest.raises(ForbiddenError):
+        move(file)
+    assert file.read_bytes() == before
+
+
+def test_a_key_that_aws_does_not_find_by_its_bare_id_belongs_to_another_account(file):
+    class AnotherAccountsService(OneKeyService):
+        def request(self, operation, **members):
+            if members["KeyId"] not in {None, ARN}:
+                raise ServiceError("NotFoundException", "no such key in this account")
+            return super().request(operation, **members)
+
+    def decrypt(*keys):
+        provider = messages.DataKeyProvider(AnotherAccountsService(), keys, {})
+        return b"".join(messages.decrypt_stream(io.BytesIO(file.read_bytes()), provider))
+
+    with pytest.raises(messages.UnnamedKeyError):
+        decrypt()
+    assert decrypt(ARN) == b"anvils"
 
 
 def test_a_moved_file_gets_a_new_mode_but_not_the_access_list_of_its_directory(file):
