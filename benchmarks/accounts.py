@@ -55,7 +55,6 @@ def measure_in(folder: Path, key_count: int) -> Iterator[Figure]:
         revoke = measure_cost(folder, "access", "revoke", "user/user-0", *_DATA)
         yield from _report("access revoke of a user whom every role trusts", revoke, memory_goal="200 MiB")
 
-        yield from _report("backup to a file", measure_cost(folder, "backup", "--to", "plain.backup", *_DATA))
         measure_cost(folder, "backup", "keygen", "--recovery-key", "recovery.key", "--output", "writer")
         (folder / "files").mkdir()
         proved = ("--to", "files", "--with-root-slots", "--encrypt-with", "writer")

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.backup_files import write_copy
 
 pytestmark = pytest.mark.slow
 
@@ -22,14 +23,14 @@ def add_users(data: Path, *names: str) -> None:
 
 
 def test_a_restore_is_no_damage_but_a_truncated_trail_is(tmp_path: Path) -> None:
-    old, new, backup = tmp_path / "old", tmp_path / "new", tmp_path / "backup"
+    old, new = tmp_path / "old", tmp_path / "new"
     with running_keystead(old):
         add_users(old, "ada")
         (log,) = old.glob("authentication/*/1.log")
         beginning = shutil.copytree(log.parent, tmp_path / "beginning")
         add_users(old, "bob", "eve")
-        run(old, "backup", "--to", backup, "--with-root-slots")
-    run(new, "restore", backup)
+        backup = write_copy(old, tmp_path)
+    run(new, "restore", *backup)
     assert "was restored at" in run(new, "audit", "verify")
 
     trail = shutil.copytree(beginning, new / log.parent.relative_to(old))

@@ -22,6 +22,7 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
+from tests.backup_files import write_copy, write_unencrypted_file
 from tests.forking.programs import allow_forked_services
 
 pytestmark = pytest.mark.slow
@@ -42,15 +43,14 @@ def test_all_acknowledged_ciphertexts_decrypt_after_every_process_was_killed(tmp
 @pytest.mark.soak  # the backup during a rotation is restored too
 def test_a_backup_under_load_is_restored_on_an_empty_directory(tmp_path: Path) -> None:
     """The backup is taken while clients work and a module joins. The restore reports what is missing from it."""
-    data, backup = tmp_path / "data", tmp_path / "backup.tar"
+    data = tmp_path / "data"
     with running_marked_service(tmp_path) as service:
         _, ciphertext = create_key_and_ciphertext(service)
         with run_load(service, SEED) as load:
             load.wait_until_served(time.monotonic())
-            taken = run_keystead_command("backup", "--data", str(data), "--to", str(backup), "--with-root-slots")
-            assert taken.returncode == 0, taken.stderr
+            backup = write_copy(data, tmp_path)
         assert query_repository(data, "SELECT version FROM backups") == [(1,)]
-        assert backup.stat().st_mode & 0o777 == 0o600
+        assert [file.stat().st_mode & 0o777 for file in tmp_path.glob("copy-*/files/*")] == [0o600]
         operator = str(data / "operator" / "operator_key")
         added = run_keystead_command(
             "domain", "request", "--data", str(data), "--sign-with", operator, "add-domain-key"
@@ -58,14 +58,14 @@ def test_a_backup_under_load_is_restored_on_an_empty_directory(tmp_path: Path) -
         assert added.returncode == 0, added.stderr
         service.stop()
     shutil.copytree(data, tmp_path / "lost", ignore=shutil.ignore_patterns("*.sock"))
-    response = run_keystead_command("restore", str(backup), "--data", str(data), "--against", str(data), "--dry-run")
+    response = run_keystead_command("restore", *backup, "--data", str(data), "--against", str(data), "--dry-run")
     assert response.returncode == 0, response.stderr
     assert "a restore loses version 2 of the domain" in response.stderr
     assert (
-        run_keystead_command("restore", str(backup), "--data", str(data)).returncode == ExitStatus.REFUSED
+        run_keystead_command("restore", *backup, "--data", str(data)).returncode == ExitStatus.REFUSED
     )  # it is not empty
     shutil.rmtree(data)
-    restored = run_keystead_command("restore", str(backup), "--data", str(data))
+    restored = run_keystead_command("restore", *backup, "--data", str(data))
     assert restored.returncode == 0, restored.stderr
     with running_keystead(data) as service:
         assert decrypt(service, ciphertext) == b"before the loss"
@@ -100,7 +100,10 @@ def test_a_backup_during_a_rotation_restores_every_region(tmp_path: Path) -> Non
         _run_rotation_command(data / places[FAR], "begin")
         _wait_for_stopped_coordinator(service, data / places[FAR])
         service.create_client(FAR).create_key()  # under the new domain key; the other one still rests under the former
-        needed = {region: _create_backup(data / place, tmp_path / region) for region, place in places.items()}
+        needed = {
+            region: write_unencrypted_file(data / place, tmp_path / region, root_slots=True).domain_keys
+            for region, place in places.items()
+        }
         assert {region: len(keys) for region, keys in needed.items()} == {NEAR: 1, FAR: 2}
         kill_process_tree(service)
     response = run_keystead_command(
@@ -118,14 +121,6 @@ def test_a_backup_during_a_rotation_restores_every_region(tmp_path: Path) -> Non
         while _run_rotation_command(restored / places[FAR], "status")["stage"] != "resealed":
             assert time.monotonic() < limit, service.read_logs()
             time.sleep(0.1)
-
-
-def _create_backup(data: Path, target: Path) -> list[str]:
-    """Take a backup, and return the domain keys that it needs."""
-    taken = run_keystead_command("backup", "--data", str(data), "--to", str(target), "--with-root-slots", "--json")
-    assert taken.returncode == 0, taken.stderr
-    needed: list[str] = json.loads(taken.stdout)["domain_keys"]
-    return needed
 
 
 def _run_rotation_command(data: Path, *words: str) -> dict[str, Any]:

@@ -23,4 +23,4 @@ def test_commands_name_the_target_that_they_replace(tmp_path: Path) -> None:
 
         assert "previous target" not in set_target(first, *setup)
         assert f"the previous target {first} gets no more backups" in set_target(second, *setup)
-        assert f"the previous target {second} gets no more backups" in set_target(first, "continuous")
+        assert f"the previous target {second} gets no more backups" in set_target(first, "setup")

@@ -74,7 +74,7 @@ def test_a_later_region_is_backed_up_and_status_says_when_that_ends(tmp_path):
         (tmp_path / "other").mkdir()
         moved = run(data, "backup", "setup", "--to", tmp_path / "other")
         assert moved["further_regions"][0]["file"].startswith(str(tmp_path / "other"))
-        run(data, "backup", "continuous", "--to", tmp_path / "target")
+        run(data, "backup", "setup", "--to", tmp_path / "target")
         assert read_status_json(west)["automatic_backup"]["target"] == str(tmp_path / "target")
 
 

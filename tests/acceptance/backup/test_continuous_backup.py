@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.backup.common import advice
 from tests.acceptance.backup.shipped_changes import (
     PAGE,
     create_access_key,
@@ -21,7 +22,8 @@ from tests.acceptance.guides.transcripts import (
     run_transcript,
     start_as_declared,
 )
-from tests.acceptance.service import read_status_json, run_keystead_command, running_keystead
+from tests.acceptance.service import read_status_json, running_keystead
+from tests.backup_files import start_continuous_backup
 from tests.forking.programs import allow_forked_services
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -48,12 +50,14 @@ def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path:
 
 
 @pytest.mark.soak  # unit tests check the printed command and the final upload without processes
-def test_the_printed_backup_command_is_enough_to_restore_a_lost_host(tmp_path: Path) -> None:
+def test_the_advised_setup_turns_an_earlier_continuous_backup_into_one_that_restores_a_lost_host(
+    tmp_path: Path,
+) -> None:
     data, target = tmp_path / "data", tmp_path / "changes"
     target.mkdir()
     with running_keystead(data) as service:
-        enabled = run_keystead_command("backup", "continuous", "--data", str(data), "--to", str(target))
-        run_in_one_shell([enabled.stderr.partition("next: ")[2].strip()], tmp_path)
+        assert start_continuous_backup(data, target)
+        run_in_one_shell([advice.format_backup_command(data)], tmp_path)
         ciphertext = create_ciphertext(service)
     # The clean stop ships the new key.
     shutil.rmtree(data)

@@ -18,6 +18,7 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
+from tests.backup_files import write_unencrypted_file
 from tests.simulators.soft_hsm import LIBRARY, PASSWORD, make_tokens
 
 pytestmark = [
@@ -74,7 +75,7 @@ def test_a_restored_copy_destroys_nothing_in_an_hsm_until_it_takes_over(tmp_path
     with running_keystead(original, *options, *devices, environment=environment) as service:
         key = create_key_in_store(service)
         blob = service.create_client().encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
-        assert run(original, "backup", "--to", backup).returncode == ExitStatus.DONE
+        write_unencrypted_file(original, Path(backup))
         target.mkdir()
         run(original, "backup", "setup", "--to", str(target), *recovery_key).check_returncode()
     advice = run(tmp_path / "other", "restore", "--from", str(target), *recovery_key).stderr

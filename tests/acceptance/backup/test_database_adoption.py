@@ -9,6 +9,7 @@ import pytest
 
 from tests.acceptance.production_hosts import PASSWORD, ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import get_postgresql_server, run_keystead_command
+from tests.backup_files import write_unencrypted_file
 from tests.postgresql import find_program_directory
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_processes, pytest.mark.timeout(300)]
@@ -35,7 +36,7 @@ def test_keys_users_and_domain_keys_from_after_the_backup_survive() -> None:
         credentials = lost.provision("init", "--operator-key", operator_key, "--database", url)
         lost.start()
         retry_until_success(lost.create_client(credentials).create_key)
-        run_json_command("backup", *data, "--to", backup, "--with-root-slots")
+        write_unencrypted_file(lost.state, Path(backup), root_slots=True)
 
         add_domain_key(lost, operator_key)
         credentials |= run_json_command("principal", "key", "root", *data)

@@ -11,6 +11,7 @@ from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.acceptance.shifted_clock import shift_clock
+from tests.backup_files import write_copy
 from tests.simulators.policies import make_shreddable_policy
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(300)]
@@ -45,8 +46,8 @@ def test_a_restored_host_undeletes_the_key_that_every_backup_has_as_overdue(tmp_
             r"keystead (audit .*)", undelete(original, "11111111-1111-8111-8111-111111111111").stderr
         )
         assert arn.rpartition("/")[2] in run_keystead_command(*shlex.split(advised)).stdout
-        run(original, "backup", "--to", tmp_path / "file", "--with-root-slots")
-    run(data, "restore", tmp_path / "file")
+        backup = write_copy(original, tmp_path)
+    run(data, "restore", *backup)
 
     environment = shift_clock(tmp_path / "clock", 31 * 86400, monkeypatch)
     monkeypatch.setenv("PYTHONPATH", environment["PYTHONPATH"])

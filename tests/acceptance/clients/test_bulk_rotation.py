@@ -104,7 +104,7 @@ def test_the_exposure_names_a_second_job_until_it_has_the_new_recovery_key(tmp_p
 
     monkeypatch.chdir(tmp_path)
     with running_keystead(tmp_path / "keystead-data"):
-        for directory in ("weekly", "daily", "target"):
+        for directory in ("weekly", "daily"):
             (tmp_path / directory).mkdir()
         run("backup keygen --recovery-key old.key --output old.keys")
         assert run("backup --to weekly --encrypt-with old.keys")[0] == ExitStatus.DONE
@@ -115,11 +115,6 @@ def test_the_exposure_names_a_second_job_until_it_has_the_new_recovery_key(tmp_p
         assert next((tmp_path / "weekly").glob("*.age")).name in job
         assert run("backup --to weekly --encrypt-with new.keys")[0] == ExitStatus.DONE
         assert not list_unread()
-
-        # The incident guide replaces the key of a continuous backup this way.
-        for options in ("--to target", "--off", "--to target"):
-            assert run(f"backup continuous {options}")[0] == ExitStatus.DONE
-        assert len([path for path in (tmp_path / "target").iterdir() if path.is_dir()]) == 2
 
 
 def test_a_recovery_key_of_automatic_backups_and_a_job_is_replaced_in_both(tmp_path, monkeypatch, capsys):

@@ -38,6 +38,7 @@ from tests.acceptance.console_data import (
 from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import call_extension_operation, modify_repository, run_keystead_command, running_keystead
+from tests.backup_files import write_unencrypted_file
 from tests.unit.core.access.label_policies import allow, build_policy, require_tag
 
 __all__ = ["company_keys", "console_server", "context", "kms", "page", "service", "tabs"]
@@ -506,13 +507,12 @@ def test_the_domain_view_gives_the_age_of_the_last_proof(tabs, tmp_path):
         open_view(page, "#/domain")
         (tmp_path / "target").mkdir()
         setup = ("setup", "--to", f"{tmp_path}/target", "--recovery-key", f"{tmp_path}/recovery.key")
-        for arguments, shown in [
-            (("--to", str(tmp_path), "--with-root-slots"), "never proved"),
-            (setup, "last proved"),
-        ]:
-            assert run_keystead_command("backup", *arguments, "--data", str(service.data)).returncode == 0
-            page.reload()
-            expect(page.get_by_text(shown)).to_be_visible()
+        write_unencrypted_file(service.data, tmp_path / "earlier.backup", root_slots=True)
+        page.reload()
+        expect(page.get_by_text("never proved")).to_be_visible()
+        assert run_keystead_command("backup", *setup, "--data", str(service.data)).returncode == 0
+        page.reload()
+        expect(page.get_by_text("last proved")).to_be_visible()
         with ThreadPoolExecutor() as executor:  # Playwright occupies this thread's event loop
             aging = ("UPDATE backups SET taken = taken - ?", (3 * DAY_MS,))
             executor.submit(modify_repository, service.data, aging).result()

@@ -10,6 +10,7 @@ import pytest
 from keystead.cli.app import run_cli
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import only_sqlite, running_keystead
+from tests.backup_files import write_copy
 from tests.release_files import find_last_release_file
 
 pytestmark = [pytest.mark.slow, only_sqlite("copies of the directory would share one database")]
@@ -23,8 +24,8 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_restored_directory_is_trusted_and_a_copy_after_one_start(tmp_path: Path) -> None:
     with running_keystead(tmp_path / "original"):
-        assert run_cli(["backup", "--data", "original", "--to", "file", "--with-root-slots"]) == ExitStatus.DONE
-    assert run_cli(["restore", "file"]) == ExitStatus.DONE
+        backup = write_copy(tmp_path / "original", tmp_path)
+    assert run_cli(["restore", *backup]) == ExitStatus.DONE
     assert run_cli(["principal", "list"]) == ExitStatus.DONE
 
     shutil.rmtree("keystead-data")

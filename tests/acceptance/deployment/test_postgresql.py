@@ -16,6 +16,7 @@ import pytest
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.engines.engine import open_database_context
 from tests.acceptance.service import REPOSITORY, run_keystead_command, running_keystead
+from tests.backup_files import write_copy
 from tests.postgresql import PostgresqlServer, running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgresql")]
@@ -40,7 +41,7 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
     server: PostgresqlServer, tmp_path: Path
 ) -> None:
     """The restored service starts on SQLite, and its keys then move to another database."""
-    data, restored, backup = tmp_path / "data", tmp_path / "restored", tmp_path / "backup.tar"
+    data, restored = tmp_path / "data", tmp_path / "restored"
     url, other = server.format_url(server.create_database()), server.format_url(server.create_database())
     with running_keystead(data, "--database", url) as service:
         client = service.create_client()
@@ -49,9 +50,9 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
         sealed = client.encrypt(KeyId="alias/kept", Plaintext=b"kept")["CiphertextBlob"]
         assert json.loads(run_command("status", "--json", "--data", str(data)))["keys"] == 1
         run_command("principal", "put", "user/ada", "--data", str(data))
-        run_command("backup", "--data", str(data), "--to", str(backup), "--with-root-slots")
+        backup = write_copy(data, tmp_path)
     assert not (data / "repository.sqlite").exists()
-    run_command("restore", str(backup), "--data", str(restored), "--against", str(data))
+    run_command("restore", *backup, "--data", str(restored), "--against", str(data))
     assert "moved 1 keys" in run_command("repository", "move", other, "--data", str(restored))
     (restored / "repository.sqlite").unlink()
     extended = other + ("&" if "?" in other else "?")

@@ -10,13 +10,13 @@ import psutil
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.backup.full.archive import unpack_archive
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import find_seaweedfs_executable
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.s3_model.targets import reclaim_space
 from tests.acceptance.service import Service, run_keystead_command, running_keystead
+from tests.backup_files import write_copy
 from tests.cluster.control_plane import poll_until
 from tests.forking.programs import allow_forked_services
 
@@ -89,10 +89,8 @@ def test_idle_connections_do_not_delay_shutdown(tmp_path: Path) -> None:
 @pytest.mark.xdist_group("storage")
 def test_a_backup_leaves_the_objects_out(storage: Service, tmp_path: Path) -> None:
     """They may be many, and cannot be copied while they change."""
-    backup, content = tmp_path / "backup", tmp_path / "content"
-    assert run_keystead_command("backup", "--data", str(storage.data), "--to", str(backup)).returncode == 0
-    content.mkdir()
-    unpack_archive(backup, content)
+    content = tmp_path / "content"
+    run_keystead_command("restore", *write_copy(storage.data, tmp_path), "--data", str(content)).check_returncode()
     assert (content / "installation.toml").exists()
     assert not (content / OBJECT_STORE_DIRECTORY).exists()
 

@@ -9,7 +9,6 @@ import pytest
 
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.files.commands import restore_to_directory
-from keystead.backup.full.create import create_backup
 from keystead.backup.shipping import shipper
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import write_state_file
@@ -28,6 +27,7 @@ from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
+from tests.backup_files import write_unencrypted_file
 from tests.simulators.memory_root_slots import MemorySlotDomain
 from tests.unit.backup.data_directories import make_data_directory_with_domain
 from tests.unit.persistence.conftest import make_ports
@@ -138,7 +138,7 @@ class Host:
 
     def back_up(self, name="base"):
         self.clock.now()
-        create_backup(self.data, self.folder / name, root_slots=False)
+        write_unencrypted_file(self.data, self.folder / name)
         return self.folder / name
 
     def take_snapshot(self):

@@ -11,6 +11,7 @@ from keystead.admin.backup.pods import drill as pod_drill
 from keystead.admin.backup.restore import drill
 from keystead.admin.cluster.pipe import Pipe
 from keystead.output.printing import TerminalDialog
+from tests.backup_files import write_unencrypted_file
 from tests.simulators import backup_host
 
 site, host = backup_host.site, backup_host.host
@@ -48,7 +49,7 @@ def test_a_job_that_fits_gets_no_warning(site, host):
 @pytest.mark.slow
 @pytest.mark.usefixtures("little_memory")
 def test_each_kind_of_restore_warns_once_and_goes_on(site, host):
-    site.run_command("backup", "--to", "plain.backup", "--data", host.data)
+    write_unencrypted_file(host.data, site.folder / "plain.backup", root_slots=True)
     for restore in (
         lambda: site.restore("--data", site.folder / "first"),
         lambda: site.restore("--against", host.data),

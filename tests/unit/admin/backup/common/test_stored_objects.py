@@ -26,13 +26,12 @@ def get_own_access_key(host):
     return host.open_users().identities[0].keys[0].id
 
 
-@pytest.mark.parametrize("command", ["setup", "continuous"])
-def test_a_bucket_that_the_installation_serves_is_refused(site, host, command):
+def test_a_bucket_that_the_installation_serves_is_refused(site, host):
     file = site.folder / "s3.toml"
     file.write_text(
         f'access_key_id = "{get_own_access_key(host)}"\nsecret_access_key = "any"\nendpoint = "http://127.0.0.1:1"\n'
     )
-    words = ("backup", command, "--to", "s3://backups/keys", "--s3-settings", file, "--data", host.data)
+    words = ("backup", "setup", "--to", "s3://backups/keys", "--s3-settings", file, "--data", host.data)
     site.run_command(*words, status=ExitStatus.REFUSED)
     assert "own storage service" in site.messages
 

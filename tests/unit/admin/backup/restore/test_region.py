@@ -14,6 +14,7 @@ from keystead.core.identities.principals import Identity
 from keystead.core.identities.store import SealingKeyPurpose, rotate_session_key
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.history.journal import SqlJournal
+from tests.backup_files import write_unencrypted_file
 from tests.simulators import backup_host
 from tests.simulators.backup_host import change_domain, list_lacking
 from tests.simulators.parties import make_person
@@ -324,7 +325,7 @@ def test_every_kind_of_restore_names_the_revocations_that_it_loses(site, host):
     host.ship()
     host.back_up()
     file = max(host.stream.glob("*.age"))
-    site.run_command("backup", "--to", "plain.backup", "--data", host.data)
+    write_unencrypted_file(host.data, site.folder / "plain.backup", root_slots=True)
     until = datetime.fromtimestamp(host.clock.now() / 1000, UTC).isoformat()
     segment = host.idle()
     users.replace_identities((root,))

@@ -7,6 +7,7 @@ from keystead.cli.app import run_cli
 from keystead.host.certificate_store import read_chains, read_servers
 from keystead.host.listener import load_tls_context
 from tests.acceptance.production_hosts import ProductionHost, run_json_command
+from tests.backup_files import write_unencrypted_file
 
 ALL_SERVICES = (
     "--host 0.0.0.0 --port 443 --identity --identity-name keys.example:7690 --kmip --kmip-port 5697 --events "
@@ -32,7 +33,7 @@ def set_up_host(root: Path, options: str) -> Path:
 def restore_host(original: Path, root: Path) -> Path:
     """Restore a new backup of a host into the staging directory of another."""
     state = ProductionHost(root).state
-    assert run(f"backup --data {original}/var/lib/keystead --to {root}/backup --with-root-slots") == 0
+    write_unencrypted_file(original / "var/lib/keystead", root / "backup", root_slots=True)
     assert run(f"restore {root}/backup --data {state}/incoming") == 0
     return root
 

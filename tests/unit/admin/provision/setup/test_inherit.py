@@ -21,6 +21,7 @@ from keystead.host.endpoint import read_endpoint_file
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE
 from tests.acceptance.production_hosts import ProductionHost
+from tests.backup_files import write_unencrypted_file
 from tests.certificates import create_localhost_certificate
 from tests.unit.admin.provision.setup.hosts import (
     ALL_SERVICES,
@@ -202,7 +203,7 @@ def test_a_mistyped_recovery_key_changes_nothing(original, new):
 
 
 def test_a_production_backup_that_is_restored_elsewhere_names_the_staging_directory(original, new, capsys):
-    assert run(f"backup --data {original / STATE} --to {new}/backup --with-root-slots") == 0
+    write_unencrypted_file(original / STATE, new / "backup", root_slots=True)
     assert run(f"restore {new}/backup --data {new}/data") == 0
     assert f"restore again with --data /{STATE}/incoming" in capsys.readouterr().err
 
