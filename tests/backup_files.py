@@ -54,4 +54,4 @@ def write_unencrypted_file(data: Path, file: Path, *, root_slots: bool = False) 
 def start_continuous_backup(data: Path, target: Path | str, s3_settings: Path | None = None) -> bool:
     """Do what ``backup continuous --to`` did up to version 0.11, and return whether the coordinator has begun."""
     s3 = continuous.read_s3_settings(s3_settings)
-    return continuous.start_shipping(data, BackupChoices(str(target)), s3, ResultBuilder(TerminalDialog())).is_shipping
+    return continuous.start_shipping(data, BackupChoices(str(target)), s3, ResultBuilder(TerminalDialog()))

@@ -71,7 +71,6 @@ REPORTS = (
     Step("take-over --yes", "this data is the original"),
     Step("backup now"),
     Step("backup list"),
-    Step("backup settle /unused", "no job has used", ExitStatus.NOT_FOUND),
     Step("backup fetch --recovery-key recovery.key", "nothing to fetch"),
 )
 DOMAIN = (

@@ -21,8 +21,13 @@ def read_section(page: str, heading: str) -> str:
     return dict(zip(parts[::2], parts[1::2], strict=True))[heading]
 
 
-BACKUP_COMMAND = re.findall("as root: `(.*?)`", read_section("backup-files.md", "Back up"))[0]
-"""The backup command for a host under systemd."""
+BACKUP_COMMAND = (
+    "keystead backup keygen --recovery-key recovery.key --output copy.keys"
+    " && keystead backup --to copy.age --encrypt-with copy.keys"
+)
+"""Takes an extra copy of a host under systemd that has no recovery key."""
+BACKUP_FILES = ("copy.age", "recovery.key")
+"""What a restore of that copy needs."""
 
 
 def read_blocks(page: str, heading: str) -> list[str]:

@@ -193,7 +193,7 @@ def test_a_lost_installation_is_restored_from_the_backup_of_one_host(site: Site,
     first, *_ = joining.set_up_three_hosts(site)
     old = Ciphertext(site)
     site.type_command(site.hosts[backed_up], pages.BACKUP_COMMAND)
-    kept = {"keystead.backup": site.hosts[backed_up].read("keystead.backup")}
+    kept = {name: site.hosts[backed_up].read(name) for name in pages.BACKUP_FILES}
     kept |= {name: first.read(name) for name in ("ada", "ben", "cy")}
     while site.hosts:
         site.hosts.popitem()[1].lose_power()

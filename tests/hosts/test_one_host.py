@@ -27,7 +27,7 @@ def test_a_host_gets_more_cores_and_modules_and_is_restored(site: Site) -> None:
     wait_for_status(host, "3, 3 of them live")
     site.type_command(host, pages.BACKUP_COMMAND)
 
-    host = replace_lost_host(site, host, "keystead.backup")
+    host = replace_lost_host(site, host, *pages.BACKUP_FILES)
     restoring, starting = pages.read_commands("backup-files.md", "Restore")
     assert find_printed_command(site.type_command(host, restoring), "keystead init") == starting
     site.type_command(host, starting)

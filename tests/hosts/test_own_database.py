@@ -24,6 +24,7 @@ from tests.hosts.machines import Disk, Machine
 from tests.hosts.own_database import PAGE, query, read_standings, wait_for_healthy_cluster
 from tests.hosts.site import Ciphertext, Site
 
+RESTORE_COMMAND = "keystead restore --from /mnt/backup --recovery-key recovery.key"
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 
 PARTITION_ROUNDS = 3
@@ -298,7 +299,7 @@ def test_status_names_a_full_disk_a_stuck_standby_and_a_dead_primary(image: Disk
         own_database.wait_for_service_users(site)
         servers = wait_for_healthy_cluster(site)
         full, successor = servers["primary"], servers["synchronous"]
-        successor.run("keystead backup --to keystead.backup")
+        successor.run(pages.BACKUP_COMMAND)
         with full.fill_disk():
             wait_until(lambda: read_standings(successor)[successor.name] == "primary")
             wait_until(
@@ -385,8 +386,8 @@ def test_a_host_that_is_cut_off_stops_using_keys_and_a_backup_restores_all(site:
     first, *others = own_database.set_up_three_hosts(site)
     key = site.create_client().create_key()["KeyMetadata"]["KeyId"]
     sealed = site.create_client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
-    first.run("keystead backup --to keystead.backup --with-root-slots")
-    backup = first.read("keystead.backup")
+    first.run(pages.BACKUP_COMMAND)
+    kept = {name: first.read(name) for name in pages.BACKUP_FILES}
 
     servers = wait_for_healthy_cluster(site)
     cut, inside = servers["synchronous"], site.create_client(servers["primary"].name)
@@ -402,7 +403,8 @@ def test_a_host_that_is_cut_off_stops_using_keys_and_a_backup_restores_all(site:
         take_host_down(site, host)
     site.hosts.clear()
     new = own_database.create_machine(site, first.name)
-    new.write("keystead.backup", backup, 0o600)
+    for name, content in kept.items():
+        new.write(name, content, 0o600)
     site.type_command(new, pages.read_commands("backup-files.md", "Restore")[0])
     founding = pages.read_commands(PAGE, "Set it up")[1]
     site.type_command(new, pages.substitute(founding, {" --operator-key ben --operator-key cy": ""}))
@@ -419,7 +421,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     servers = wait_for_healthy_cluster(site)
     primary, lagging = servers["primary"], servers["standby"]
     lagging.run("mkdir -p /mnt/backup")
-    site.type_section(lagging, "backup-files.md", "Add a continuous backup")
+    site.type_section(lagging, "continuous-backup.md", "Under systemd")
     old, client = Ciphertext(site), site.create_client(primary.name)
     disabled = client.create_key()["KeyMetadata"]["KeyId"]
     wait_until(
@@ -458,14 +460,16 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
         )
         wait_until(lambda c=at_host: get_outcome(c.encrypt, KeyId=disabled, Plaintext=b"1") == "DisabledException")
 
+    retry_until_success(lambda: lagging.run("keystead backup now"))
+
     # Changes that other hosts make reach the target too.
     later = Ciphertext(site)
     primary.run(f"runuser -u keystead-authentication -- keystead principal put user/alice {DATA_OPTION}")
-    drill = "rm -rf drill && keystead restore keystead.backup --changes-from /mnt/backup --data drill"
-    wait_until(lambda: "alice" in lagging.run(f"{drill} && keystead principal list --data drill"))
+    drill = f"rm -rf drill && {RESTORE_COMMAND} --data drill"
+    wait_until(lambda: "alice" in lagging.try_run(f"{drill} && keystead principal list --data drill").stdout)
     for name in ("ada", "cy"):
         first.copy(name, lagging)
-    backup = lagging.read_archive("keystead.backup", "/mnt/backup", "ada")
+    backup = lagging.read_archive("recovery.key", "/mnt/backup", "ada")
 
     remove_all_other_hosts(site, lagging)
     for ciphertext in (old, later, Ciphertext(site)):
@@ -500,11 +504,11 @@ def remove_all_other_hosts(site: Site, survivor: Machine) -> None:
 
 
 def restore_with_changes(site: Site, name: str, archive: bytes) -> Machine:
-    """Return a new host that replaces all others, from an archive of a full backup and its target."""
+    """Return a new host that replaces all others, from an archive of a target and its recovery key."""
     site.hosts.clear()
     new = own_database.create_machine(site, name)
     new.run("tar --extract && mkdir -p /mnt && mv mnt/backup /mnt/", archive)
-    site.type_command(new, pages.read_commands("backup-files.md", "Restore with later changes")[0])
+    site.type_command(new, f"{RESTORE_COMMAND} --data /var/lib/keystead/incoming")
     founding = pages.read_commands(PAGE, "Set it up")[1]
     site.type_command(
         new, pages.substitute(founding, {" --operator-key ben --operator-key cy": "", "host-a": new.name})

@@ -23,7 +23,6 @@ _COMMAND_PATTERN = re.compile(
     r"keystead (?:backup|restore|repository|domain request|rotation|take-over)\b.*?(?=[;,(]|\. |$)", re.MULTILINE
 )
 _QUESTION_PATTERN = re.compile("accept-loss|confirm-clock|take-over")
-_FULL_BACKUP_PATTERN = re.compile("keystead backup (setup|now|--to)")
 _OPTIONAL_PATTERN = re.compile("keystead backup (drill|list)")
 """The promises must also hold for an operator who ignores these notes."""
 _MAX_ADVISED_COMMANDS = 12
@@ -73,12 +72,7 @@ class Operator:
         self.last_backup = ""
         self.recovery_key = "recovery.key"
         self._change_times: dict[bytes, float] = {}
-        self._job_began_at = 0.0
         self._heeded_count = 0
-
-    @property
-    def has_job(self) -> bool:
-        return Feature.JOB in self.site.features
 
     def report(self, broken_promise: str) -> None:
         self.broken_promises.append(f"{self.step}: {broken_promise}")
@@ -91,41 +85,12 @@ class Operator:
     def create_host(self) -> Host:
         return Host(self.site.folder / self.site.choose_name("host"), self.site)
 
-    def run_job(self) -> None:
-        """From now on, the target must have all changes so far."""
-        self._job_began_at = time.monotonic()
-        self.write_backup_files()
-        if self.host.has_adopted_database:
-            self._delete_own_files_of_earlier_epochs()
-
-    def _delete_own_files_of_earlier_epochs(self) -> None:
-        """Work around a known issue: after an accepted loss, a restore takes these files for those of another host."""
-        files = sorted(self.target.glob("keystead-*.age"))
-        newest = {file.suffixes[0].split("-")[0]: file for file in files}  # by domain
-        for last in newest.values():
-            domain, _, place = last.suffixes[0].split("-")
-            for file in self.target.glob(f"keystead-*{domain}-*-{place}.age"):
-                if file.suffixes != last.suffixes:
-                    file.unlink()
-
-    def write_backup_files(self) -> None:
-        """Write a file for each region, as a nightly job does. A recovery member replaces the root secrets."""
-        for directory in self.host.directories.values():
-            has_member = self.safe.recovery_member and directory == self.host.data
-            secrets = "" if has_member else " --with-root-slots"
-            self.host.run(
-                f"keystead backup --to {self.target} --encrypt-with job.keys --keep 1{secrets} --data {directory}"
-            )
-
     def enter(self, command: str) -> None:
         """Run a command of the operator's own on the host, and follow its advice."""
         self.follow(self.host.add_data_option(command))
 
     def follow(self, command: str) -> None:
-        """Run a command, unless the job replaces it. Before a confirmation, the owner keeps what is still needed."""
-        if self.has_job and _FULL_BACKUP_PATTERN.match(command):
-            self.run_job()
-            return
+        """Run a command. Before a confirmation, the owner keeps what is still needed."""
         if "undelete-keys KEY" in command:  # the advice for held keys ends with the confirmation
             command = self.host.add_data_option("keystead repository confirm-clock")
         if "confirm-clock" in command:
@@ -142,8 +107,6 @@ class Operator:
             asks = bool(_QUESTION_PATTERN.search(command))
             result = self.host.run(self.host.sign(command) + " --yes" * asks)
             output = result.stdout + result.stderr
-        if file := re.match(r"keystead backup --to (\S+)", command):
-            self.last_backup = file[1]
         if "restart the security modules" in output:
             self.host.stop()
             self.host.start()
@@ -249,8 +212,8 @@ class Operator:
                 print("status:", *advice, sep="\n  ")  # noqa: T201
             self.host.check_for_false_alarm()
             commands = find_commands("\n".join(advice))
-            stated_time = self._job_began_at if self.has_job else asked - self._find_lag(status)
-            is_complete = self.has_job or stated_time > since
+            stated_time = asked - self._find_lag(status)
+            is_complete = stated_time > since
             if commands or (is_complete and self._is_satisfied_with(status)):
                 self.safe.heed_status(self.host, status)
                 return status, commands, stated_time
@@ -265,10 +228,10 @@ class Operator:
         return not status["failed_checks"] or (is_healthy and not self.site.features)
 
     def _collect_advice(self, status: dict) -> list[str]:
-        """Return the advice for all regions. Who has a job has decided against the advice that passes the check."""
+        """Return the advice for all regions."""
         regions = [name for name in self.host.directories if f"the region {name} " in str(status["failed_checks"])]
         statuses = [status, *map(self.host.read_status, regions)]
-        return [line for one in statuses for line in (one["failed_checks"] if self.has_job else _list_advice(one))]
+        return [line for one in statuses for line in _list_advice(one)]
 
     def _find_lag(self, status: dict) -> float:
         # A lag of 0 means that the clock was set back since the last upload.
@@ -277,7 +240,7 @@ class Operator:
 
     def format_restore_command(self, status: dict, data: Path) -> str:
         source = "BACKUP --changes-from TARGET"
-        if status.get("automatic_backup") or self.has_job:
+        if status.get("automatic_backup"):
             source = "--from TARGET --recovery-key recovery.key"
         return self._fill_in_placeholders(f"keystead restore {source} --data {data}")
 

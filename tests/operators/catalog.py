@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from tests.operators import job_steps, mistake_steps, owner_steps, recovery_steps, target_steps, time_steps
+from tests.operators import copy_steps, mistake_steps, owner_steps, recovery_steps, target_steps, time_steps
 from tests.operators.features import ALTERNATIVES, Feature, Features
 from tests.operators.playing import Step
 from tests.operators.steps import History
@@ -28,7 +28,6 @@ class Conditions(NamedTuple):
 
 _STOPS = {Feature.MEMORY: "it stops the host, which ends root secrets in memory: lose_host is what follows"}
 _SHARES_DATABASE = {Feature.POSTGRESQL: "a copy of the data directory would use the original's database"}
-_HIDES_REVERT = {Feature.JOB: "a job reveals a revert only past one of its own runs, as in restore_later_files"}
 _AUTOMATIC = Feature.AUTOMATIC_BACKUPS
 
 STEPS: dict[Step, Conditions] = {
@@ -47,7 +46,7 @@ STEPS: dict[Step, Conditions] = {
     History.lose_host: Conditions(),
     History.fork: Conditions(_AUTOMATIC, _STOPS),
     History.clone: Conditions(obstacles=_STOPS | _SHARES_DATABASE),
-    History.revert_host: Conditions(obstacles=_STOPS | _HIDES_REVERT),
+    History.revert_host: Conditions(obstacles=_STOPS),
     History.fail_over: Conditions(obstacles=_STOPS),
     History.roll_back_key: Conditions(obstacles=_STOPS),
     History.accept_rolled_back_key: Conditions(obstacles=_STOPS),
@@ -71,7 +70,7 @@ STEPS: dict[Step, Conditions] = {
     time_steps.restore_older_backup_weeks_later: Conditions(),
     time_steps.confirm_clock_before_start: Conditions(),
     time_steps.accept_loss: Conditions(obstacles=_STOPS),
-    time_steps.revert_host_without_mount: Conditions(obstacles=_STOPS | _HIDES_REVERT),
+    time_steps.revert_host_without_mount: Conditions(obstacles=_STOPS),
     recovery_steps.replace_recovery_member: Conditions(Feature.RECOVERY_MEMBER),
     recovery_steps.renew_recovery_member: Conditions(Feature.RECOVERY_MEMBER),
     recovery_steps.drill: Conditions(),
@@ -86,15 +85,11 @@ STEPS: dict[Step, Conditions] = {
     target_steps.interrupt_key_replacement: Conditions(_AUTOMATIC),
     target_steps.lose_recovery_key: Conditions(_AUTOMATIC, _STOPS),
     target_steps.move_store: Conditions(_AUTOMATIC),
-    job_steps.take_one_time_files: Conditions(),
-    job_steps.copy_reverted_host: Conditions(_AUTOMATIC, _STOPS),
-    job_steps.restore_later_files: Conditions(Feature.JOB, _STOPS),
-    job_steps.give_up_later_files: Conditions(Feature.JOB, _STOPS),
+    copy_steps.take_extra_copies: Conditions(),
+    copy_steps.copy_reverted_host: Conditions(_AUTOMATIC, _STOPS),
     mistake_steps.start_without_module_files: Conditions(obstacles=_STOPS),
     mistake_steps.lose_mount: Conditions(),
     mistake_steps.switch_off_hsm: Conditions(Feature.HSM),
     mistake_steps.drill_with_key_of_other_installation: Conditions(),
-    mistake_steps.back_up_into_own_bucket: Conditions(
-        Feature.OBJECTS, {Feature.JOB: "a job writes only to directories"}
-    ),
+    mistake_steps.back_up_into_own_bucket: Conditions(Feature.OBJECTS),
 }

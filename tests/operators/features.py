@@ -9,7 +9,6 @@ class Feature(StrEnum):
     MEMORY = "root secrets in memory"
     HSM = "root secrets in an HSM"
     AUTOMATIC_BACKUPS = "automatic backups"
-    JOB = "a job's backups"
     SQLITE = "SQLite"
     POSTGRESQL = "PostgreSQL"
     RECOVERY_MEMBER = "a recovery member"
@@ -25,7 +24,7 @@ class Feature(StrEnum):
 Features = frozenset[Feature]
 ALTERNATIVES = (
     (Feature.FILES, Feature.MEMORY, Feature.HSM),
-    (Feature.AUTOMATIC_BACKUPS, Feature.JOB),
+    (Feature.AUTOMATIC_BACKUPS,),
     (Feature.SQLITE, Feature.POSTGRESQL),
 )
 """An installation has exactly one feature of each group."""

@@ -23,15 +23,11 @@ def start_without_module_files(history: History) -> None:
 
 
 def lose_mount(history: History) -> None:
-    """Work goes on, and a backup is asked for, while the target is not mounted."""
+    """Work goes on while the target is not mounted."""
     mount = unmount(history.operator.target)
     history.work()
-    if history.operator.has_job:
-        history.operator.write_backup_files()
     wait_until(lambda: history.host.read_status()["failed_checks"])
     mount()
-    if history.operator.has_job:
-        history.operator.run_job()
 
 
 def switch_off_hsm(history: History) -> None:
@@ -52,8 +48,7 @@ def drill_with_key_of_other_installation(history: History) -> None:
     operator = history.operator
     earlier_files = set(operator.target.iterdir())
     other_key = _back_up_other_installation(history)
-    source = f" --from {operator.target}" if operator.has_job else ""
-    if history.host.enter(f"keystead backup drill --recovery-key {other_key}{source}", check=False).returncode == 0:
+    if history.host.enter(f"keystead backup drill --recovery-key {other_key}", check=False).returncode == 0:
         operator.report("the drill succeeds with a recovery key that opens none of this host's keys")
     operator.follow_status()
     for directory in set(operator.target.iterdir()) - earlier_files:

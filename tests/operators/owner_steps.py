@@ -17,9 +17,6 @@ def shred_key(history: History) -> None:
     ciphertext.create_caller(history.host).call("Keystead.ShredKey", KeyId=ciphertext.key_id)
     command = f"keystead shred finish --yes --key {history.host.data}/operator/operator_key"
     result = history.host.enter(command, check=False)
-    if history.operator.has_job:
-        history.operator.run_job()
-        result = history.host.enter(command, check=False)
     assert (history.site.folder / "receipts" / f"{ciphertext.key_id}.receipt").exists(), result.stderr
     history.wait_for_new_sessions()
 

@@ -64,8 +64,6 @@ def play_with_features(history: History, steps: Iterable[Step]) -> None:
         history.host.delete_snapshot()
         if _lacks_modules_in_memory(history):
             play_steps(history, [History.replace_modules])
-        if history.operator.has_job:
-            history.operator.run_job()
 
 
 def set_up_features(history: History) -> None:
@@ -78,8 +76,6 @@ def set_up_features(history: History) -> None:
     history.owner.use_features(operator.host)
     history.safe.back_up_hsm()
     history.safe.copy_object_store(operator.host)
-    if operator.has_job:
-        operator.host.run("keystead backup keygen --recovery-key recovery.key --output job.keys")
     operator.enter(AUTOMATIC_BACKUPS)
     if Feature.MEMORY in features:
         history.replace_modules()

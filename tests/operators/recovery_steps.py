@@ -48,8 +48,6 @@ def drill(history: History) -> None:
     """Try each way back."""
     operator = history.operator
     command = "keystead backup drill --recovery-key recovery.key"
-    if operator.has_job:
-        command += f" --from {operator.target}"
     options = {BACKUP_ALONE: "", WITH_HSM: f" --device {history.site.device_file}"}
     for way in list_ways_back(history.host.read_status()):
         operator.enter(command + options.get(way, f" --medium {way} --passphrase-file {PASSPHRASE_FILE}"))
@@ -90,7 +88,6 @@ def adopt_database(history: History) -> None:
     options = "".join(f" --adopt-database '{url}'" for url in urls)
     operator.replace_host(operator.create_host())
     history.host.run(f"{operator.format_restore_command(status, history.host.data)}{options} --old-modules-are-gone")
-    history.host.has_adopted_database = True
     start_restored_host(history.host, history.safe, list_ways_back(status)[0])
     history.finish_restore()
 
@@ -110,8 +107,7 @@ def move_data_directory(history: History) -> None:
     operator.replace_host(operator.create_host())
     former.rename(history.host.data)
     history.host.start()
-    if not operator.has_job:
-        operator.enter("keystead backup continuous --to TARGET")
+    operator.enter("keystead backup setup --to TARGET")
 
 
 @contextmanager

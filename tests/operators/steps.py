@@ -9,11 +9,11 @@ from random import Random  # noqa: TID251 - seeded
 
 from botocore.exceptions import ReadTimeoutError
 
-from keystead.backup.state.continuous_files import read_policy
 from keystead.host.service_names import read_module_list
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import ON_POSTGRESQL, modify_repository, query_repository
+from tests.backup_files import start_continuous_backup, write_unencrypted_file
 from tests.operators.advice import READABLE, Operator, find_commands
 from tests.operators.disaster import list_ways_back, start_restored_host
 from tests.operators.features import Feature
@@ -21,9 +21,8 @@ from tests.operators.host import Host
 from tests.operators.site import DAY_SECONDS, REGIONS
 
 AUTOMATIC_BACKUPS = "keystead backup setup --to TARGET --recovery-key recovery.key"
-CONTINUOUS_BACKUP = "keystead backup continuous --to TARGET"
-MANUAL_BACKUPS = "the continuous backup with backup files"
-"""Stands for an operator who keeps these until ``status`` advises something else."""
+EARLIER_BACKUPS = "the continuous backup with an unencrypted file"
+"""Stands for what version 0.11 could leave. The operator keeps it until ``status`` advises something else."""
 _NO_SETTLING = "rotation_settle = 0"
 _DAMAGE_EVENT_PATTERN = re.compile("backup_segment_lost|backup_chain_ended|full_backup_lost")
 
@@ -43,11 +42,6 @@ class History:
     def host(self) -> Host:
         return self.operator.host
 
-    @property
-    def is_automatic(self) -> bool:
-        """Whether ``backup setup`` has run. The advice may lead to it in the middle of a history."""
-        return read_policy(self.host.data) is not None
-
     @contextmanager
     def stopped(self):
         self.host.stop()
@@ -58,9 +52,11 @@ class History:
         self.host.start()
         self.encrypt()
         self.encrypt()
-        if command == MANUAL_BACKUPS:
-            self.host.enter(CONTINUOUS_BACKUP.replace("TARGET", str(self.operator.target)))
-            self.back_up()
+        if command == EARLIER_BACKUPS:
+            assert start_continuous_backup(self.host.data, self.operator.target)
+            self.operator.last_backup = str(self.site.folder / "full.backup")
+            write_unencrypted_file(self.host.data, Path(self.operator.last_backup), root_slots=True)
+            wait_until(lambda: not self.host.read_status()["continuous_backup"]["needs_full_backup"])
         else:
             self.operator.enter(command)
 
@@ -81,11 +77,7 @@ class History:
         self.encrypt()
 
     def back_up(self) -> None:
-        if self.is_automatic or self.operator.has_job:
-            self.operator.enter("keystead backup now")
-        else:
-            self.operator.enter(f"keystead backup --to {self.site.choose_name('full')}.backup --with-root-slots")
-            wait_until(lambda: not self.host.read_status()["continuous_backup"]["needs_full_backup"])
+        self.operator.enter("keystead backup now")
 
     def replace_recovery_key(self) -> None:
         """The command advises a drill."""
@@ -140,7 +132,7 @@ class History:
     def change_target(self) -> None:
         self.operator.target = self.operator.target.with_name(self.site.choose_name("target"))
         self.operator.target.mkdir()
-        self.operator.enter(AUTOMATIC_BACKUPS if self.is_automatic or self.operator.has_job else CONTINUOUS_BACKUP)
+        self.operator.enter(AUTOMATIC_BACKUPS)
 
     def set_up_again(self) -> None:
         """Switch the backups off, and on again with a new stream key."""
@@ -178,7 +170,7 @@ class History:
         self.shorten_retirement()
         self.rotate()
         # Only an automatic backup to another disk permits the drop.
-        if not self.is_automatic or self.host.read_status()["automatic_backup"]["is_on_host"]:
+        if self.host.read_status()["automatic_backup"]["is_on_host"]:
             self.back_up()
         while "drop-domain-key" not in (command := wait_until(self._read_rotation_advice)[0]):
             self.operator.follow(command)
@@ -291,7 +283,7 @@ class History:
         """Break something that a restore needs. The restart has the target read now, instead of within an hour."""
         self.work()
         with self.stopped():
-            pattern = self.random.choice(("*.segment", "*.age") if self.is_automatic else ("*.segment",))
+            pattern = self.random.choice(("*.segment", "*.age"))
             file = max((self.operator.target / self.host.read_stream_id()).glob(pattern))
             damage = self.random.choice((_overwrite, Path.unlink))
             print(f"{damage.__name__}: {file}")  # noqa: T201
@@ -305,7 +297,7 @@ class History:
             file.unlink(missing_ok=True)
         # The log would not show a second loss of segments, because it leaves out repeated events.
         wait_until(lambda: any(self.operator.target.glob("*/*.segment")))
-        wait_until(lambda: not self.is_automatic or self.host.read_log().count("full_backup_lost") > earlier_count)
+        wait_until(lambda: self.host.read_log().count("full_backup_lost") > earlier_count)
         self.work()
 
     def replace_target_disk(self) -> None:
@@ -332,8 +324,6 @@ class History:
         key = self.keys[blob]
         (row,) = query_repository(self.host.data, "SELECT head, head_hash FROM keys WHERE key_id = ?", key)
         self.operator.revoke(blob)
-        if self.operator.has_job:
-            self.operator.run_job()
         with self.stopped():
             modify_repository(self.host.data, ("UPDATE keys SET head = ?, head_hash = ? WHERE key_id = ?", (*row, key)))
             self.host.may_have_rolled_back_keys = True
@@ -354,18 +344,12 @@ STEPS = (
 )
 
 
-def choose_steps(random: Random, count: int, *, is_automatic: bool) -> list[str]:
+def choose_steps(random: Random, count: int) -> list[str]:
     """Return random steps. A revert goes back across some of those before it."""
-    automatic_steps = [
-        "replace_recovery_key",
-        "add_recovery_key",
-        "restore_with_outdated_key",
-        "fork",
-        "fork",
-    ] * is_automatic
+    automatic_steps = ["replace_recovery_key", "add_recovery_key", "restore_with_outdated_key", "fork", "fork"]
     steps = random.choices([*STEPS, "revert_host", "revert_host", *automatic_steps], k=count)
     if "revert_host" in steps:
         steps.insert(random.randint(0, steps.index("revert_host")), "take_snapshot")
-    if is_automatic and not ON_POSTGRESQL and random.randrange(3) == 0:
+    if not ON_POSTGRESQL and random.randrange(3) == 0:
         steps.insert(0, "add_region")
     return steps

@@ -10,13 +10,13 @@ import pytest
 from keystead.backup.shipping.service import SHIP_INTERVAL_SECONDS
 from tests.acceptance.service import ON_POSTGRESQL
 from tests.effort import choose_repetitions, use_random_seed
-from tests.operators import job_steps, mistake_steps, target_steps
+from tests.operators import copy_steps, target_steps
 from tests.operators.features import Feature
 from tests.operators.playing import create_operator, keep_promises, play_steps, play_with_features
-from tests.operators.steps import AUTOMATIC_BACKUPS, CONTINUOUS_BACKUP, MANUAL_BACKUPS, History, choose_steps
+from tests.operators.steps import AUTOMATIC_BACKUPS, EARLIER_BACKUPS, History, choose_steps
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-SETUP_COMMANDS = (*[AUTOMATIC_BACKUPS] * 3, f"{AUTOMATIC_BACKUPS} --keep 1 --keep-days 0", MANUAL_BACKUPS)
+SETUP_COMMANDS = (*[AUTOMATIC_BACKUPS] * 3, f"{AUTOMATIC_BACKUPS} --keep 1 --keep-days 0", EARLIER_BACKUPS)
 STEPS_PER_HISTORY = 4
 
 
@@ -37,8 +37,8 @@ def play(operator, random, setup, steps):
 @pytest.mark.parametrize(
     ("features", "steps"),
     [
-        pytest.param({Feature.HSM, Feature.JOB}, [History.rotate_and_drop], id="an HSM after a drop"),
-        pytest.param({Feature.RECOVERY_MEMBER, Feature.JOB}, [], id="a recovery member"),
+        pytest.param({Feature.HSM}, [History.rotate_and_drop], id="an HSM after a drop"),
+        pytest.param({Feature.RECOVERY_MEMBER}, [], id="a recovery member"),
     ],
 )
 def test_what_keystead_said_to_keep_opens_all_data(tmp_path, features, steps):
@@ -58,17 +58,9 @@ def test_a_drill_passes_whenever_the_check_does(tmp_path, step):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize(
-    ("feature", "steps"),
-    [
-        pytest.param(Feature.JOB, [job_steps.give_up_later_files, mistake_steps.lose_mount], id="settled"),
-        pytest.param(Feature.JOB, [job_steps.restore_later_files, job_steps.take_one_time_files], id="restored"),
-        pytest.param(Feature.AUTOMATIC_BACKUPS, [job_steps.copy_reverted_host, target_steps.move_store], id="mixed"),
-    ],
-)
-def test_every_kind_of_backup_has_the_same_guards(tmp_path, feature, steps):
-    with create_operator(tmp_path, frozenset({feature})) as operator, keep_promises(operator):
-        play_with_features(History(operator, Random(0)), steps)
+def test_extra_copies_do_not_hide_a_revert(tmp_path):
+    with create_operator(tmp_path, frozenset({Feature.AUTOMATIC_BACKUPS})) as operator, keep_promises(operator):
+        play_with_features(History(operator, Random(0)), [copy_steps.copy_reverted_host, target_steps.move_store])
 
 
 @pytest.mark.soak
@@ -76,20 +68,13 @@ def test_automatic_backups_restore_after_a_rolled_back_key_is_released(operator)
     play(operator, Random(0), AUTOMATIC_BACKUPS, ["roll_back_key", "accept_rolled_back_key"])
 
 
-def test_the_full_backup_that_the_continuous_backup_advises_restores(operator):
-    play(operator, Random(0), CONTINUOUS_BACKUP, [])
+def test_the_advice_leads_from_an_earlier_continuous_backup_to_automatic_ones(operator):
+    play(operator, Random(0), EARLIER_BACKUPS, [])
 
 
-@pytest.mark.parametrize(
-    "setup",
-    [
-        pytest.param(AUTOMATIC_BACKUPS, id="automatic"),
-        pytest.param(MANUAL_BACKUPS, id="manual", marks=pytest.mark.soak),
-    ],
-)
-def test_a_host_that_is_reverted_across_a_rotation_keeps_its_keys(operator, setup):
+def test_a_host_that_is_reverted_across_a_rotation_keeps_its_keys(operator):
     operator.checks_restores = False  # the advice is itself a restore
-    play(operator, Random(0), setup, ["take_snapshot", "rotate", "revert_host"])
+    play(operator, Random(0), AUTOMATIC_BACKUPS, ["take_snapshot", "rotate", "revert_host"])
 
 
 @pytest.mark.soak
@@ -110,10 +95,9 @@ def test_a_target_that_has_lost_everything_gets_a_new_full_backup(operator, step
         (AUTOMATIC_BACKUPS, "set_up_again"),
         (AUTOMATIC_BACKUPS, "accept_rolled_back_key"),
         (f"{AUTOMATIC_BACKUPS} --keep 1 --keep-days 0", "back_up change_members"),
-        (MANUAL_BACKUPS, "change_target work"),
-        (MANUAL_BACKUPS, "work idle_for_a_week replace_target_disk"),
+        (AUTOMATIC_BACKUPS, "work idle_for_a_week replace_target_disk"),
     ],
-    ids=lambda text: {AUTOMATIC_BACKUPS: "automatic", MANUAL_BACKUPS: "manual"}.get(text, text),
+    ids=lambda text: {AUTOMATIC_BACKUPS: "automatic"}.get(text, text),
 )
 def test_the_advice_after_a_revert_loses_nothing(operator, setup, steps):
     play(operator, Random(0), setup, ["take_snapshot", *steps.split(), "revert_host", "work"])
@@ -126,8 +110,8 @@ def test_no_restore_omits_a_key_in_silence(operator, step):
 
 
 @pytest.mark.soak
-def test_a_restored_host_gets_healthy_without_a_module_that_its_backup_lacks(operator):
-    play(operator, Random(0), MANUAL_BACKUPS, ["change_members", "lose_host"])
+def test_a_restored_host_gets_healthy_after_a_change_of_modules(operator):
+    play(operator, Random(0), AUTOMATIC_BACKUPS, ["change_members", "lose_host"])
 
 
 @pytest.mark.soak
@@ -136,7 +120,7 @@ def test_random_histories(operator, _number):
     with use_random_seed() as seed:
         random = Random(seed)
         setup = random.choice(SETUP_COMMANDS)
-        steps = choose_steps(random, STEPS_PER_HISTORY, is_automatic=setup != MANUAL_BACKUPS)
+        steps = choose_steps(random, STEPS_PER_HISTORY)
         if random.randrange(4) == 0:
             operator.target = operator.site.folder / "target-on-the-same-disk"
             operator.target.mkdir()

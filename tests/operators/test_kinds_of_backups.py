@@ -13,6 +13,7 @@ from random import Random  # noqa: TID251 - seeded
 import msgspec
 import pytest
 
+from keystead.admin.backup.files import retention
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.cli.app import run_cli
@@ -45,7 +46,7 @@ def restore_keys(*source) -> set[str]:
 
 
 class Files:
-    """Unencrypted files that somebody takes by hand."""
+    """Extra copies that somebody takes by hand."""
 
     def __init__(self, host) -> None:
         self.host = host
@@ -53,6 +54,7 @@ class Files:
         self.keys_by_file: dict[str, set[str]] = {}
         self.directories = [self.directory]
         self.is_mounted = True
+        Path("job.keys").write_bytes(msgspec.json.encode(host.site.create_writer_keys("recovery.key")))
 
     def create_directory(self) -> Path:
         directory = self.host.site.folder / f"disk-{next(NUMBERS)}" / "files"
@@ -60,8 +62,9 @@ class Files:
         return directory
 
     def write_file(self) -> Path:
-        file = self.directory / f"copy-{next(NUMBERS)}.backup"
-        assert succeeds("backup", "--to", file, "--with-root-slots", "--data", self.host.data)
+        file = self.directory / f"copy-{next(NUMBERS)}.age"
+        succeeds("backup", "--to", file, "--encrypt-with", "job.keys", "--data", self.host.data)
+        assert file.exists()  # even if it fails its test
         return file
 
     def back_up(self) -> None:
@@ -82,7 +85,6 @@ class Files:
 class Job(Files):
     def __init__(self, host) -> None:
         super().__init__(host)
-        Path("job.keys").write_bytes(msgspec.json.encode(host.site.create_writer_keys("recovery.key")))
         self.last_keys: set[str] = set()
 
     def write_file(self) -> Path:
@@ -96,14 +98,20 @@ class Job(Files):
 
     def check(self) -> None:
         super().check()
-        if not self.host.list_job_problems() and any(self.directory.glob("keystead-*")):
+        if not self.list_forgotten_files() and any(self.directory.glob("keystead-*")):
             assert succeeds("backup", "drill", "--from", self.directory, *KEY, "--data", self.host.data)
             assert self.last_keys <= restore_keys("--from", self.directory, *KEY)
 
-    def settle(self) -> None:
+    def list_forgotten_files(self) -> list[Path]:
+        """Return the files of which the command warns."""
+        files = retention.read_backup_files(self.host.data.resolve(), self.directory, keep=1)
+        return [self.directory / name for name in retention.plan_retention(files, files.list_names()).forgotten]
+
+    def move_forgotten_files(self) -> None:
         self.back_up()
-        for directory in self.directories:
-            succeeds("backup", "settle", directory, "--data", self.host.data)
+        (self.directory / "forgotten").mkdir(exist_ok=True)
+        for file in self.list_forgotten_files():
+            file.rename(self.directory / "forgotten" / file.name)
 
 
 class AutomaticBackups:
@@ -209,19 +217,19 @@ class MixedHistory:
         revert()
         self.back_up()
 
-    def settle(self) -> None:
+    def tidy_up(self) -> None:
         for kind in self.kinds:
             if isinstance(kind, Job):
-                kind.settle()
+                kind.move_forgotten_files()
 
     def play(self, random: Random) -> None:
-        steps = [self.work, self.lose_mount, self.settle, self.move_store, self.move_store]
+        steps = [self.work, self.lose_mount, self.tidy_up, self.move_store, self.move_store]
         random.shuffle(steps)
         # Automatic backups stay stopped after a revert, and the histories with real hosts cover their repair.
         is_automatic = any(isinstance(kind, AutomaticBackups) for kind in self.kinds)
         steps.insert(len(steps) if is_automatic else random.randrange(len(steps)), self.revert)
         self.back_up()
-        for step in [*steps, self.settle]:
+        for step in [*steps, self.tidy_up]:
             print(f"== {step.__name__}")  # noqa: T201
             step()
             self.back_up()

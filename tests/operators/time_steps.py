@@ -78,8 +78,6 @@ def _wait_for_timers(history: History) -> None:
     history.host.wait_for_sweep()
     history.wait_for_new_sessions()
     history.note_change()
-    if history.operator.has_job:
-        history.operator.run_job()
 
 
 @contextmanager
@@ -103,8 +101,6 @@ def _restore_to_before_call_off(history: History, downtime_days: int, *, confirm
     """Lose the host with its target, and restore from an earlier copy of the target."""
     operator = history.operator
     endings = history.owner.schedule_endings(history.host, _NOTICE_DAYS)
-    if operator.has_job:
-        operator.run_job()
     status = operator.wait_for_backups()
     earlier_target = _copy_target(history)
     history.owner.call_off(history.host, endings)

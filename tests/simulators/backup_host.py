@@ -18,7 +18,6 @@ from keystead.admin.backup.common import writer
 from keystead.admin.backup.files import single
 from keystead.admin.backup.restore import from_target, single_keys
 from keystead.admin.backup.settings import inheritance
-from keystead.admin.backup.status.job_status import find_job_problems
 from keystead.backup.full import recovery_keys
 from keystead.backup.shipping.full_backups import FullBackups
 from keystead.backup.shipping.shipper import JournalShipper, JournalShipperDependencies
@@ -41,7 +40,6 @@ from keystead.persistence.domain import domain_directory
 from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.database_copy import copy_database
 from keystead.persistence.history.journal import SqlJournal
-from keystead.persistence.stores.drill_log import read_job_directories
 from keystead.primitives import age
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
@@ -232,9 +230,6 @@ class BackupHost:
             _copy_pages(snapshot / "repository.sqlite", self.data / "repository.sqlite")
 
         return revert
-
-    def list_job_problems(self):
-        return list(find_job_problems(self.run(read_job_directories(self.database)), self.data))
 
     def delete_rows(self, key_id):
         for table in ("aliases", "grant_retirers", "key_tokens", "key_attachments", "keys"):

@@ -54,7 +54,7 @@ app = typer.Typer(
     help="Back up the whole installation while it is running.\n\n"
     "Start with 'keystead backup setup --to TARGET --recovery-key recovery.key', "
     "whose backups are automatic, encrypted and tested. To restore one, see 'keystead restore --help'. "
-    "Without a command, the options below write a single file, which is unencrypted by default.",
+    "Without a command, the options below write an extra copy, such as for an offline disk.",
 )
 
 recipient_app = typer.Typer(
@@ -69,22 +69,30 @@ def backup(
     *,
     data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     to: Annotated[
-        Path | None, typer.Option(help="The file to write, or a directory in which to create a timestamped file.")
+        str | None,
+        typer.Option(metavar="PATH", help="A directory, which gets a file for each region, or a new file."),
     ] = None,
     keep: Annotated[
         int | None,
         typer.Option(min=1, help="Keep this many backups of this data directory there, and delete its older ones."),
     ] = None,
     with_root_slots: Annotated[
-        bool, typer.Option("--with-root-slots", help="Include the modules' root secrets.")
+        bool,
+        typer.Option(
+            "--with-root-slots", help="Include the modules' root secrets, even if the domain has a recovery member."
+        ),
     ] = False,
     encrypt_with: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Encrypt and test the backup, with this file from keystead backup keygen."),
+        typer.Option(
+            metavar="FILE",
+            help="Encrypt for the recovery keys in this file from keystead backup keygen.",
+            show_default="this host's recovery keys",
+        ),
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Write one backup file, which is unencrypted by default, unless a subcommand is given."""
+    """Write an extra copy, which is encrypted and tested, unless a subcommand is given."""
     if context.invoked_subcommand is not None:
         return
     # Not while parsing, because a subcommand has a --data option of its own.
@@ -94,15 +102,9 @@ def backup(
             "no backup file was specified",
             f"specify one with --to, or set up automatic backups with {format_command('backup', 'setup')}",
         )
-    if encrypt_with is not None:
-        from keystead.admin.backup.files.single import take_encrypted_backup
+    from keystead.admin.backup.files.single import write_extra_copy
 
-        _finish(
-            take_encrypted_backup(data, to, encrypt_with, keep, _DIALOG, root_slots=with_root_slots), as_json=as_json
-        )
-    from keystead.admin.backup.files.commands import take_backup
-
-    _finish(take_backup(data, to, _DIALOG, keep=keep, root_slots=with_root_slots), as_json=as_json)
+    _finish(write_extra_copy(data, to, encrypt_with, keep, _DIALOG, root_slots=with_root_slots), as_json=as_json)
 
 
 @app.command("setup")
@@ -344,35 +346,10 @@ def write_keys(
     new_recovery_key: AnotherKeyOption = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Write the file for --encrypt-with, with which a scheduled job takes backups."""
-    from keystead.admin.backup.files.single import write_keys_file
+    """Write the file for --encrypt-with, with which an extra copy is encrypted for these recovery keys."""
+    from keystead.admin.backup.files.keygen import write_keys_file
 
     _finish(write_keys_file(recovery_key, output, _DIALOG, is_new_key_wanted=new_recovery_key), as_json=as_json)
-
-
-@app.command()
-def settle(
-    directory: Annotated[str, typer.Argument(help="The directory, as the job names it after --to.")],
-    *,
-    rotated: Annotated[
-        bool | None,
-        typer.Option(
-            "--rotated/--not-rotated",
-            help="Whether you rotate its disks or move its files away, so that a job may find none of them. "
-            "With either option, no backup is given up.",
-            show_default="unchanged",
-        ),
-    ] = None,
-    data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
-    """End the findings of a job about its directory.
-
-    Backups that the database has no record of are given up: they move to the subdirectory set-aside.
-    """
-    from keystead.admin.backup.files.job_records import settle_directory
-
-    _finish(settle_directory(data, Path(directory), is_rotated=rotated), as_json=as_json)
 
 
 @app.command("write", hidden=True)
@@ -385,44 +362,35 @@ def write_requested(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> None:
 
 @app.command()
 def verify(archive: BackupFileArgument, *, as_json: JsonOption = False) -> None:
-    """Verify a backup's checksums, domain documents and database."""
+    """Verify an unencrypted file of an earlier version. For all other backups, run a drill."""
     from keystead.admin.backup.files.commands import verify_backup
 
     _finish(verify_backup(archive), as_json=as_json)
 
 
 @app.command("continuous")
-def configure_continuous_backup(
+def stop_backups(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    to: Annotated[
-        str | None, typer.Option(metavar="DIRECTORY-OR-URL", help="The target: a directory, or s3://BUCKET/PREFIX.")
-    ] = None,
-    s3_settings: S3SettingsOption = None,
-    off: Annotated[bool, typer.Option("--off", help="Stop the continuous backup. The target is not changed.")] = False,
+    off: Annotated[bool, typer.Option("--off", help="Stop the backups. The target is not changed.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Enable continuous backup, which copies every change to a target within seconds. The setting survives restarts."""
-    if off == (to is not None) or (off and s3_settings is not None):
-        raise UsageError(
-            "options are missing or conflict",
-            "use --to TARGET to enable continuous backup, or --off alone to disable it",
-        )
-    from keystead.admin.backup.settings.continuous import disable_continuous_backup, enable_continuous_backup
+    """Stop the automatic backups with --off. Only keystead backup setup starts them."""
+    if not off:
+        raise UsageError("this command needs --off", f"to start backups, run {format_command('backup', 'setup')}")
+    from keystead.admin.backup.settings.continuous import disable_continuous_backup
 
-    if to is None:
-        _finish(disable_continuous_backup(data, _DIALOG), as_json=as_json)
-    _finish(enable_continuous_backup(data, to, s3_settings, _DIALOG), as_json=as_json)
+    _finish(disable_continuous_backup(data, _DIALOG), as_json=as_json)
 
 
 def restore(  # noqa: C901, PLR0913 - one for each option
-    archive: Annotated[Path | None, typer.Argument(help="An unencrypted backup file, instead of --from.")] = None,
+    archive: Annotated[Path | None, typer.Argument(help="An unencrypted file of an earlier version.")] = None,
     *,
     source: FromOption = None,
     recovery_key: Annotated[Path | None, typer.Option(metavar="FILE", help="The recovery key, for --from.")] = None,
     backup_path: BackupChoiceOption = None,
     accept_gap: Annotated[
-        bool, typer.Option("--accept-gap", help="With --from: restore even if changes or keys are missing.")
+        bool, typer.Option("--accept-gap", help="Restore even if changes or keys are missing.")
     ] = False,
     data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     against: Annotated[
@@ -430,7 +398,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
     ] = None,
     changes_from: Annotated[
         str | None,
-        typer.Option(metavar="DIRECTORY-OR-URL", help="Also apply later changes from this continuous backup target."),
+        typer.Option(metavar="DIRECTORY-OR-URL", help="With an unencrypted file: the target with its later changes."),
     ] = None,
     s3_settings: S3SettingsOption = None,
     until: Annotated[
@@ -507,27 +475,22 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         _finish(restore_into(data), as_json=as_json)
     if archive is not None and archive.is_dir():
         raise UsageError(f"{archive} is a directory, not a backup file", "for a target, use --from with --recovery-key")
-    if archive is None or recovery_key is not None or backup_path or accept_gap:
+    if archive is None or recovery_key is not None or backup_path:
         raise UsageError(
             "options are missing or conflict", "use --from TARGET --recovery-key FILE, or only a backup file"
         )
-    if changes_from is not None:
-        from keystead.admin.backup.files.commands import restore_with_continuous_backup
-        from keystead.admin.backup.settings.continuous import parse_replay_options
-
-        replay = parse_replay_options(changes_from, s3_settings, until)
-        _finish(
-            restore_with_continuous_backup(archive, data, against, replay, _DIALOG, dry_run=dry_run), as_json=as_json
-        )
-    if until is not None or s3_settings is not None:
+    if changes_from is None and (until is not None or s3_settings is not None):
         raise UsageError(
             "--until and --s3-settings apply only to a continuous backup", "specify its target with --changes-from"
         )
     from keystead.admin.backup.files.commands import restore_backup, restore_with_database
+    from keystead.admin.backup.settings.continuous import parse_replay_options
 
     if survivor is not None:
         _finish(restore_with_database(archive, data, survivor, _DIALOG, dry_run=dry_run), as_json=as_json)
-    _finish(restore_backup(archive, data, against, _DIALOG, dry_run=dry_run), as_json=as_json)
+    changes = None if changes_from is None else parse_replay_options(changes_from, s3_settings, until)
+    result = restore_backup(archive, data, against, _DIALOG, changes, accepts_gap=accept_gap, dry_run=dry_run)
+    _finish(result, as_json=as_json)
 
 
 def _parse_survivor(

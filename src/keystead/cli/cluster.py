@@ -26,7 +26,6 @@ POD_COMMANDS: Final = {
         *("domain status", "domain install", "domain request undelete-keys", "domain request discard-damaged"),
         *("upgrade status", "upgrade finish", "upgrade undo", "repository losses", "repository recover"),
         *("shred receipt", "backup now", "backup list", "repository confirm-clock", "take-over"),
-        "backup settle",
     ),
     service_names.AUTHENTICATION_SERVICE: (
         *("access grant", "access list", "access revoke", "access who", "access issue", "access retire"),

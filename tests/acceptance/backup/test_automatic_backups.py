@@ -418,10 +418,7 @@ def test_a_job_writes_encrypted_backups_without_the_coordinator(host: Service, t
     assert (
         json.loads(run("backup", "drill", "--from", target, "--recovery-key", key, "--json"))["backup"] == newest.name
     )
-    restored = run_keystead_command(
-        *map(str, ("restore", "--from", target, "--recovery-key", key, "--data", tmp_path / "new"))
-    )
-    assert "backup setup" not in restored.stderr, "containers cannot run that command"
+    run("restore", "--from", target, "--recovery-key", key, "--data", tmp_path / "new")
     run("restore", "--from", newest, "--recovery-key", key, "--dry-run")
     with running_keystead(tmp_path / "new") as service:
         require_decrypted(service, ciphertexts)

@@ -57,7 +57,7 @@ def test_the_advised_setup_turns_an_earlier_continuous_backup_into_one_that_rest
     target.mkdir()
     with running_keystead(data) as service:
         assert start_continuous_backup(data, target)
-        run_in_one_shell([advice.format_backup_command(data)], tmp_path)
+        run_in_one_shell([advice.suggest_proved_backup(data)], tmp_path)
         ciphertext = create_ciphertext(service)
     # The clean stop ships the new key.
     shutil.rmtree(data)

@@ -34,6 +34,7 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
+from tests.backup_files import start_continuous_backup, write_unencrypted_file
 from tests.hosts import pages
 from tests.integration.embedded_store import ObjectStore
 from tests.simulators.policies import make_shreddable_policy
@@ -105,11 +106,11 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
         try:
             revoked = create_access_key(data, "mallory")
             if store is None:
-                run("backup", "continuous", "--data", data, "--to", *target)
+                assert start_continuous_backup(data, folder)
                 wait_for_report(data, needs_full_backup=True)
             else:
                 run_in_one_shell(pages.read_commands(PAGE, "To an S3 bucket"), tmp_path)
-            run("backup", "--data", data, "--to", backup, "--with-root-slots")
+            write_unencrypted_file(data, backup, root_slots=True)
             service.find_process("coordinator").kill()
 
             with interrupt_target(folder, store):
@@ -154,8 +155,8 @@ def test_a_damaged_bucket_and_replaced_keys_end_the_restore_at_a_state_that_work
         return [entry["Key"] for entry in entries if entry["Key"].endswith(".segment")]
 
     with running_keystead(data) as service:
-        run("backup", "continuous", "--data", data, "--to", *target)
-        run("backup", "--data", data, "--to", backup, "--with-root-slots")
+        assert start_continuous_backup(data, "s3://backups", tmp_path / "s3.toml")
+        write_unencrypted_file(data, backup, root_slots=True)
         first = create_ciphertext(service)
         wait_until_shipped(data)
         intact = len(list_segments())
@@ -163,7 +164,7 @@ def test_a_damaged_bucket_and_replaced_keys_end_the_restore_at_a_state_that_work
         wait_until_shipped(data)
         run("principal", "replace-keys", "--data", data)
         wait_for_report(data, needs_full_backup=True)
-    restoring = ["restore", backup, "--changes-from", *target, "--data"]
+    restoring = ["restore", backup, "--changes-from", *target, "--accept-gap", "--data"]
     assert "replace-keys" in run(*restoring, tmp_path / "before-replacement")
     with running_keystead(tmp_path / "before-replacement") as service:
         require_decrypted(service, [first, second])
@@ -185,9 +186,9 @@ def test_a_snapshot_of_the_only_host_is_noticed_and_its_keys_come_back_from_the_
     data, snapshot, target = tmp_path / "data", tmp_path / "snapshot", tmp_path / "changes"
     target.mkdir()
     with running_keystead(data) as service:
-        run("backup", "continuous", "--data", data, "--to", target)
+        assert start_continuous_backup(data, target)
         disabled = service.create_client().create_key()["KeyMetadata"]["KeyId"]
-        run("backup", "--data", data, "--to", tmp_path / "base.backup", "--with-root-slots")
+        write_unencrypted_file(data, tmp_path / "base.backup", root_slots=True)
     shutil.copytree(data, snapshot, ignore=shutil.ignore_patterns("run"))
     with running_keystead(data) as service:
         ciphertext = create_ciphertext(service)
@@ -206,7 +207,7 @@ def test_a_snapshot_of_the_only_host_is_noticed_and_its_keys_come_back_from_the_
         wait_until(lambda: get_outcome(client.encrypt, KeyId=disabled, Plaintext=b"x") == "DisabledException")
         require_decrypted(service, [ciphertext])
         wait_for_report(data, failing=False, host_rolled_back=True)
-        run("backup", "--data", data, "--to", tmp_path / "newer.backup")
+        run("backup", "setup", "--to", target, "--recovery-key", tmp_path / "recovery.key", "--data", data)
         assert wait_for_report(data, host_rolled_back=False)["problems"] == []
 
 
@@ -215,7 +216,7 @@ def test_the_original_keeps_the_keys_that_its_clone_has_destroyed(tmp_path: Path
     data, original, target = tmp_path / "data", tmp_path / "original", tmp_path / "changes"
     target.mkdir()
     with running_keystead(data) as service:
-        run("backup", "continuous", "--data", data, "--to", target)
+        assert start_continuous_backup(data, target)
         ciphertexts = [create_ciphertext(service) for _ in range(3)]
         shredded, deleted, rotated = (key["KeyId"] for key in service.create_client().list_keys()["Keys"])
         wait_until_shipped(data)
@@ -253,8 +254,8 @@ def test_modules_that_came_after_the_full_backup_do_not_keep_its_keys_from_being
         )
 
     with running_keystead(data) as service:
-        run("backup", "continuous", "--data", data, "--to", target)
-        run("backup", "--data", data, "--to", backup, "--with-root-slots")
+        assert start_continuous_backup(data, target)
+        write_unencrypted_file(data, backup, root_slots=True)
         add_module("module-3")
         add_module("module-4")
         run_in_one_shell([f"keystead domain request {signing} add-domain-key"], tmp_path)
@@ -264,6 +265,8 @@ def test_modules_that_came_after_the_full_backup_do_not_keep_its_keys_from_being
         wait_until_shipped(data)
         wait_for_report(data, needs_full_backup=True)
         destroy(service)
-    assert "all modules of the full backup" in run("restore", backup, "--changes-from", target, "--data", data)
+    assert "all modules of the full backup" in run(
+        "restore", backup, "--changes-from", target, "--accept-gap", "--data", data
+    )
     with running_keystead(data) as service:
         require_decrypted(service, [ciphertext])

@@ -11,6 +11,7 @@ import pytest
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import run_keystead_command
+from tests.backup_files import write_copy
 from tests.effort import choose_repetitions
 from tests.postgresql import running_server
 
@@ -56,7 +57,7 @@ def run_successfully(*command: str) -> None:
 def test_one_new_host_takes_the_place_of_several(hosts: list[ProductionHost]) -> None:
     """Their database is lost too. The domain goes on with the modules that were in the backup."""
     first, second, new = hosts
-    key, backup = str(first.root / "operator_key"), str(first.root / "keystead.backup")
+    key = str(first.root / "operator_key")
     with running_server() as server:
         begun = ("init", "--operator-key", key, "--name", "host-a")
         report = first.provision(*begun, "--database", server.format_url())
@@ -78,11 +79,11 @@ def test_one_new_host_takes_the_place_of_several(hosts: list[ProductionHost]) ->
             joined["application"],
         )
         ciphertext = encrypt_with_new_key(second, report)
-        run_json_command("backup", "--data", str(first.state), "--to", backup, "--with-root-slots")
+        backup = write_copy(first.state, first.root)
         first.kill()
         second.kill()
 
-        run_json_command("restore", backup, "--data", str(new.state / INSTALL_STAGING_DIRECTORY))
+        run_json_command("restore", *backup, "--data", str(new.state / INSTALL_STAGING_DIRECTORY))
         new.provision(*begun, "--database", server.format_url(server.create_database()))
         new.start()
         assert decrypt_when_serving(new, report, ciphertext) == b"kept"
@@ -94,7 +95,7 @@ def test_one_new_host_takes_the_place_of_several(hosts: list[ProductionHost]) ->
 def test_a_recovery_member_brings_a_host_back_to_production(hosts: list[ProductionHost], tmp_path: Path) -> None:
     """The backup has no root secrets, and the operator's key is not in it."""
     lost, new, _ = hosts
-    key, backup = str(lost.root / "operator_key"), str(tmp_path / "keystead.backup")
+    key = str(lost.root / "operator_key")
     (tmp_path / "passphrase").write_text("six words that dice have chosen")
     medium = (str(tmp_path / "medium"), "--passphrase-file", str(tmp_path / "passphrase"))
     report = lost.provision("init", "--operator-key", key)
@@ -104,11 +105,11 @@ def test_a_recovery_member_brings_a_host_back_to_production(hosts: list[Producti
     run_successfully("recovery", "make", *medium, "--data", str(lost.state), "--output", identity)
     sign = ("domain", "request", "--data", str(lost.state), "--yes", "--sign-with", key)
     run_successfully(*sign, "add-module", "recovery", f"file:{identity}", "--offline")
-    run_json_command("backup", "--data", str(lost.state), "--to", backup)
+    backup = write_copy(lost.state, tmp_path)
     lost.kill()
 
     data = ("--data", str(new.state / INSTALL_STAGING_DIRECTORY))
-    run_json_command("restore", backup, *data)
+    run_json_command("restore", *backup, *data)
     run_successfully("recovery", "begin", *data, "--output", request)
     run_successfully("operator", "sign", request, "--key", key)
     run_successfully("operator", "gather", request, f"{request}.sig", *data)

@@ -17,6 +17,7 @@ from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, OBJECT_STORE_KEY_FILE
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import Service, run_keystead_command, running_keystead
+from tests.backup_files import write_unencrypted_file
 from tests.forking.programs import allow_forked_services
 from tests.postgresql import running_server
 
@@ -86,7 +87,7 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     kept = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=kept, Plaintext=b"kept")["CiphertextBlob"]
     assert run_json_command("take-over", "--data", str(lost.state)) == {"taken_over": []}
-    run_json_command("backup", "--data", str(lost.state), "--to", backup, "--with-root-slots")
+    write_unencrypted_file(lost.state, Path(backup), root_slots=True)
     lost.kill()
 
     assert run_keystead_command("restore", "missing", "--data", str(new.state / INSTALL_STAGING_DIRECTORY)).returncode

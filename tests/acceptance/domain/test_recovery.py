@@ -24,6 +24,7 @@ from tests.acceptance.service import (
     running_keystead,
 )
 from tests.acceptance.service_processes import ServiceProcesses, running_services
+from tests.backup_files import write_copy
 
 pytestmark = [pytest.mark.slow]
 
@@ -99,7 +100,6 @@ def test_new_modules_on_new_hardware_serve_all_keys(tmp_path: Path) -> None:
     The domain demands an attribute that the new modules do not have yet, so that this takes three changes.
     """
     operator = Operator(tmp_path, tmp_path / "data")
-    backup = tmp_path / "keystead.backup"
     with running_keystead(operator.data) as service:
         operator.admit()
         assert (
@@ -109,10 +109,10 @@ def test_new_modules_on_new_hardware_serve_all_keys(tmp_path: Path) -> None:
             operator.change("set-attributes", module, "place=frankfurt")
         operator.change("demand-attributes", "modules", "place=frankfurt")
         key, ciphertext = create_key_and_ciphertext(service)
-        operator.run_successfully("backup", "--data", operator.data, "--to", backup)
+        backup = write_copy(operator.data, tmp_path)
         destroy_host(service)
     operator.data = tmp_path / "restored"
-    operator.run_successfully("restore", backup, "--data", operator.data)
+    operator.run_successfully("restore", *backup, "--data", operator.data)
     assert [operator.recover(number) for number in range(3)] == [[], [], ["module-3", "module-4"]]
     with running_keystead(operator.data) as service:
         assert decrypt(service, ciphertext) == b"before the loss"

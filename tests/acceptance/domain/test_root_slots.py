@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from keystead.host.exit_status import ExitStatus
 from tests.acceptance.domain.module_commands import run_module_command, wait_for_states
 from tests.acceptance.faults.chaos import SEED, run_load
 from tests.acceptance.marked_secrets import running_marked_service
@@ -31,12 +32,13 @@ def count_root_secret_deposits(log: Path, keeper: str) -> int:
     return sum(one["event"] == "root secret kept" and keeper in one["keeper"] for one in events)
 
 
-def create_backup(service: Service, name: str) -> str:
-    """Return the output of a backup with all available root slots."""
-    target = service.data.parent / name
-    taken = run_keystead_command("backup", "--data", str(service.data), "--to", str(target), "--with-root-slots")
-    assert taken.returncode == 0, taken.stderr
-    return taken.stderr
+def take_copy(service: Service, name: str) -> tuple[int, str]:
+    """Return the exit status and the messages of an extra copy with all available root secrets."""
+    keys, file = (str(service.data.parent / f"{name}.{suffix}") for suffix in ("keys", "age"))
+    key = str(service.data.parent / "recovery.key")
+    run_keystead_command("backup", "keygen", "--recovery-key", key, "--output", keys).check_returncode()
+    taken = run_keystead_command("backup", "--data", str(service.data), "--to", file, "--encrypt-with", keys)
+    return taken.returncode, taken.stderr
 
 
 @pytest.mark.timeout(300)
@@ -48,7 +50,7 @@ def test_modules_without_a_root_secret_on_disk_serve_and_survive_kills(tmp_path:
         assert read_status_json(service.data)["warnings"] == []
         for name in ("module-3", "module-4"):
             add_memory_only_module(service, name)
-        assert "no backup restores module-4" in create_backup(service, "mixed.backup")
+        assert take_copy(service, "mixed")[0] == ExitStatus.DONE
         for name in ("module-1", "module-2"):
             run_module_command(service, "remove", name, "--sign-with", key)
         both = {"module-3": "live", "module-4": "live"}
@@ -56,9 +58,8 @@ def test_modules_without_a_root_secret_on_disk_serve_and_survive_kills(tmp_path:
         (warning,) = read_status_json(service.data)["warnings"]
         assert "every key is lost for good" in warning
         assert warning in run_keystead_command("domain", "status", "--data", str(service.data)).stdout
-        response = create_backup(service, "memory.backup")
-        assert "the backup cannot be used alone" in response
-        assert "can decrypt every key" not in response
+        status, messages = take_copy(service, "memory")
+        assert (status, "add a recovery member" in messages) == (ExitStatus.WAITING, True)
         with run_load(service, SEED) as load:
             for name, other in (tuple(both), tuple(both)[::-1]):
                 load.wait_until_served(time.monotonic())

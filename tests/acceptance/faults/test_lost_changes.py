@@ -17,6 +17,7 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
+from tests.backup_files import write_copy
 from tests.postgresql import running_server
 
 pytestmark = pytest.mark.slow
@@ -215,15 +216,15 @@ def test_nothing_is_encrypted_under_a_rotation_that_a_failover_can_discard(tmp_p
 
 
 def test_a_restored_backup_starts_an_epoch_in_which_older_evidence_does_not_count(tmp_path):
-    data, restored, backup = tmp_path / "data", tmp_path / "restored", str(tmp_path / "backup")
+    data, restored = tmp_path / "data", tmp_path / "restored"
     with running_keystead(data) as service:
         kms = service.create_client()
         create_key(kms)
         wait_for_evidence(data)
-        assert run_keystead_command("backup", "--data", str(data), "--to", backup, "--with-root-slots").returncode == 0
+        backup = write_copy(data, tmp_path)
         create_key(kms)
         wait_for_evidence(data)
-    assert run_keystead_command("restore", backup, "--data", str(restored)).returncode == 0
+    assert run_keystead_command("restore", *backup, "--data", str(restored)).returncode == 0
     assert not (restored / "coordinator" / "journal").exists()
     shutil.copytree(data / "coordinator" / "journal", restored / "coordinator" / "journal")
     with running_keystead(restored) as service:

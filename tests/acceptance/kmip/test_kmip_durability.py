@@ -25,6 +25,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
 from tests.acceptance.service_processes import find_free_port
+from tests.backup_files import write_copy
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.soak, pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -72,23 +73,22 @@ def test_acknowledged_objects_survive_kill_9_and_a_restore(tmp_path):
         stored = read_all_objects(refresh_port(files, service))
         assert acknowledged.items() <= stored.items()
         assert read_status_json(data)["keys"] == len(stored), "no key is left without its object"
-        run_successfully("backup", "--data", data, "--to", tmp_path / "backup", "--with-root-slots")
-    run_successfully("restore", tmp_path / "backup", "--data", tmp_path / "restored")
+        backup = write_copy(data, tmp_path)
+    run_successfully("restore", *backup, "--data", tmp_path / "restored")
     with running_keystead(tmp_path / "restored", *KMIP_OPTIONS) as service:
         assert read_all_objects(refresh_port(files, service)) == stored, "with the same client.pem and ca.pem"
 
 
 def test_a_continuous_backup_restores_a_client_and_an_object_from_after_the_full_backup(tmp_path):
-    data, changes, backup = tmp_path / "data", tmp_path / "changes", tmp_path / "backup"
+    data, changes, key = tmp_path / "data", tmp_path / "changes", tmp_path / "recovery.key"
     changes.mkdir()
     with running_keystead(data, *KMIP_OPTIONS) as service:
-        run_successfully("backup", "continuous", "--to", changes, "--data", data)
-        run_successfully("backup", "--data", data, "--to", backup, "--with-root-slots")
+        run_successfully("backup", "setup", "--to", changes, "--recovery-key", key, "--data", data)
         files = add_client(service, "nas", tmp_path / "nas")
         objects = store_secret(files)
         wait_until_shipped(data)
         kill_everything(service)
-    run_successfully("restore", backup, "--changes-from", changes, "--data", tmp_path / "restored")
+    run_successfully("restore", "--from", changes, "--recovery-key", key, "--data", tmp_path / "restored")
     with running_keystead(tmp_path / "restored", *KMIP_OPTIONS) as service:
         assert read_all_objects(refresh_port(files, service)) == objects
 
@@ -156,7 +156,7 @@ def test_another_host_serves_the_objects_of_a_lost_host_and_a_backup_restores_th
         second.start()
         run_successfully("health", "--config", first.root / "etc/keystead/kmip.toml")
         objects |= store_secret(on_first)
-        run_successfully("backup", "--data", first.state, "--to", folder / "backup", "--with-root-slots")
+        backup = write_copy(first.state, folder)
         backed_up = dict(objects)
         first.kill()
         assert retry_until_success(lambda: read_all_objects(on_second)) == objects
@@ -164,7 +164,7 @@ def test_another_host_serves_the_objects_of_a_lost_host_and_a_backup_restores_th
         assert objects.items() <= read_all_objects(on_second).items()
         second.kill()
 
-        run_successfully("restore", folder / "backup", "--data", restored.state / "incoming")
+        run_successfully("restore", *backup, "--data", restored.state / "incoming")
         restored.provision("init", "--operator-key", key, "--name", "host-a", *options[restored])
         restored.start()
         assert retry_until_success(lambda: read_all_objects(on_first._replace(port=ports[restored]))) == backed_up

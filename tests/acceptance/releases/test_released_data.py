@@ -46,6 +46,7 @@ from tests.acceptance.service import (
     running_keystead,
 )
 from tests.acceptance.shifted_clock import shift_clock
+from tests.backup_files import write_copy
 from tests.postgresql import running_server
 from tests.release_files import find_last_release_file
 from tests.simulators.soft_hsm import LIBRARY, require_soft_hsm
@@ -153,7 +154,7 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
             run_successfully("shred", "verify", receipt, "--data", released.data)
         if is_main_archive:
             assert_commands_have_the_same_output(released.release, released.data)
-        run_successfully("backup", "--data", released.data, "--to", released.folder / "new.backup")
+        write_copy(released.data, released.folder)
         if is_main_archive:
             assert_make_up_works(released, service)
     assert_audit_trails_are_intact(released)

@@ -6,20 +6,19 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup.files.commands import inspect_backup, restore_to_directory, take_backup
+from keystead.admin.backup.files.commands import inspect_backup, restore_to_directory
 from keystead.admin.domain.operators import generate_key
 from keystead.admin.domain.signing import load_submitter_key
 from keystead.admin.provision.setup.production_host import lock_state_directory
 from keystead.backup.full import create
-from keystead.backup.full.create import _copy_files, create_backup
+from keystead.backup.full.create import _copy_files
 from keystead.backup.settings.reading import _read_file
 from keystead.errors import ForbiddenError
 from keystead.host.safe_paths import TrustedOwners, format_runuser_prefix, read_regular_file, resolve_private_directory
 from keystead.host.system import HostDisk
-from keystead.output.printing import TerminalDialog, print_result
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
-from tests.programs import require_root
+from tests.backup_files import write_unencrypted_file
 from tests.unit.backup.data_directories import data as data  # noqa: PLC0414  # a fixture
 from tests.unit.host.ownership import ADA, BEN, ROOT, give_to_another_user
 
@@ -83,7 +82,7 @@ def test_no_backup_is_unpacked_where_another_user_could_change_it(
     """And no file is left."""
     theirs, backup = tmp_path / "theirs", tmp_path / "keystead.backup"
     theirs.mkdir()
-    create_backup(data, backup, root_slots=False)
+    write_unencrypted_file(data, backup)
     (theirs / "copy").write_bytes(backup.read_bytes())
     give_to_another_user(theirs, monkeypatch)
     with pytest.raises(ForbiddenError, match="someone else could replace"):
@@ -91,40 +90,6 @@ def test_no_backup_is_unpacked_where_another_user_could_change_it(
     with pytest.raises(ForbiddenError, match="someone else could replace"):
         restore_to_directory(backup, theirs / "restored", None)
     assert [path.name for path in theirs.iterdir()] == ["copy"]
-
-
-def test_a_backup_can_be_written_to_another_users_directory(
-    data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Who can neither read it nor see any part of it before it is complete, and is told that it can be replaced."""
-    require_root()
-    theirs, seen = tmp_path / "theirs", []
-    theirs.mkdir()
-    give_to_another_user(theirs, monkeypatch)
-    monkeypatch.setattr(create, "gettempdir", lambda: str(tmp_path))
-    monkeypatch.setattr(create, "unpack_archive", lambda *_: seen.extend(theirs.iterdir()))
-    print_result(take_backup(data, theirs / "keystead.backup", TerminalDialog(), root_slots=False))
-    assert "others can delete or replace it" in capsys.readouterr().err
-    assert not seen
-    found = (theirs / "keystead.backup").stat()
-    assert (found.st_uid, stat.S_IMODE(found.st_mode)) == (os.getuid(), 0o600)
-
-
-def test_no_backup_follows_a_symlink_in_another_users_directory(
-    data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It could lead to where root's files have an effect."""
-    theirs, effective = tmp_path / "theirs", tmp_path / "effective"
-    theirs.mkdir()
-    effective.mkdir()
-    (theirs / "backups").symlink_to(effective)
-    give_to_another_user(theirs, monkeypatch)
-    with pytest.raises(ForbiddenError, match="is a symbolic link"):
-        create_backup(data, theirs / "backups" / "keystead.backup", root_slots=False)
-    (theirs / "keystead.backup").symlink_to(effective / "new")
-    with pytest.raises(ForbiddenError, match="already exists"):
-        create_backup(data, theirs / "keystead.backup", root_slots=False)
-    assert not list(effective.iterdir())
 
 
 def test_no_private_key_is_made_where_another_user_could_replace_it(
@@ -146,11 +111,8 @@ def test_a_backup_follows_no_link_of_another_user(data: Path, tmp_path: Path, mo
         assert read_regular_file(place) == b"of root"  # a link of one's own is good
         with monkeypatch.context() as patch:
             give_to_another_user(place, patch)
-            patch.setattr(
-                create, "resolve_private_directory", Path.resolve
-            )  # whose the backup's own folder is does not matter here
             with pytest.raises(ForbiddenError, match="link that another user made"):
-                create.create_backup(data, tmp_path / "keystead.backup", root_slots=True)
+                write_unencrypted_file(data, tmp_path / "keystead.backup", root_slots=True)
         place.unlink()
 
 
@@ -192,13 +154,6 @@ def test_reading_creates_no_directory(tmp_path: Path) -> None:
     """A mistyped name does not create a folder."""
     assert HostDisk(tmp_path / "mistyped").read("genesis") is None
     assert not list(tmp_path.iterdir())
-
-
-def test_a_file_beside_the_backup_is_left_alone(data: Path, tmp_path: Path) -> None:
-    """Only files that the command created are removed."""
-    (tmp_path / "keystead.backup.new").write_bytes(b"of somebody")
-    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
-    assert (tmp_path / "keystead.backup.new").read_bytes() == b"of somebody"
 
 
 def test_a_directory_that_becomes_a_symlink_is_not_followed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -211,7 +211,6 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "backup setup": (("--to", ".", "--recovery-key", "key", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "backup now": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "backup list": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
-    "backup settle": ((".", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "backup write": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "backup drill": (("--from", ".", "--recovery-key", "none.key"), ExitStatus.NOT_FOUND),
     "backup fetch": (("--recovery-key", "key", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),

@@ -25,6 +25,14 @@ ACCEPTED_CHANGES: set[tuple[str, str]] = {
     ("chart/backup/storage/storageClassName", "default"),
     ("chart/backup/upload", "default"),
     ("chart/backup/target", "pattern"),
+    ("command/backup/continuous/--s3-settings", "entry"),
+    ("command/backup/continuous/--to", "entry"),
+    ("command/backup/settle", "entry"),
+    ("command/backup/settle/--data", "entry"),
+    ("command/backup/settle/--json", "entry"),
+    ("command/backup/settle/--not-rotated", "entry"),
+    ("command/backup/settle/--rotated", "entry"),
+    ("command/backup/settle/argument 1", "entry"),
 }
 """Each changed entry and fact. The breaking changes of this version must list them all."""
 

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead import errors
-from keystead.admin.backup.common.advice import format_backup_command
+from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.backup.common.result_builder import report_remarks
 from keystead.admin.backup.settings.setup import take_backup_now
 from keystead.admin.domain import changes, documents, installation, rotation
@@ -181,7 +181,7 @@ def _wait_until_droppable(run: Run) -> str:
 
 def _describe_step(step: Step, status: RotationStatus, data: Path) -> str:
     if step is Step.BACK_UP:
-        return f"the drop needs a new backup: {format_backup_command(data)}"
+        return f"the drop needs a new backup: {suggest_proved_backup(data)}"
     if step is Step.RESUME:
         return f"the rotation is paused: {format_command('rotation', 'resume')}"
     if step is Step.BEGIN:
@@ -248,7 +248,7 @@ def _wait_for_documents(version: int) -> None:
 def back_up_new_secrets(run: Run) -> None:
     """Take the backup that must follow a series of drops, or ask for it."""
     if not _back_up(run):
-        run.note(f"take a backup with the new root secrets now: {format_backup_command(run.data)}")
+        run.note(f"take a backup with the new root secrets now: {suggest_proved_backup(run.data)}")
 
 
 def _show_consequences(

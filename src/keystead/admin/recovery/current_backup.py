@@ -5,7 +5,7 @@ A medium recovers no backup from before the version that it has followed.
 
 from pathlib import Path
 
-from keystead.admin.backup.common.advice import format_backup_command
+from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.backup.settings.setup import take_backup_now
 from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.cluster.pod_directory import call_at, open_pod_directory
@@ -53,7 +53,7 @@ def _back_up_version(data: Path, version: int) -> bool:
     raise ForbiddenError(
         f"the medium is unchanged, because it would recover no backup from before version {version} of the domain, "
         "and the last backup is older",
-        f"take a backup, and repeat this command: {format_backup_command(data)}",
+        f"take a backup, and repeat this command: {suggest_proved_backup(data)}",
     )
 
 

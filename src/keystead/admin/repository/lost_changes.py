@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
-from keystead.admin.backup.common.advice import format_backup_command
+from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.iam.forgotten_users import give_up_forgotten_users, has_forgotten_users
 from keystead.admin.repository import destructions, recovery_safeguards
@@ -212,7 +212,7 @@ def _report_recovery(
         )
     if recovered:
         # A continuous backup does not continue the full backups that were taken in the lost period.
-        print_message(f"next: take a full backup: {format_backup_command(data)}")
+        print_message(f"next: take a full backup: {suggest_proved_backup(data)}")
     if problem := _run_on_database(data, partial(_check_for_rolled_back_keys, data, data)):
         raise OperatorError(f"{problem.what}, and this command cannot repair that", problem.next_step)
     return ExitStatus.DONE
@@ -313,7 +313,7 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
         *describe_module_restarts(data),
         "next: repeat the lost changes, especially those that revoked access",
         f"next: see which deletions and expiries are back, and let them go ahead: {confirmation}",
-        f"next: take a full backup: {format_backup_command(data)}",
+        f"next: take a full backup: {suggest_proved_backup(data)}",
     )
     return ExitStatus.DONE
 

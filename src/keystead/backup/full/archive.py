@@ -87,15 +87,6 @@ def build_manifest_entry(path: str, file: Path) -> ManifestEntry:
     return ManifestEntry(path, file.stat().st_size, digest.hexdigest())
 
 
-def write_archive(target: Path, manifest: Manifest, source: Path) -> None:
-    """Write the files in the manifest to a new archive, durably; only this user can read it."""
-    descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _FILE_MODE)
-    with os.fdopen(descriptor, "wb") as file:
-        file.writelines(generate_archive(manifest, source))
-        file.flush()
-        os.fsync(descriptor)
-
-
 def generate_archive(manifest: Manifest, source: Path) -> Iterator[bytes]:
     """Yield an archive of the files in the manifest, piece by piece."""
     encoded = msgspec.json.encode(manifest)
@@ -149,18 +140,6 @@ def unpack_archive(archive: Path, directory: Path) -> Manifest:
         raise ForbiddenError(
             f"{archive} is damaged, or not a backup: {error}", "use another copy, or an older backup"
         ) from None
-
-
-def read_manifest(archive: Path) -> Manifest | None:
-    """Return the manifest of an unencrypted backup, without verifying the files; None if it is unreadable."""
-    try:
-        with (
-            _BoundedReader(io.FileIO(archive)) as file,
-            tarfile.open(fileobj=file, mode="r:", tarinfo=_BoundedHeader) as tar,
-        ):
-            return _read_manifest(tar, iter(tar))
-    except (OSError, tarfile.TarError, msgspec.DecodeError, ValueError, EOFError):
-        return None
 
 
 def _extract_and_verify(tar: tarfile.TarFile, directory: Path, database: Path | None = None) -> Manifest:

@@ -5,11 +5,9 @@ import errno
 import os
 import shutil
 import sqlite3
-import stat
 import time
 from contextlib import closing, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory, gettempdir
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,11 +16,8 @@ from keystead.backup.full.archive import (
     BACKUP_FORMAT_VERSION,
     Manifest,
     build_manifest_entry,
-    unpack_archive,
-    write_archive,
 )
 from keystead.backup.full.recovery_keys import WRITER_DIRECTORY
-from keystead.backup.full.scratch import create_work_directory
 from keystead.backup.settings.reading import add_settings_to_copy
 from keystead.backup.state import continuous_files, full_files, state_files, verification_cache
 from keystead.backup.state.clones import MACHINES_FILE
@@ -52,22 +47,24 @@ from keystead.host.data_directory import (
     Installation,
     locate_repository,
 )
-from keystead.host.open_directories import move_file_into_directory, open_directory
+from keystead.host.open_directories import move_file_into_directory
 from keystead.host.retention_clock import CLOCK_HISTORY_FILE
 from keystead.host.safe_paths import (
     read_regular_file,
     require_trusted_link,
-    resolve_private_directory,
-    resolve_safely,
     write_new_file,
 )
-from keystead.host.terminal import print_message
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Statement, Transaction
 from keystead.persistence.domain import backups, domain_directory
 from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.database_copy import SQLITE_WRITE_ERRORS, copy_database
-from keystead.persistence.engines.engine import format_display_name, is_postgresql_url, open_database_context
+from keystead.persistence.engines.engine import (
+    format_display_name,
+    is_postgresql_url,
+    open_database_context,
+    run_on_database,
+)
 from keystead.persistence.history import journal_copy
 from keystead.persistence.keys import rewrapping
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
@@ -100,48 +97,6 @@ _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
 """How long to wait for the domain's documents to arrive on a host that has just started."""
 
 
-def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, DomainState]:
-    """Write a backup and verify it, leaving nothing behind on failure. Raises OperatorError.
-
-    The target may be in another user's directory. That user can then delete or replace the backup, but not read it.
-    """
-    installation = require_installation(data)
-    if root_slots:
-        _require_local_modules(data)
-    work_parent = choose_staging_location(target.parent)
-    try:
-        with (
-            open_directory(target.parent) as directory_fd,
-            # Other jobs' directories are left alone: on a share, a lock does not show whether a host uses them.
-            create_work_directory(work_parent, ".keystead-") as work,
-        ):
-            _require_unused_name(target, directory_fd)
-            backup = work / "backup"
-            with TemporaryDirectory(dir=work) as copy:
-                manifest, state, record = _write_backup(
-                    data, installation.domain, Path(copy) / "data", backup, root_slots=root_slots
-                )
-            with TemporaryDirectory(dir=work) as verification_directory:
-                unpack_archive(backup, Path(verification_directory))
-            _require_unused_name(target, directory_fd)  # checked again, since large databases take minutes
-            store_backup(directory_fd, backup, target)
-            if _is_readable_by_others(os.lstat(target.name, dir_fd=directory_fd)):
-                print_message(
-                    f"warning: the file system lets other users read {target}, which is not encrypted",
-                    "move the file, or restrict the mount, for example with file_mode=0600",
-                )
-    except OSError as error:
-        raise OperatorError(
-            f"cannot write {target}: {error.strerror}",
-            f"free some space in {work_parent} for the backup's temporary files, or choose another file with --to",
-        ) from None
-    record_backup(data, manifest)
-    # With automatic backups, this record says what the target alone restores, and only the coordinator knows that.
-    if record is not None and continuous_files.read_policy(data) is None:
-        _save_last_full_backup_record(data, record)
-    return manifest, state
-
-
 def store_backup(directory_fd: int, backup: Path, target: Path) -> None:
     """Durably move a finished backup into the open directory of ``target``; raises OperatorError if that is full."""
     try:
@@ -164,84 +119,37 @@ def require_installation(data: Path) -> Installation:
     return installation
 
 
-def record_backup(data: Path, manifest: Manifest, proof: Proof | None = None) -> None:
-    """Record a backup in the database, with its proof if it is encrypted; raises OperatorError."""
+def record_backup(data: Path, manifest: Manifest, proof: Proof | None = None, *, has_way_back: bool = True) -> None:
+    """Record an extra copy, which permits the drop of a domain key if it has a way back; raises RepositoryError."""
     is_automatic = continuous_files.read_policy(data) is not None
-    content = backups.BackupContent(manifest.version, manifest.has_root_secrets, proof, is_only_for_drops=is_automatic)
-    repository = locate_repository(data)
-    if is_postgresql_url(repository):
-        asyncio.run(_record_backup_in_postgresql(repository, manifest, content))
-    else:
-        _record_backup_in_sqlite(Path(repository), manifest, content)
+    content = backups.BackupContent(
+        manifest.version, manifest.has_root_secrets, proof, permits_drop=has_way_back, is_only_for_drops=is_automatic
+    )
+
+    async def record(transaction: Transaction) -> None:
+        revision = (await transaction.fetch(SELECT_INSTALLED_REVISIONS))[-1][0]
+        await transaction.execute_all(_build_record_statements(manifest, content, revision))
+
+    run_on_database(locate_repository(data), lambda database: database.write(record))
 
 
 def record_restored_backup(data: Path, manifest: Manifest, proof: Proof | None = None) -> None:
     """Record a backup in its restored database, whose last backup is otherwise an earlier one that may be gone."""
-    with suppress(OperatorError, RepositoryUnavailable):  # no reason to fail a restore
-        with sqlite.open_read_only(data / SQLITE_FILE) as connection:
-            has_earlier_backup = connection.execute("SELECT 1 FROM backups LIMIT 1").fetchone() is not None
+    with (
+        suppress(sqlite3.Error, RepositoryUnavailable),  # no reason to fail a restore
+        closing(sqlite.connect_to_write(data / SQLITE_FILE)) as connection,
+    ):
+        has_earlier_backup = connection.execute("SELECT 1 FROM backups LIMIT 1").fetchone() is not None
         if has_earlier_backup and proof is not Proof.FAILED:
             content = backups.BackupContent(manifest.version, manifest.has_root_secrets, proof)
-            _record_backup_in_sqlite(data / SQLITE_FILE, manifest, content)
+            revision = connection.execute(SELECT_INSTALLED_REVISIONS).fetchall()[-1][0]
+            for statement in _build_record_statements(manifest, content, revision):
+                connection.execute(*statement)
 
 
-def choose_staging_location(directory: Path) -> Path:
-    """Return the directory in which to assemble a backup.
-
-    This is the target directory, or the system's temporary directory if other users can write to the target, or
-    if it is a share that chooses the owner or mode of new files.
-    """
-    if resolve_safely(directory).risk or not _can_hold_private_files(directory):
-        directory = Path(gettempdir())
-    return resolve_private_directory(directory)
-
-
-def _can_hold_private_files(directory: Path) -> bool:
-    with suppress(OSError), TemporaryDirectory(prefix=".keystead-", dir=directory) as probe:
-        status = Path(probe).stat()
-        return status.st_uid == os.geteuid() and not _is_readable_by_others(status)
-    return True  # the backup itself then reports why it cannot write there
-
-
-def _is_readable_by_others(status: os.stat_result) -> bool:
-    return bool(status.st_mode & (stat.S_IRGRP | stat.S_IROTH))
-
-
-def _require_local_modules(data: Path) -> None:
-    """Raise ForbiddenError if the modules run elsewhere, such as in other pods, so their root secrets are not here."""
-    names = service_names.read_module_list(data)
-    if not any((data / name).is_dir() for name in names):
-        raise ForbiddenError(
-            f"--with-root-slots needs the security modules' files, but those of {', '.join(names)} are not in {data}",
-            "omit --with-root-slots, and set up offline recovery instead; see docs/how-to/disaster-recovery.md",
-        )
-
-
-def _require_unused_name(target: Path, directory_fd: int) -> None:
-    if target.name in os.listdir(directory_fd):
-        raise ForbiddenError(f"{target} already exists", "choose another file with --to")
-
-
-def _write_backup(
-    data: Path, domain: str, copy: Path, backup: Path, *, root_slots: bool
-) -> tuple[Manifest, DomainState, state_files.FullBackupRecord | None]:
-    """Copy the data to a new directory, and archive the copy.
-
-    Returns the manifest, the domain state, and the record of this backup that the continuous backup needs (None if
-    continuous backup is off).
-    """
-    # Read this first, so that the copy contains everything that was shipped before this point.
-    start = continuous_files.read_replay_starting_point(data)
-    started_at = copy_snapshot(data, domain, copy, copy / SQLITE_FILE, root_slots=root_slots)
-    continuous_files.store_replay_starting_point(copy, start)
-    state = verify_domain(copy, domain)
-    manifest = build_manifest(copy, state, started_at, root_slots=root_slots)
-    write_archive(backup, manifest, copy)
-    return (
-        manifest,
-        state,
-        None if start is None else continuous_files.build_full_backup_record(copy, start, started_at, state),
-    )
+def _build_record_statements(manifest: Manifest, content: backups.BackupContent, revision: str) -> list[Statement]:
+    domain_keys = bytes.fromhex("".join(manifest.domain_keys))
+    return backups.build_backup_statements(revision, bytes.fromhex(manifest.id), manifest.taken, domain_keys, content)
 
 
 def build_manifest(copy: Path, state: DomainState, taken: int, *, root_slots: bool) -> Manifest:
@@ -319,52 +227,6 @@ def _read_pending_domain_keys(directory: Path) -> set[bytes]:
     except FormatError:
         return set()
     return set() if body is None else {entry.id for entry in body.state.domain_keys}
-
-
-def _record_backup_in_sqlite(repository: Path, manifest: Manifest, content: backups.BackupContent) -> None:
-    """Record the backup and the domain keys that it needs, so that the coordinator does not destroy them too early."""
-    try:
-        with closing(sqlite.connect_to_write(repository)) as connection:
-            revision = connection.execute(SELECT_INSTALLED_REVISIONS).fetchall()[-1][0]
-            for statement in _build_record_statements(manifest, content, revision):
-                connection.execute(*statement)
-    except (sqlite3.Error, RepositoryUnavailable) as error:
-        raise _build_backup_not_recorded_error(error) from None
-
-
-async def _record_backup_in_postgresql(repository: str, manifest: Manifest, content: backups.BackupContent) -> None:
-    async def record(transaction: Transaction) -> None:
-        revision = (await transaction.fetch(SELECT_INSTALLED_REVISIONS))[-1][0]
-        for statement in _build_record_statements(manifest, content, revision):
-            await transaction.execute(*statement)
-
-    try:
-        async with open_database_context(repository) as database:
-            await database.write(record)
-    except RepositoryUnavailable as error:
-        raise _build_backup_not_recorded_error(error) from None
-
-
-def _build_record_statements(manifest: Manifest, content: backups.BackupContent, revision: str) -> list[Statement]:
-    domain_keys = bytes.fromhex("".join(manifest.domain_keys))
-    return backups.build_backup_statements(revision, bytes.fromhex(manifest.id), manifest.taken, domain_keys, content)
-
-
-def _save_last_full_backup_record(data: Path, record: state_files.FullBackupRecord) -> None:
-    try:
-        continuous_files.write_state_file(data, state_files.LAST_FULL_BACKUP_FILE, record)
-    except OSError as error:
-        raise OperatorError(
-            f"the backup is complete, but cannot be recorded in {data / service_names.COORDINATOR_SERVICE}: "
-            f"{error.strerror}",
-            "check that the directory is writable and has free space, then take another backup",
-        ) from None
-
-
-def _build_backup_not_recorded_error(error: Exception) -> OperatorError:
-    return OperatorError(
-        f"the backup is complete, but cannot be recorded in the database: {error}", "take another one later"
-    )
 
 
 def copy_snapshot(data: Path, domain: str, copy: Path, database: Path, *, root_slots: bool) -> int:

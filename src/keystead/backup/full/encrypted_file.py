@@ -118,14 +118,6 @@ def read_claims(start: bytes) -> Claims | None:
     return None
 
 
-def read_salts(file: Path) -> list[bytes]:
-    """Return the salt of each recipient of a file; none if it cannot be read."""
-    with suppress(OSError, FormatError), file.open("rb") as stream:
-        stanzas = age.parse_header(stream.read(age.MAX_HEADER_BYTES)).stanzas
-        return [body[: sealing.SALT_BYTES] for arguments, body in stanzas if arguments == _TAG_STANZA]
-    return []
-
-
 def open_header(start: bytes, identity: age.Identity) -> OpenedHeader:
     """Decrypt and authenticate the header at the start of a file; raises FormatError, SealError, SignatureError."""
     header = age.parse_header(start)

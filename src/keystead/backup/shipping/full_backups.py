@@ -237,7 +237,7 @@ class FullBackups:
         await shipper.run_upload(store.upload, entry, self._writer.locate_ciphertext(backup_id))
         last = next(reversed(catalog.entries), None)
         is_ordered = policy.order != ("" if last is None else last.order)
-        await self._record(entry, report.record, permits_drop=is_ordered or not is_on_host)
+        await self._record(entry, report.record, permits_drop=entry.has_way_back and (is_ordered or not is_on_host))
         await self._save(replace(catalog, entries=(*catalog.entries, entry), failure="", failed_order=""))
         return True
 

@@ -1,4 +1,4 @@
-"""Writes and parses the names of the backups that a job stores in a directory."""
+"""Writes and parses the names of the backups that ``backup --to`` stores in a directory."""
 
 import re
 from contextlib import suppress
@@ -19,10 +19,9 @@ class JobFileName(NamedTuple):
     """Empty in the unencrypted backups of version 0.8."""
 
 
-def format_ending(domain_prefix: str, epoch: int, place: str | None, suffix: str) -> str:
-    """Return the part of a name that says who wrote the file. The names of version 0.8 have no ``place``."""
-    writer = f"{domain_prefix}-{epoch}" if place is None else f"{domain_prefix}-{epoch}-{place}"
-    return f".{writer}{suffix}"
+def format_ending(domain_prefix: str, epoch: int, place: str, suffix: str) -> str:
+    """Return the part of a name that says who wrote the file."""
+    return f".{domain_prefix}-{epoch}-{place}{suffix}"
 
 
 def format_name(time: int, ending: str = "") -> str:
@@ -38,12 +37,6 @@ def parse_name(name: str) -> JobFileName | None:
             if moment.year < MAXYEAR:  # otherwise the next file may have no later name
                 return JobFileName(int(moment.timestamp()) * 1000, match["domain"] or "")
     return None
-
-
-def has_ending(name: str, ending: str) -> bool:
-    """Whether a name consists of only a time and this ending."""
-    parsed = parse_name(name)
-    return parsed is not None and name == format_name(parsed.time, ending)
 
 
 def is_of_other_domain(name: str, domain: str) -> bool:

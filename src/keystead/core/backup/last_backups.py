@@ -11,7 +11,7 @@ ROOT_SECRETS: Final = "root-secrets"
 
 
 class BackupSecrets(msgspec.Struct, frozen=True):
-    """The secrets that open one backup. An unencrypted file lists none, because it needs no drill."""
+    """The secrets that open one backup."""
 
     file: str
     taken: int

@@ -33,7 +33,7 @@ class BackupContent(NamedTuple):
     proof: Proof | None = None
     """None for an unencrypted backup, which is not tested."""
     permits_drop: bool = True
-    """False for an automatic backup on the host's own disk."""
+    """False for a backup without a way back, and for an automatic one on the host's own disk."""
     is_only_for_drops: bool = False
     """True for a file beside automatic backups, which must not pass for the last of them. Its row has no proof."""
 
@@ -48,7 +48,7 @@ def build_backup_statements(
     if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS and content.has_root_secrets is not None:
         row["has_root_secrets"] = int(content.has_root_secrets)
     if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS and content.is_only_for_drops:
-        return [_build_insert(row | {"permits_drop": 1})]
+        return [_build_insert(row | {"permits_drop": int(content.permits_drop)})]
     if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS and content.proof is not None:
         row["proof"] = content.proof.value
         row["permits_drop"] = int(content.permits_drop)
@@ -101,11 +101,6 @@ async def read_last_test(database: Queries) -> tuple[Proof, int] | None:
     """Return the result and time of the last backup that was proved or checked. Raises RepositoryUnavailable."""
     rows = await database.fetch(_SELECT_LAST_TEST) if await has_content_columns(database) else ()
     return (Proof(rows[0][0]), rows[0][1]) if rows else None
-
-
-async def list_times_of_encrypted_backups(database: Queries) -> list[int]:
-    """Return when each backup was taken that is or may be encrypted. Raises RepositoryUnavailable."""
-    return [taken for (taken,) in await database.fetch("SELECT taken FROM backups WHERE permits_drop IS NOT NULL")]
 
 
 async def _read_revision(database: Queries) -> str:

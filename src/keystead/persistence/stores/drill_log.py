@@ -1,6 +1,6 @@
-"""The database rows about drills, and about the files and directories of jobs. They are not authenticated."""
+"""The database rows about drills, extra copies and replaced recovery keys. They are not authenticated."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
@@ -8,16 +8,14 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.backup.drills import NO_MEMBER, DrillLog
-from keystead.core.backup.job_directories import JobDirectory
 from keystead.core.backup.last_backups import BackupSecrets
 from keystead.persistence.database import Database, Queries, Transaction
 from keystead.persistence.keys.held_keys import read_clock_record
-from keystead.primitives.digest import sha256
 
 T = TypeVar("T")
 
 _LOG_ROW: Final = "drills"
-_DIRECTORY_ROW_PREFIX: Final = "job-directory/"
+_REPLACED_KEYS_ROW: Final = "replaced-recovery-keys"
 _SELECT_ROWS: Final = "SELECT CAST(content AS BLOB) FROM registers WHERE name LIKE ?"
 _LOCK_ROW: Final = "UPDATE registers SET generation = 0 WHERE name = ?"
 _REPLACE_ROW: Final = """
@@ -72,26 +70,20 @@ async def write_job_backups(database: Database, job: str, backups: Sequence[Back
     await database.write(lambda transaction: transaction.execute(_REPLACE_ROW, values))
 
 
-async def read_job_directories(database: Queries) -> list[JobDirectory]:
-    """Return the record of each directory that a job has used; raises RepositoryError."""
-    directories = await _read_rows(database, f"{_DIRECTORY_ROW_PREFIX}%", JobDirectory)
-    return sorted(directories, key=lambda directory: directory.path)
+async def read_replaced_keys(database: Queries | Transaction) -> set[str]:
+    """Return the fingerprints of the recovery keys that were removed; raises RepositoryError."""
+    return set().union(*await _read_rows(database, _REPLACED_KEYS_ROW, list[str]))
 
 
-async def update_job_directory(
-    database: Database, path: str, change: Callable[[JobDirectory], JobDirectory]
-) -> JobDirectory:
-    """Change the record of a directory, and return it; raises RepositoryError."""
-    row = _DIRECTORY_ROW_PREFIX + sha256(path.encode()).hex()
+async def update_replaced_keys(database: Database, removed: Collection[str], trusted: Collection[str]) -> None:
+    """Add the ``removed`` fingerprints, and take out the ``trusted`` ones; raises RepositoryError."""
 
-    async def write(transaction: Transaction) -> JobDirectory:
-        await transaction.execute(_LOCK_ROW, (row,))
-        earlier = await _read_rows(transaction, row, JobDirectory)
-        changed = change(earlier[0] if earlier else JobDirectory(path))
-        await transaction.execute(_REPLACE_ROW, (row, msgspec.json.encode(changed)))
-        return changed
+    async def write(transaction: Transaction) -> None:
+        await transaction.execute(_LOCK_ROW, (_REPLACED_KEYS_ROW,))
+        replaced = (await read_replaced_keys(transaction)).union(removed).difference(trusted)
+        await transaction.execute(_REPLACE_ROW, (_REPLACED_KEYS_ROW, msgspec.json.encode(sorted(replaced))))
 
-    return await database.write(write)  # no failpoint: a job stores and deletes nothing until this has succeeded
+    await database.write(write)  # no failpoint: the change of recipients counts as unfinished until this has succeeded
 
 
 async def _read_whole_log(database: Queries | Transaction) -> DrillLog:

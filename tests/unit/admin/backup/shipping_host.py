@@ -157,7 +157,7 @@ class Host:
         restored = self.folder / "restored"
         shutil.rmtree(restored, ignore_errors=True)
         summary = restore_to_directory(
-            self.folder / backup, restored, None, ReplayOptions(str(self.target), until=until)
+            self.folder / backup, restored, None, ReplayOptions(str(self.target), until=until), accepts_gap=True
         )
         with closing(sqlite3.connect(restored / "repository.sqlite")) as database:
             keys = "".join(key for (key,) in database.execute("SELECT key_id FROM keys ORDER BY key_id"))

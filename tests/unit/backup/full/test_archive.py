@@ -18,7 +18,6 @@ from keystead.admin.backup.files.commands import (
     preview_restore,
     restore_backup,
     restore_to_directory,
-    take_backup,
     verify_backup,
 )
 from keystead.admin.backup.restore.summaries import find_lost_versions
@@ -31,12 +30,10 @@ from keystead.backup.full.archive import (
     ManifestEntry,
     build_manifest_entry,
     unpack_archive,
-    write_archive,
 )
-from keystead.backup.full.create import create_backup
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import AddDomainKey, RetireDomainKey
-from keystead.errors import ForbiddenError, OperatorError, UsageError
+from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.safe_paths import write_new_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
@@ -45,6 +42,7 @@ from keystead.persistence.domain.domain_directory import DomainTokenFiles
 from keystead.persistence.domain.rotations import SqlRotationRepository
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.engines.sqlite import Connection, connect_to_read, upgrade
+from tests.backup_files import write_archive, write_unencrypted_file
 from tests.simulators.forgery import forge_genesis
 from tests.simulators.memory_root_slots import MemorySlotDomain
 from tests.unit.backup.data_directories import RotatedDataDirectory, data, make_data_directory_with_domain
@@ -80,7 +78,6 @@ def write_sample_backup(folder: Path, **changes: object) -> Manifest:
 def test_a_backup_unpacks_to_its_original_contents(tmp_path: Path) -> None:
     """Every file returns, for this user alone."""
     manifest = write_sample_backup(tmp_path)
-    assert (tmp_path / "backup.tar").stat().st_mode & 0o777 == 0o600
     assert unpack_archive(tmp_path / "backup.tar", tmp_path / "target") == manifest
     for path, content in CONTENTS.items():
         assert (tmp_path / "target" / path).read_bytes() == content
@@ -186,19 +183,18 @@ def test_backup_warns_if_it_cannot_restore_any_module(
 ) -> None:
     """Nobody relies on root slots in a backup for those that have theirs in memory alone."""
     backup = tmp_path / "keystead.backup"
-    print_result(take_backup(data, backup, TerminalDialog(), root_slots=True))
+    write_unencrypted_file(data, backup, root_slots=True)
     print_result(verify_backup(backup))
     print_result(restore_backup(backup, tmp_path / "restored", None, TerminalDialog(), dry_run=True))
-    assert capsys.readouterr().err.count("the root secrets of all modules exist only in memory") == 3
+    assert capsys.readouterr().err.count("the root secrets of all modules exist only in memory") == 2
 
 
-def test_backup_and_restore_report_where_objects_are_stored(
+def test_a_restore_reports_where_objects_are_stored(
     data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A backup has their keys alone."""
     (data / "object-store").mkdir()
-    print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
-    assert f"objects, which are in {data}/object-store" in capsys.readouterr().err
+    write_unencrypted_file(data, tmp_path / "keystead.backup")
     print_result(
         restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", data, TerminalDialog(), dry_run=False)
     )
@@ -208,7 +204,7 @@ def test_backup_and_restore_report_where_objects_are_stored(
 def test_a_restore_that_is_compared_with_nothing_warns_of_lost_revocations(
     data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
+    write_unencrypted_file(data, tmp_path / "keystead.backup")
     for against in (None, data):
         print_result(
             restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", against, TerminalDialog(), dry_run=True)
@@ -216,17 +212,9 @@ def test_a_restore_that_is_compared_with_nothing_warns_of_lost_revocations(
         assert ("removed since then have access again" in capsys.readouterr().err) == (against is None)
 
 
-def test_root_secrets_cannot_be_backed_up_without_module_directories(data: Path, tmp_path: Path) -> None:
-    """As in the pod of a coordinator, whose modules have pods of their own."""
-    (data / "module-1").rmdir()
-    with pytest.raises(ForbiddenError, match="module-1, module-2 are not in"):
-        create_backup(data, tmp_path / "keystead.backup", root_slots=True)
-    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
-
-
 def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
     """When it was begun, and which domain keys it needs: it drops none of these."""
-    manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+    manifest = write_unencrypted_file(data, tmp_path / "keystead.backup")
     with closing(sqlite3.connect(data / "repository.sqlite")) as database, database:
         database.execute(
             "INSERT INTO backups VALUES (x'01', ?, 0, ?, 0, NULL, NULL)", (manifest.taken + 2, b"a" * 16 + b"b" * 16)
@@ -243,28 +231,6 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
     asyncio.run(known_needs())
 
 
-def test_a_backup_before_an_update_needs_no_newer_schema(data: Path, tmp_path: Path) -> None:
-    """The former version may run still; what the backup needs is not noted then."""
-    with closing(sqlite3.connect(data / "repository.sqlite")) as database, database:
-        for table in (
-            "writers",
-            "leases",
-            "registers",
-            "journal_pending",
-            "journal",
-            "lost_changes",
-            "rolled_back_keys",
-        ):
-            database.execute(f"DROP TABLE {table}")
-        for column in ("permits_drop", "proof", "has_root_secrets"):
-            database.execute(f"ALTER TABLE backups DROP COLUMN {column}")
-        database.execute("ALTER TABLE backups DROP COLUMN domain_keys")
-        database.execute("UPDATE alembic_version SET version_num = '0006'")
-    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
-    with closing(sqlite3.connect(data / "repository.sqlite")) as database:
-        assert database.execute("SELECT count(*) FROM backups").fetchone() == (1,)
-
-
 @pytest.fixture
 def rotated_directory(tmp_path: Path) -> RotatedDataDirectory:
     """Return a data directory whose former domain key was dropped."""
@@ -279,7 +245,7 @@ def test_records_of_a_shredded_key_do_not_block_a_backup(
     """Its domain key was dropped so that nobody opens it; a backup of before, which names that too, is good still."""
     rotated_directory.store_key("shredded", rotated_directory.newest, rotated_directory.former)
     backup = tmp_path / "keystead.backup"
-    manifest, _ = create_backup(rotated_directory.data, backup, root_slots=False)
+    manifest = write_unencrypted_file(rotated_directory.data, backup)
     assert manifest.domain_keys == [rotated_directory.newest.hex()]
     unpack_archive(backup, tmp_path / "unpacked")
     both = sorted((rotated_directory.newest.hex(), rotated_directory.former.hex()))
@@ -297,7 +263,7 @@ def test_a_domain_key_rotation_loses_no_keys_in_a_restore(
         "key", rotated_directory.domain.state.newest_key_id, rotated_directory.domain.state.newest_key_id
     )
     backup = tmp_path / "keystead.backup"
-    create_backup(rotated_directory.data, backup, root_slots=False)
+    write_unencrypted_file(rotated_directory.data, backup)
     assert preview_restore(backup, tmp_path / "restored", rotated_directory.data).lost == ()
     rotated_directory.change(AddDomainKey())
     with closing(sqlite3.connect(rotated_directory.data / "repository.sqlite")) as database, database:
@@ -312,7 +278,7 @@ def test_key_material_that_was_added_after_the_backup_is_listed_as_lost(
     rotated_directory: RotatedDataDirectory, tmp_path: Path
 ) -> None:
     rotated_directory.store_key("key", rotated_directory.newest, rotated_directory.newest)
-    create_backup(rotated_directory.data, tmp_path / "keystead.backup", root_slots=False)
+    write_unencrypted_file(rotated_directory.data, tmp_path / "keystead.backup")
     with closing(sqlite3.connect(rotated_directory.data / "repository.sqlite")) as database, database:
         database.execute("INSERT INTO key_tokens VALUES ('key', 2, ?, 'token')", (rotated_directory.newest,))
     summary = preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", rotated_directory.data)
@@ -332,8 +298,8 @@ def test_a_backup_in_which_the_domain_changed_is_copied_again(
         return connect_to_read(path)
 
     monkeypatch.setattr(create.sqlite, "connect_to_read", connect)
-    _, state = create_backup(rotated_directory.data, tmp_path / "keystead.backup", root_slots=False)
-    assert state.version == rotated_directory.domain.state.version
+    manifest = write_unencrypted_file(rotated_directory.data, tmp_path / "keystead.backup")
+    assert manifest.version == rotated_directory.domain.state.version
     assert read.count(source) == 2
 
 
@@ -346,8 +312,8 @@ def test_records_under_a_domain_key_that_is_being_added_are_backed_up(
     rotated_directory.domain.install(token)
     coming = rotated_directory.domain.state.newest_key_id
     rotated_directory.store_key("key", coming, coming)
-    manifest, state = create_backup(rotated_directory.data, tmp_path / "keystead.backup", root_slots=False)
-    assert (manifest.domain_keys, state.newest_key_id) == ([coming.hex()], rotated_directory.newest)
+    manifest = write_unencrypted_file(rotated_directory.data, tmp_path / "keystead.backup")
+    assert (manifest.domain_keys, manifest.version) == ([coming.hex()], rotated_directory.domain.state.version - 1)
 
 
 def test_the_output_explains_how_to_open_records_under_a_retired_domain_key(
@@ -357,27 +323,19 @@ def test_the_output_explains_how_to_open_records_under_a_retired_domain_key(
     rotated_directory.store_key("key", rotated_directory.newest, rotated_directory.newest)
     rotated_directory.change(AddDomainKey())
     rotated_directory.change(RetireDomainKey(rotated_directory.newest))
-    print_result(take_backup(rotated_directory.data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
+    write_unencrypted_file(rotated_directory.data, tmp_path / "keystead.backup")
     print_result(verify_backup(tmp_path / "keystead.backup"))
     print_result(
         restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", None, TerminalDialog(), dry_run=True)
     )
-    assert capsys.readouterr().err.count(f"reinstate-domain-key {rotated_directory.newest.hex()[:16]}") == 3
-
-
-def test_a_backup_does_not_overwrite_a_file(data: Path, tmp_path: Path) -> None:
-    """Perhaps that is the last good one."""
-    (tmp_path / "keystead.backup").write_bytes(b"another")
-    with pytest.raises(OperatorError, match="already exists"):
-        create_backup(data, tmp_path / "keystead.backup", root_slots=False)
-    assert (tmp_path / "keystead.backup").read_bytes() == b"another"
+    assert capsys.readouterr().err.count(f"reinstate-domain-key {rotated_directory.newest.hex()[:16]}") == 2
 
 
 def test_backup_fails_if_a_module_file_changes_during_every_attempt(data: Path, tmp_path: Path) -> None:
     """Its file and its root slot belong together; here the file has other content whenever it is read."""
     (data / "module-1" / "module.sealed").symlink_to("/proc/sys/kernel/random/uuid")
     with pytest.raises(OperatorError, match="changed during every attempt"):
-        create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+        write_unencrypted_file(data, tmp_path / "keystead.backup")
     assert [path.name for path in tmp_path.iterdir()] == ["data"]
 
 
@@ -385,12 +343,12 @@ def test_backup_fails_for_records_under_a_dropped_domain_key(data: Path, tmp_pat
     """Who finds out only when he restores has lost them."""
     add_key(data, "key")
     with pytest.raises(OperatorError, match="dropped: 6464646464646464"):
-        create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+        write_unencrypted_file(data, tmp_path / "keystead.backup")
 
 
 def test_a_backup_whose_manifest_has_the_wrong_domain_version_is_not_restored(data: Path, tmp_path: Path) -> None:
     """What it says of itself is not signed; the documents in it are."""
-    manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+    manifest = write_unencrypted_file(data, tmp_path / "keystead.backup")
     unpack_archive(tmp_path / "keystead.backup", tmp_path / "unpacked")
     write_archive(tmp_path / "forged", msgspec.structs.replace(manifest, version=1), tmp_path / "unpacked")
     with pytest.raises(OperatorError, match="does not match its manifest"):
@@ -400,7 +358,7 @@ def test_a_backup_whose_manifest_has_the_wrong_domain_version_is_not_restored(da
 
 def test_a_backup_is_compared_with_newer_data(data: Path, tmp_path: Path) -> None:
     """Not with an older copy; and if a domain key that it needs is gone from there, it must not bring it back."""
-    manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+    manifest = write_unencrypted_file(data, tmp_path / "keystead.backup")
     assert find_lost_versions(manifest, data) == []
     with pytest.raises(OperatorError, match="older than the backup"):
         find_lost_versions(msgspec.structs.replace(manifest, version=1), data)
@@ -413,7 +371,7 @@ def test_an_analysed_database_still_matches_the_schema(data: Path, tmp_path: Pat
     with closing(sqlite3.connect(data / "repository.sqlite")) as database:
         database.execute("ANALYZE")
         assert database.execute("SELECT 1 FROM sqlite_master WHERE name = 'sqlite_stat1'").fetchone()
-    print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
+    write_unencrypted_file(data, tmp_path / "keystead.backup")
 
 
 def test_a_database_with_another_schema_is_not_queried(data: Path, tmp_path: Path) -> None:
@@ -422,22 +380,7 @@ def test_a_database_with_another_schema_is_not_queried(data: Path, tmp_path: Pat
         database.execute("ALTER TABLE key_tokens RENAME TO others")
         database.execute("CREATE VIEW key_tokens AS SELECT * FROM others")
     with pytest.raises(OperatorError, match="schema does not match"):
-        print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
-
-
-def test_a_backup_directory_retains_the_newest_backups(data: Path, tmp_path: Path) -> None:
-    """What else is there stays, and a file is no folder of backups."""
-    folder = tmp_path / "backups"
-    folder.mkdir()
-    for name in ("keystead-20250101T000000Z.backup", "keystead-20250102T000000Z.backup", "keystead-mine.backup"):
-        print_result(take_backup(data, folder / name, TerminalDialog(), root_slots=False))
-    print_result(take_backup(data, folder, TerminalDialog(), keep=2, root_slots=False))
-    kept = sorted(path.name for path in folder.iterdir())
-    assert kept[0] == "keystead-20250102T000000Z.backup"
-    assert len(kept) == 3
-    inspect_backup(folder / kept[1])
-    with pytest.raises(UsageError):
-        print_result(take_backup(data, tmp_path / "keystead.backup", TerminalDialog(), keep=2, root_slots=False))
+        write_unencrypted_file(data, tmp_path / "keystead.backup")
 
 
 def test_audit_trails_are_not_backed_up(data: Path, tmp_path: Path) -> None:
@@ -447,7 +390,7 @@ def test_audit_trails_are_not_backed_up(data: Path, tmp_path: Path) -> None:
     HostDisk(data / "authentication" / "trail-00").write("1.log", b"uses")
     HostDisk(data / "events").write("index.sqlite", b"uses")
     backup = tmp_path / "keystead.backup"
-    print_result(take_backup(data, backup, TerminalDialog(), root_slots=False))
+    write_unencrypted_file(data, backup)
     unpack_archive(backup, tmp_path / "unpacked")
     assert [path.name for path in (tmp_path / "unpacked" / "module-1").iterdir()] == ["module.sealed"]
     assert not (tmp_path / "unpacked" / "events").exists()
@@ -465,13 +408,6 @@ def simulate_full_disk() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
 
 
-def test_a_full_disk_is_not_blamed_on_the_database(data: Path, tmp_path: Path) -> None:
-    """Who backs up is told where room is missing, and nothing stays behind."""
-    with simulate_full_disk(), pytest.raises(OperatorError, match=r"cannot write .*keystead\.backup"):
-        create_backup(data, tmp_path / "keystead.backup", root_slots=False)
-    assert [path.name for path in tmp_path.iterdir()] == ["data"]
-
-
 def test_no_partial_file_remains_on_a_full_disk(tmp_path: Path) -> None:
     """The command can be given again once there is room."""
     with simulate_full_disk(), pytest.raises(OSError, match="File too large"):
@@ -481,7 +417,7 @@ def test_no_partial_file_remains_on_a_full_disk(tmp_path: Path) -> None:
 
 def test_a_full_disk_is_not_blamed_on_the_backup(data: Path, tmp_path: Path) -> None:
     """It is good, and may be the only one."""
-    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+    write_unencrypted_file(data, tmp_path / "keystead.backup")
     with simulate_full_disk(), pytest.raises(OperatorError, match=r"cannot unpack .*: File too large"):
         restore_to_directory(tmp_path / "keystead.backup", tmp_path / "restored", None)
     assert not (tmp_path / "restored").exists()
@@ -500,7 +436,7 @@ def add_key(data: Path, name: str) -> None:
 
 def test_lost_keys_are_named(data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Who gives a directory up is told of every key that only it has, up to a hundred."""
-    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+    write_unencrypted_file(data, tmp_path / "keystead.backup")
     for number in range(102):
         add_key(data, f"key-{number:03}")
     print_result(
@@ -513,7 +449,7 @@ def test_lost_keys_are_named(data: Path, tmp_path: Path, capsys: pytest.CaptureF
 
 def test_nothing_is_created_in_a_mistyped_directory(data: Path, tmp_path: Path) -> None:
     """A dry run does nothing, whatever it is given."""
-    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+    write_unencrypted_file(data, tmp_path / "keystead.backup")
     with pytest.raises(OperatorError, match="failed verification"):
         preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", tmp_path / "mistyped")
     assert not (tmp_path / "mistyped").exists()
@@ -525,16 +461,16 @@ def forge_genesis_file(data: Path) -> None:
 
 
 def test_a_forged_domain_is_neither_backed_up_nor_compared_with(data: Path, tmp_path: Path) -> None:
-    manifest, _ = create_backup(data, tmp_path / "first", root_slots=False)
+    manifest = write_unencrypted_file(data, tmp_path / "first")
     forge_genesis_file(data)
     with pytest.raises(ForbiddenError, match="failed verification"):
-        create_backup(data, tmp_path / "second", root_slots=False)
+        write_unencrypted_file(data, tmp_path / "second")
     with pytest.raises(ForbiddenError, match="failed verification"):
         find_lost_versions(manifest, data)
 
 
 def test_a_backup_with_a_forged_domain_fails_verification(data: Path, tmp_path: Path, capsys) -> None:
-    manifest, _ = create_backup(data, tmp_path / "genuine", root_slots=False)
+    manifest = write_unencrypted_file(data, tmp_path / "genuine")
     unpacked = tmp_path / "unpacked"
     unpack_archive(tmp_path / "genuine", unpacked)
     forge_genesis_file(unpacked)
@@ -546,7 +482,7 @@ def test_a_backup_with_a_forged_domain_fails_verification(data: Path, tmp_path: 
 
 def test_a_manifest_cannot_hide_a_domain_key_that_the_backup_needs(rotated_directory, tmp_path: Path) -> None:
     rotated_directory.store_key("key", rotated_directory.newest, rotated_directory.newest)
-    manifest, _ = create_backup(rotated_directory.data, tmp_path / "genuine", root_slots=False)
+    manifest = write_unencrypted_file(rotated_directory.data, tmp_path / "genuine")
     unpack_archive(tmp_path / "genuine", tmp_path / "unpacked")
     write_archive(tmp_path / "forged", msgspec.structs.replace(manifest, domain_keys=[]), tmp_path / "unpacked")
     with pytest.raises(ForbiddenError, match="does not match its manifest"):
@@ -554,7 +490,7 @@ def test_a_manifest_cannot_hide_a_domain_key_that_the_backup_needs(rotated_direc
 
 
 def test_a_database_with_another_schema_is_not_compared(data: Path, tmp_path: Path) -> None:
-    create_backup(data, tmp_path / "backup", root_slots=False)
+    write_unencrypted_file(data, tmp_path / "backup")
     with closing(sqlite3.connect(data / "repository.sqlite")) as database:
         database.execute("CREATE VIEW others AS SELECT * FROM key_tokens")
     with pytest.raises(OperatorError, match="schema does not match"):

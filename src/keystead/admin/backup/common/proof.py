@@ -96,6 +96,13 @@ def judge_output(output: ProofOutput) -> ProofResult:
     return msgspec.structs.replace(result, keys_pending_import=output.pending_import, material_ids=output.material_ids)
 
 
+def describe_failed_test(result: ProofResult) -> list[str]:
+    """Return a sentence for each key that did not open, or else for what has failed."""
+    if result.unreadable:
+        return [f"key {key_id} does not open" for key_id in result.unreadable]
+    return [result.problem] if result.problem else []
+
+
 def fail_if_incomplete(result: ProofResult, database: Path) -> ProofResult:
     """Keep a backup that is known to lack keys from displacing those that have them; raises RepositoryUnavailable."""
     with sqlite.open_read_only(database) as connection:

@@ -1,1 +1,1 @@
-"""``keystead backup --to`` and ``keystead restore FILE``: backups that a person or a scheduled job takes."""
+"""``keystead backup --to``, which writes extra copies, and the restore of earlier versions' unencrypted files."""

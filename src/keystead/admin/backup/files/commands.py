@@ -1,20 +1,19 @@
-"""``keystead backup`` and ``keystead restore``."""
+"""Verifies and restores the unencrypted files that versions up to 0.11 wrote."""
 
 import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path, PurePosixPath
-from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.common import advice, stored_objects, ways
+from keystead.admin.backup.common import stored_objects, ways
 from keystead.admin.backup.common.memory_check import RESTORE, RESTORE_AGAINST, MemoryCheck
+from keystead.admin.backup.common.proof import describe_failed_test, prove_backup
 from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.common.survey import DirectorySnapshot
-from keystead.admin.backup.files import retention
 from keystead.admin.backup.restore import adoption, contents
 from keystead.admin.backup.restore.destination import create_data_directory
 from keystead.admin.backup.restore.replay import (
@@ -27,13 +26,13 @@ from keystead.admin.backup.restore.start_advice import advise_start
 from keystead.admin.backup.restore.summaries import (
     BackupSummary,
     apply_changes,
+    describe_renewed_modules,
     find_lost_versions,
     list_warnings,
     verify_unpacked_backup,
 )
-from keystead.admin.backup.status import coverage
 from keystead.backup.full.archive import unpack_archive
-from keystead.backup.full.create import create_backup, record_restored_backup
+from keystead.backup.full.create import record_restored_backup
 from keystead.backup.full.scratch import create_temporary_directory
 from keystead.backup.state import state_files
 from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
@@ -44,44 +43,20 @@ from keystead.core.backup.histories import HostSettings
 from keystead.core.backup.inventory import Inventory, RestoredKeys, summarize_entries
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.backup.ways_back import WayKind, has_dependable_way, has_way
-from keystead.errors import OperatorError, UsageError
-from keystead.host import service_names
+from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     SQLITE_FILE,
     DataDirectory,
-    find_shared_services_directory,
 )
+from keystead.host.exit_status import ExitStatus
 from keystead.host.restore_marker import find_work_directory
-from keystead.host.safe_paths import resolve_safely
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Dialog, Remark, Result
 
-_CREDENTIALS_WARNING = (
-    "the backup contains unencrypted access and operator keys: anyone who has it can act as the root user, an "
-    "operator or a service of this installation"
-)
-_REQUIRED_SERVICES: Final = (
-    service_names.COORDINATOR_SERVICE,
-    service_names.AUTHENTICATION_SERVICE,
-    service_names.FRONT_END_SERVICE,
-)
-_MISSING_SERVICES_WARNING = (
-    "the backup is not enough to start Keystead: the files of these services are not in this directory: {roles}. "
-    "Keep copies of them: see docs/how-to/kubernetes-backup.md"
-)
 _PLAINTEXT_ROOT_SLOTS_WARNING = (
     "the backup contains unencrypted root slots and credentials: anyone who has it can decrypt every key"
 )
-
-
-class _WrittenFile(msgspec.Struct, frozen=True, kw_only=True):
-    summary: BackupSummary
-    path: Path
-    directory_risk: str | None
-    is_first_region: bool
-    repeat_command: advice.BackupCommand
-    encryption_advice: str
 
 
 def inspect_backup(archive: Path) -> BackupSummary:
@@ -111,13 +86,14 @@ def replay_changes_and_find_losses(
         memory = MemoryCheck(RESTORE if against is None else RESTORE_AGAINST, dialog)
         memory.add_database(summary.manifest.domain, copy / SQLITE_FILE)
     known = []
+    gaps: list[str] = []
     later: dict[str, HostSettings] = {}
     users = KnownUsers()
     users.add_backup(copy)
     if source is not None:
         directory = _list_stream(copy, source)
         summary = apply_changes(copy, summary, source, directory, dialog)
-        _require_readable_replay(summary, source, directory)
+        gaps += _find_replay_gaps(copy, summary, directory)
         known += _read_stream(copy, source, directory, dialog, users)
         if source.until is not None or (summary.changes and summary.changes.stopped_by):
             later[source.target] = _read_last_settings(copy, source, directory)
@@ -140,9 +116,39 @@ def replay_changes_and_find_losses(
     summary = replace(summary, still_revoked=tuple(remove_revoked_access(copy, stores)))
     database, *reported = contents.read_database(copy / SQLITE_FILE, summary.manifest.taken)
     known += reported
-    omissions = RestoredKeys(database, known + replaced[1:]).find_omissions([database, *known, *replaced])
+    keys = RestoredKeys(database, known + replaced[1:])
+    omissions = keys.find_omissions([database, *known, *replaced])
     lost += [*omissions.describe(), *omissions.describe_uncertain()]
-    return replace(summary, lost=tuple(dict.fromkeys(lost)), lost_revocations=tuple(sorted(revocations)))
+    if source is not None and source.until is None:
+        # What belongs to an earlier epoch was given up by the restore or the accepted loss that ended it.
+        expected = [one for one in (*known, *replaced) if one.checkpoint.epoch >= database.checkpoint.epoch]
+        gaps += [f"the result lacks {name}" for name in keys.find_omissions(expected).describe()]
+    gaps += _find_closed_keys(copy, summary, dialog)
+    return replace(summary, lost=tuple(dict.fromkeys(lost)), lost_revocations=tuple(sorted(revocations)), gaps=gaps)
+
+
+def _find_replay_gaps(copy: Path, summary: BackupSummary, directory: DirectorySnapshot) -> Iterator[str]:
+    if summary.changes is not None and (reason := summary.changes.stopped_by):
+        yield "; ".join([reason, *map(str, list(directory.errors.values())[-1:])])
+    # A recovery member follows the domain without the modules' sealing keys.
+    if summary.manifest.has_root_secrets or not has_dependable_way(summary.ways_back):
+        yield from describe_renewed_modules(copy, summary)
+
+
+def _find_closed_keys(copy: Path, summary: BackupSummary, dialog: Dialog | None) -> list[str]:
+    """Open the restored keys, which nothing did when the file was written."""
+    if not summary.manifest.has_root_secrets:
+        return []
+    return describe_failed_test(prove_backup(copy, summary.manifest.domain, dialog=dialog))
+
+
+def _refuse_gaps(summary: BackupSummary, *, accepts_gap: bool) -> None:
+    if summary.gaps and not accepts_gap:
+        raise ForbiddenError(
+            "nothing was restored, because the result would be incomplete",
+            "try another backup file, or another copy of the target. To restore what is there, add --accept-gap",
+            details=tuple(f"gap: {gap}" for gap in summary.gaps),
+        )
 
 
 def _list_stream(copy: Path, source: ReplayOptions) -> DirectorySnapshot:
@@ -151,13 +157,6 @@ def _list_stream(copy: Path, source: ReplayOptions) -> DirectorySnapshot:
     with convert_target_errors(source), suppress(FileNotFoundError):  # the replay reports a missing directory
         return DirectorySnapshot(directory, list(directory.list_names("")))
     return DirectorySnapshot(directory, [])
-
-
-def _require_readable_replay(summary: BackupSummary, source: ReplayOptions, directory: DirectorySnapshot) -> None:
-    """Raise UnreachableError if a read error has ended the replay. This kind of restore does not refuse a gap."""
-    if directory.errors and summary.changes is not None and summary.changes.stopped_by is not None:
-        with convert_target_errors(source):
-            raise directory.errors[max(directory.errors)]
 
 
 def _read_stream(
@@ -180,7 +179,13 @@ def _read_last_settings(copy: Path, source: ReplayOptions, directory: DirectoryS
 
 
 def restore_to_directory(
-    archive: Path, data: Path, against: Path | None, source: ReplayOptions | None = None, dialog: Dialog | None = None
+    archive: Path,
+    data: Path,
+    against: Path | None,
+    source: ReplayOptions | None = None,
+    dialog: Dialog | None = None,
+    *,
+    accepts_gap: bool = False,
 ) -> BackupSummary:
     """Restore a backup atomically to a new or empty directory; raises OperatorError.
 
@@ -189,11 +194,8 @@ def restore_to_directory(
     with create_data_directory(data) as restored:
         summary = _unpack_into(archive, restored)
         record_restored_backup(restored, summary.manifest)
-        if source is not None:
-            return replay_changes_and_find_losses(restored, summary, against, source, dialog)
-        if against is not None:
-            find_lost_versions(summary.manifest, against)
-            remove_revoked_access(restored, [contents.read_installation_settings(against).identity_store])
+        summary = replay_changes_and_find_losses(restored, summary, against, source, dialog)
+        _refuse_gaps(summary, accepts_gap=accepts_gap)
         return summary
 
 
@@ -224,65 +226,6 @@ def _build_unpack_error(archive: Path, work_directory: Path, error: OSError) -> 
     )
 
 
-def take_backup(data: Path, to: Path, dialog: Dialog, *, keep: int | None = None, root_slots: bool) -> Result:
-    """Create a backup and verify it.
-
-    ``to`` is the backup file, or a directory for it. ``keep`` limits how many backups are retained in that directory.
-    """
-    if keep is not None and not to.is_dir():
-        raise UsageError(
-            f"--keep needs a backup directory, but {to} is not a directory",
-            "specify a directory with --to, or omit --keep",
-        )
-    with ResultBuilder(dialog) as builder:
-        if to.is_dir():
-            files = retention.read_backup_files(data.resolve(), to, retention.UNENCRYPTED_SUFFIX, keep)
-            retention.make_room(files, builder)
-            summary = _write_backup_file(data, retention.choose_new_file(files), builder, root_slots=root_slots)
-            retention.apply_retention(files, summary.ways_back, None, builder)
-        else:
-            _write_backup_file(data, to, builder, root_slots=root_slots)
-    return builder.result
-
-
-def _write_backup_file(data: Path, target: Path, builder: ResultBuilder, *, root_slots: bool) -> BackupSummary:
-    summary = BackupSummary(*create_backup(data.resolve(), target.absolute(), root_slots=root_slots))
-    written = _WrittenFile(
-        summary=summary,
-        path=target,
-        directory_risk=resolve_safely(target.absolute().parent).risk,
-        is_first_region=find_shared_services_directory(data) == data,
-        repeat_command=advice.choose_backup_command(data),
-        encryption_advice=advice.suggest_proved_backup(data),
-    )
-    builder.add(_describe_written_file(written))
-    builder.add_remarks(coverage.find_limits_of_file(data, target))
-    return summary
-
-
-def _describe_written_file(written: _WrittenFile) -> Result:
-    summary = written.summary
-    headlines = [Remark(f"written, not encrypted, checksums verified: {written.path}")]
-    if risk := written.directory_risk:
-        problem = f"its directory {risk}, so others can delete or replace it: copy it to a private directory"
-        headlines.append(Remark(problem))
-    directories = {file.path.partition("/")[0] for file in summary.manifest.files}
-    missing_services = [service for service in _REQUIRED_SERVICES if service not in directories]
-    if missing_services and written.is_first_region:
-        headlines.append(Remark(_MISSING_SERVICES_WARNING.format(roles=", ".join(missing_services))))
-    exposure = _PLAINTEXT_ROOT_SLOTS_WARNING
-    remarks = []
-    if needs := _describe_missing_root_secrets(summary):
-        exposure = _CREDENTIALS_WARNING
-        if has_dependable_way(summary.ways_back):
-            remarks.append(Remark(needs))
-        else:
-            next_step = advice.suggest_safer_backup(summary.state, written.repeat_command)
-            headlines.append(Remark(needs, [f"without that, losing the modules loses every key. {next_step}"]))
-    remarks.append(Remark(f"{exposure}; for a backup that is encrypted and tested: {written.encryption_advice}"))
-    return join_results(Result(headlines=headlines, remarks=remarks), _describe_contents(summary))
-
-
 def verify_backup(archive: Path) -> Result:
     """Verify a backup."""
     summary = inspect_backup(archive)
@@ -291,26 +234,45 @@ def verify_backup(archive: Path) -> Result:
     return join_results(Result(headlines=[verdict], remarks=[secrets]), _describe_contents(summary))
 
 
-def restore_backup(archive: Path, data: Path, against: Path | None, dialog: Dialog, *, dry_run: bool) -> Result:
-    """Restore a backup, or only show what that would lose."""
-    summary = preview_restore(archive, data, None if against is None else against.resolve(), dialog=dialog)
+def restore_backup(
+    archive: Path,
+    data: Path,
+    against: Path | None,
+    dialog: Dialog,
+    source: ReplayOptions | None = None,
+    *,
+    accepts_gap: bool = False,
+    dry_run: bool,
+) -> Result:
+    """Restore a backup with the later changes in ``source``, if any, or only show what that would lose."""
+    compared = None if against is None else against.resolve()
+    if dry_run:
+        summary = preview_restore(archive, data, compared, source, dialog)
+        _refuse_gaps(summary, accepts_gap=accepts_gap)
+    else:
+        summary = restore_to_directory(archive, data.absolute(), compared, source, dialog, accepts_gap=accepts_gap)
+    with ResultBuilder(dialog) as builder:
+        if source is None:
+            builder.add_remarks([_describe_later_changes(summary, is_compared=against is not None)])
+        builder.add(_describe_restore(summary, data))
+        if not dry_run:
+            builder.add_remarks(stored_objects.find_missing_objects(data, against))
+            names = {PurePosixPath(file.path).name for file in summary.manifest.files}
+            if state_files.REPLAY_START_POSITION_FILE in names:
+                unused = "" if source else ". To restore later changes too, use --changes-from"
+                builder.add_remarks([Remark(_advise_setup() + unused)])
+            builder.add_verdict(advise_start(data))
+    return builder.result
+
+
+def _describe_later_changes(summary: BackupSummary, *, is_compared: bool) -> Remark:
     loss = f"a restore loses all keys and changes since {format_time(summary.manifest.taken)}"
-    if against is None:
+    if not is_compared:
         loss += (
             ", so users, access keys and operators that were removed since then have access again; "
             "--against lists them: see docs/how-to/restore.md#repeat-lost-revocations"
         )
-    with ResultBuilder(dialog) as builder:
-        builder.add_remarks([Remark(loss)])
-        builder.add(_describe_restore(summary, data))
-        if not dry_run:
-            restore_to_directory(archive, data.absolute(), against)
-            builder.add_remarks(stored_objects.find_missing_objects(data, against))
-            names = {PurePosixPath(file.path).name for file in summary.manifest.files}
-            if state_files.REPLAY_START_POSITION_FILE in names:
-                builder.add_remarks([Remark(f"{_advise_setup()}. To restore later changes too, use --changes-from")])
-            builder.add_verdict(advise_start(data))
-    return builder.result
+    return Remark(loss)
 
 
 def restore_with_database(
@@ -332,28 +294,14 @@ def restore_with_database(
     return builder.result
 
 
-def restore_with_continuous_backup(
-    archive: Path, data: Path, against: Path | None, source: ReplayOptions, dialog: Dialog, *, dry_run: bool
-) -> Result:
-    """Restore a full backup and replay a continuous backup onto it, or only preview the result."""
-    # No preview before a real restore: the target would be read twice, and might differ the second time.
-    run = preview_restore if dry_run else restore_to_directory
-    summary = run(archive, data.absolute(), None if against is None else against.resolve(), source, dialog)
-    with ResultBuilder(dialog) as builder:
-        builder.add(_describe_restore(summary, data))
-        if not dry_run:
-            builder.add_remarks([*stored_objects.find_missing_objects(data, against), Remark(_advise_setup())])
-            builder.add_verdict(advise_start(data))
-    return builder.result
-
-
 def _advise_setup() -> str:
     command = format_command("backup", "setup")
     return f"continuous backup is off on the restored host: once the host is running, run {command}"
 
 
 def _describe_restore(summary: BackupSummary, data: Path) -> Result:
-    problems = describe_revocations(summary.lost_revocations, summary.still_revoked)
+    problems = [Remark(f"gap: {gap}") for gap in summary.gaps]
+    problems += describe_revocations(summary.lost_revocations, summary.still_revoked)
     if needs := ways.describe_needed_secrets(summary.ways_back):
         steps = []
         if has_way(summary.ways_back, WayKind.ROOT_SECRET_FILES):
@@ -364,7 +312,8 @@ def _describe_restore(summary: BackupSummary, data: Path) -> Result:
             )
         problems.append(Remark(f"no key opens without {needs}", steps))
     losses = [Remark(f"a restore loses {loss}") for loss in summary.lost]
-    return join_results(Result(headlines=problems, remarks=losses), _describe_contents(summary))
+    status = ExitStatus.DONE if has_dependable_way(summary.ways_back) else ExitStatus.WAITING
+    return join_results(Result(headlines=problems, remarks=losses, status=status), _describe_contents(summary))
 
 
 def _describe_contents(summary: BackupSummary) -> Result:
@@ -378,8 +327,6 @@ def _describe_contents(summary: BackupSummary) -> Result:
         f"keys up to {format_time(changes.keys_until)} (changes after the backup: {changes.key_changes})",
         f"users and the domain up to {format_time(changes.users_until)} (domain version {changes.domain_version})",
     ]
-    if changes.stopped_by is not None:
-        lines.insert(0, f"the restore ends before the target does: {changes.stopped_by}")
     return Result(report=msgspec.structs.asdict(manifest) | {"changes": changes}, lines=lines, remarks=remarks)
 
 

@@ -1,111 +1,168 @@
-"""Encrypted full backups that a scheduled job takes, where no coordinator can: in containers and on Kubernetes."""
+"""``keystead backup --to``: an extra copy of each region, encrypted and tested, which needs no running service."""
 
 import errno
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from tempfile import gettempdir
+from typing import NamedTuple
 
-import msgspec
+from msgspec.structs import asdict, replace
 
-from keystead.admin.backup.common import advice, ways, writer
+from keystead.admin.backup.common import advice, regions, ways, writer
 from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.common.result_builder import ResultBuilder
-from keystead.admin.backup.files import job_records, retention
-from keystead.admin.backup.settings import recovery_key_guard, setup
-from keystead.admin.backup.status import automatic_status, coverage
+from keystead.admin.backup.files import retention
+from keystead.admin.backup.files.destination import Destination, parse_destination, refuse_recovery_key_inside
+from keystead.admin.backup.settings import replaced_keys, setup
+from keystead.admin.backup.status import automatic_status
+from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.backup.full import create, recovery_keys
+from keystead.backup.full.archive import Manifest
+from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.full.scratch import Scratch, create_scratch, get_memory_directory
-from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
-from keystead.core.backup.catalog import Proof
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError, UsageError
+from keystead.core.backup.catalog import BackupEntry, Proof
+from keystead.core.backup.ways_back import WayBack, WayKind, has_way
+from keystead.core.domain.state import DomainState
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError, UsageError
 from keystead.host import volumes
+from keystead.host.advice import format_command
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, find_shared_services_directory
+from keystead.host.exit_status import ExitStatus
 from keystead.host.open_directories import open_directory
 from keystead.host.output_file import require_unused_path
 from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 
-def write_keys_file(
-    recovery_files: list[Path], output: Path, dialog: Dialog, *, is_new_key_wanted: bool = False
-) -> Result:
-    """Write the file with which a job encrypts backups for these recovery keys; raises OperatorError."""
-    if os.path.lexists(output) or output.resolve() in {file.resolve() for file in recovery_files}:
-        raise ForbiddenError(f"{output} is already in use", "choose another file with --output")
-    if not is_new_key_wanted:
-        for file in recovery_files:
-            recovery_key_guard.refuse_missing_file_on_this_host(file, dialog)
-    keys = recovery_keys.WriterKeys()
-    for file in recovery_files:
-        keys = recovery_keys.add_recipient(keys, recovery_keys.load_or_create_recovery_key(file))
-        dialog.report_progress(
-            f"move {file} off the hosts that run Keystead, and keep two copies apart from the backups",
-            "no backup can be restored without it. It opens everything in the backups, without a quorum",
-        )
-    recovery_keys.write_secret_file(output, msgspec.json.encode(keys))
-    verdict = Remark(f"written: {output}, for keystead backup --encrypt-with. It opens no backup, but can forge one")
-    return Result(report={"written": str(output), "recipients": keys.fingerprints}, headlines=[verdict])
+class _TestedCopy(NamedTuple):
+    entry: BackupEntry
+    manifest: Manifest
+    state: DomainState
+    ways_back: list[WayBack]
+    ciphertext: Path
+    """A temporary file."""
+
+    @property
+    def can_replace_earlier(self) -> bool:
+        """Whether it has passed its test, and something is known to open its keys."""
+        return self.entry.proof is not Proof.FAILED and self.entry.has_way_back
 
 
-def take_encrypted_backup(
-    data: Path, directory: Path, keys_file: Path, keep: int | None, dialog: Dialog, *, root_slots: bool
+def write_extra_copy(
+    data: Path, to: str, keys_file: Path | None, keep: int | None, dialog: Dialog, *, root_slots: bool
 ) -> Result:
-    """Write an encrypted backup to a directory, and test it; raises OperatorError."""
-    if not directory.is_dir():
-        raise UsageError(f"--encrypt-with needs a backup directory, but {directory} is not one", "correct --to")
-    setup.require_encrypted_backups(data)
-    keys = recovery_keys.read_writer_keys(keys_file)
-    if not keys.recipients:
-        raise NotFoundError(f"there are no recipients in {keys_file}", "create that file with keystead backup keygen")
+    """Write a file for each region, for the host's recovery keys or those in ``keys_file``; raises OperatorError."""
+    create.require_installation(data)
+    destination = parse_destination(to, data)
+    if keep is not None and destination.file_name is not None:
+        raise UsageError(f"--keep needs a directory, but {to} is not one", "name a directory with --to, or omit --keep")
     disable_memory_dumps()
-    data = data.resolve()
-    installation = create.require_installation(data)
-    root_slots = root_slots or writer.includes_root_secrets(keys, create.verify_domain(data, installation.domain))
-    files = retention.read_backup_files(data, directory.absolute(), CIPHERTEXT_SUFFIX, keep, keys.recipients)
-    record_error = None
+    further = regions.list_further_regions(data)
+    included = further if destination.file_name is None else []
+    keys = {region: _choose_keys(region, keys_file, destination) for region in (data, *included)}
+
+    def copy_region(region: Path, builder: ResultBuilder) -> StoredBackupReport:
+        own_keys = replace(keys[region], root_secrets=True) if root_slots else keys[region]
+        files = retention.read_backup_files(region.resolve(), destination.directory, keep)
+        return _copy_region(files, destination.file_name, own_keys, builder)
+
     with ResultBuilder(dialog) as builder:
-        _require_mounted(files, builder)
-        with _create_job_scratch() as copy, open_directory(directory.absolute()) as directory_fd:
-            taken = create.copy_snapshot(data, installation.domain, *copy, root_slots=root_slots)
-            state = create.verify_domain(copy.directory, installation.domain)
-            target = retention.choose_new_file(files)
-            manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
-            test = partial(prove_backup, dialog=dialog)
-            entry, _, file = writer.encrypt_and_prove(copy, manifest, data, keys, target.name, None, test)
-            try:
-                files = job_records.compare_with_records(files, builder, target.name)
-            except UnreachableError as error:
-                record_error = error  # a database on a full disk needs its backup all the more
-            require_unused_path(target, "another job chose the same name; run this one again")
-            has_failed = entry.proof is Proof.FAILED
-            ways_back = ways.find_ways_of_manifest(state, manifest, entry.proof)
-            if has_failed:  # its other keys are of use, but it must not count as a backup
-                target = target.with_name(f"failed-{target.name}")
-            elif record_error is None and files.can_replace_earlier(ways_back):
-                retention.make_room(files, builder)
-            create.store_backup(directory_fd, file, target)
-        if has_failed:
-            raise OperatorError(
-                f"{target} is written, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
-            )
-        if record_error is not None:
-            raise OperatorError(
-                f"{target} is written, but not recorded: {record_error.problem}", record_error.next_step
-            )
-        create.record_backup(data, manifest, entry.proof)
-        report = automatic_status.summarize_entry(entry, str(target))
-        builder.add(Result(report=report, lines=[setup.describe_stored_backup(report)]))
-        builder.add_remarks(advice.describe_further_needs(ways_back))
-        builder.add_remarks(coverage.find_limits_of_file(data, target))
-        secrets = ways.add_ways_to_entry(entry, ways_back, state).secrets
-        retention.apply_retention(files, ways_back, msgspec.structs.replace(secrets, file=target.name), builder)
+        first = copy_region(data, builder)
+        builder.add(Result(report=first))
+        others = regions.apply_to_regions(included, copy_region, builder)
+        reports = [replace(report, further_region=name) for name, report in others.items()]
+        builder.add(Result(report=asdict(first) | {"further_regions": reports}))
+        if further and not included:
+            builder.add(_describe_missing_regions(data, further, keys_file))
+        builder.add_remarks(_find_limits(data, destination.directory))
     return builder.result
 
 
+def _choose_keys(data: Path, keys_file: Path | None, destination: Destination) -> WriterKeys:
+    keys = _read_host_keys(data) if keys_file is None else recovery_keys.read_writer_keys(keys_file)
+    if not keys.recipients:
+        raise NotFoundError(f"there are no recipients in {keys_file}", "create that file with keystead backup keygen")
+    if replaced := sorted(replaced_keys.list_replaced_keys(data).intersection(keys.fingerprints)):
+        keygen = format_command("backup", "keygen", "--recovery-key", "FILE", "--output", "new.keys")
+        raise ForbiddenError(
+            f"nothing was written, because the recovery key {' and '.join(replaced)} has been replaced",
+            f"with the current recovery key, run {keygen}, and then use --encrypt-with new.keys",
+        )
+    if destination.file_name is None:
+        refuse_recovery_key_inside(destination.directory, keys)
+    return keys
+
+
+def _read_host_keys(data: Path) -> WriterKeys:
+    """Return a region's recovery keys. An additional region without any has those of the first."""
+    for directory in (data, find_shared_services_directory(data)):
+        keys = recovery_keys.read_writer_keys(directory / recovery_keys.KEYS_FILE)
+        if keys.recipients:
+            return keys
+    keygen = format_command("backup", "keygen", "--recovery-key", "recovery.key", "--output", "copy.keys")
+    raise ForbiddenError(
+        "nothing was written, because backups are encrypted, and this host has no recovery key",
+        f"set up automatic backups: {advice.format_setup_command(data)}; "
+        f"or, for only this copy, run {keygen}, and then add --encrypt-with copy.keys",
+    )
+
+
+def _copy_region(
+    files: retention.BackupFiles, file_name: str | None, keys: WriterKeys, builder: ResultBuilder
+) -> StoredBackupReport:
+    name = retention.choose_new_name(files)
+    with _create_scratch() as scratch, open_directory(files.directory) as directory_fd:
+        copy = _encrypt_and_test(files.data, scratch, keys, name, builder.dialog)
+        if copy.entry.proof is Proof.FAILED:  # its other keys are of use, but it must not count as a backup
+            name = f"failed-{name}"
+        target = files.directory / (file_name or name)
+        require_unused_path(target, "another command has just written it; run this one again")
+        if copy.can_replace_earlier:
+            retention.make_room(files, copy.entry.size, builder)
+        create.store_backup(directory_fd, copy.ciphertext, target)
+    report = automatic_status.summarize_entry(copy.entry, str(target))
+    if copy.entry.proof is Proof.FAILED:
+        problem = f"{target} is written, but failed its test: {copy.entry.problem}"
+        builder.add(_describe_problem(problem, automatic_status.FAILED_TEST_ADVICE, ExitStatus.FAILED))
+        return report
+    builder.add(Result(lines=[setup.describe_stored_backup(report)]))
+    if copy.can_replace_earlier:
+        builder.add_remarks(advice.describe_further_needs(copy.ways_back))
+    else:
+        builder.add(_describe_missing_way_back(target, copy.ways_back))
+    _record_and_expire(files, copy, target, builder)
+    return report
+
+
+def _encrypt_and_test(data: Path, scratch: Scratch, keys: WriterKeys, name: str, dialog: Dialog) -> _TestedCopy:
+    domain = create.require_installation(data).domain
+    root_slots = writer.includes_root_secrets(keys, create.verify_domain(data, domain))
+    taken = create.copy_snapshot(data, domain, *scratch, root_slots=root_slots)
+    state = create.verify_domain(scratch.directory, domain)
+    manifest = create.build_manifest(scratch.directory, state, taken, root_slots=root_slots)
+    test = partial(prove_backup, dialog=dialog)
+    entry, _, ciphertext = writer.encrypt_and_prove(scratch, manifest, data, keys, name, None, test)
+    ways_back = ways.find_ways_of_manifest(state, manifest, entry.proof)
+    return _TestedCopy(ways.add_ways_to_entry(entry, ways_back, state), manifest, state, ways_back, ciphertext)
+
+
+def _record_and_expire(files: retention.BackupFiles, copy: _TestedCopy, target: Path, builder: ResultBuilder) -> None:
+    secrets = replace(copy.entry.secrets, file=target.name)
+    try:
+        files = retention.record_file(files, secrets)
+        create.record_backup(files.data, copy.manifest, copy.entry.proof, has_way_back=copy.entry.has_way_back)
+    except RepositoryError as error:  # a database on a full disk needs its backup all the more
+        problem = f"{target} is written, but not recorded, so no earlier file is deleted: {error}"
+        builder.add(_describe_problem(problem, "check the database, and try again", ExitStatus.FAILED))
+        return
+    if copy.can_replace_earlier:
+        retention.apply_retention(files, secrets, copy.state, builder)
+
+
 @contextmanager
-def _create_job_scratch() -> Iterator[Scratch]:
+def _create_scratch() -> Iterator[Scratch]:
     """Name the temporary directories if one is full, because an operator would look at the backup directory."""
     try:
         with create_scratch() as scratch:
@@ -119,7 +176,32 @@ def _create_job_scratch() -> Iterator[Scratch]:
         ) from None
 
 
-def _require_mounted(files: retention.BackupFiles, builder: ResultBuilder) -> None:
-    if volumes.find_missing_volume(files.directory) is not None:
-        job_records.compare_with_records(files, builder)  # fails the check, in case nobody reads the job's error
-        volumes.require_mounted(files.directory)
+def _describe_missing_way_back(target: Path, ways_back: list[WayBack]) -> Result:
+    problem = (
+        f"{target} is written, but replaces no backup: no key opens without {ways.describe_needed_secrets(ways_back)}"
+    )
+    step = "add a recovery member (docs/how-to/disaster-recovery.md), and take another copy"
+    if has_way(ways_back, WayKind.ROOT_SECRET_FILES):
+        step = f"add --with-root-slots, or {step}"
+    return _describe_problem(problem, step, ExitStatus.WAITING)
+
+
+def _describe_missing_regions(data: Path, further: list[Path], keys_file: Path | None) -> Result:
+    encryption = () if keys_file is None else ("--encrypt-with", keys_file)
+    command = format_command("backup", "--to", "DIRECTORY", *encryption, data=data)
+    problem = f"the copy lacks {', '.join(region.name for region in further)}, because a file holds only one region"
+    return _describe_problem(problem, f"write a file for each region: {command}", ExitStatus.WAITING)
+
+
+def _describe_problem(problem: str, step: str, status: ExitStatus) -> Result:
+    return Result(headlines=[Remark(problem)], remarks=[Remark(f"next: {step}")], status=status)
+
+
+def _find_limits(data: Path, directory: Path) -> Iterator[Remark]:
+    if (objects := data / OBJECT_STORE_DIRECTORY).is_dir():
+        yield Remark(
+            f"the backup does not contain stored objects, which are in {objects}; see docs/how-to/store-objects.md"
+        )
+    if volumes.is_lost_with(directory, data):
+        finding = automatic_status.describe_target_on_host(str(directory), data)
+        yield Remark(f"{finding.what}: copy the file to another disk or host")

@@ -165,8 +165,9 @@ def _name_missing_regions(
     names = {domain: f"the region {region}" for regions in lists for region, domain in regions.items()}
     if next(iter(known), None) == report.domain:
         names = {domain: f"the region with the domain {domain[:16]}" for domain in known} | names
-    # A job backs up one region. Below format level 6, backups do not say which regions belong together.
-    is_partial = options.source.until is not None or first.stream.directory is None or not first.stream.newest.regions
+    # A file holds one region. Below format level 6, backups do not say which regions belong together.
+    is_partial = options.source.until is not None or survey.is_single_file(options.source)
+    is_partial = is_partial or not first.stream.newest.regions
     report.left_out.extend(options.elsewhere.values())
     for domain in sorted(names.keys() - restored - options.elsewhere.keys()):
         keys = [key_id for rows in known.get(domain, HostKnowledge()).inventories[:1] for key_id in rows.key_ids]
@@ -200,7 +201,7 @@ def _suggest_start(reports: Mapping[Path, RestoreReport], data: Path, recovery_k
 
 
 def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: Path) -> Remark:
-    # A file outside a stream's directory may be from a container, where "backup setup" does not work.
+    # The directory of an extra copy is no target for automatic backups.
     if "/" not in report.backup:
         return Remark("backups are off on the restored host; see docs/how-to/back-up-and-restore.md")
     words = ["backup", "setup", "--to", options.source.target, "--recovery-key", str(options.recovery_key)]

@@ -10,9 +10,9 @@ import msgspec
 
 from keystead.admin.backup.common import stored_objects, unreadable, ways
 from keystead.admin.backup.common.predecessors import record_predecessors
-from keystead.admin.backup.common.proof import ProofResult, prove_backup
+from keystead.admin.backup.common.proof import ProofResult, describe_failed_test, prove_backup
 from keystead.admin.backup.common.survey import Stream, Survey, is_single_file
-from keystead.admin.backup.restore import contents, peers, replay_files, summaries
+from keystead.admin.backup.restore import contents, peers, summaries
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.report import RestoreReport
 from keystead.admin.backup.restore.revoked_access import remove_revoked_access
@@ -362,19 +362,11 @@ def _list_failures(result: Candidate, proof: ProofResult, ways_back: Sequence[Wa
         errors = {} if result.stream.directory is None else result.stream.directory.errors
         segment = None if result.summary.changes is None else result.summary.changes.missing_segment
         yield f"{reason}; {errors[segment]}" if segment in errors else reason
-    yield from (f"key {key_id} does not open" for key_id in proof.unreadable)
-    if proof.problem and not proof.unreadable:
-        yield proof.problem
-    manifest, state = result.summary.manifest, result.summary.state
+    yield from describe_failed_test(proof)
     if not has_dependable_way(ways_back) and proof.opened_with is None:
         yield f"no key opens without {ways.describe_needed_secrets(ways_back)}"
-    if manifest.has_root_secrets:
-        # The replay goes on past such a change, because the later keys still open.
-        for name in replay_files.list_renewed_modules(result.scratch.directory, state, manifest.version):
-            yield (
-                f"{name} replaced its sealing key after the full backup, and cannot follow the domain without it. "
-                "Use a newer full backup, or give a time before the request renew-holder with --until"
-            )
+    if result.summary.manifest.has_root_secrets:
+        yield from summaries.describe_renewed_modules(result.scratch.directory, result.summary)
 
 
 def _find_rollback(result: Candidate, until: int | None) -> Iterator[str]:

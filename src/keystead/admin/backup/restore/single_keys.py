@@ -272,7 +272,7 @@ def _renew_backups(data: Path) -> list[Remark]:
     """Order a full backup, because later changes of the keys do not fit one that has their outdated rows."""
     policy = continuous_files.read_policy(data)
     if policy is None:
-        return [Remark(f"next: take a full backup: {advice.format_backup_command(data)}")]
+        return [Remark(f"next: take a full backup: {advice.suggest_proved_backup(data)}")]
     continuous_files.write_policy(data, replace(policy, order=SystemRandomness().generate_bytes(16).hex()))
     if is_postgresql_url(locate_repository(data)) and not is_cluster_selected():
         return [Remark(f"on any other host that takes backups, run {format_command('backup', 'now', data=data)}")]

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from keystead.admin.backup.common import ways
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.restore.replay import ReplayReport, replay_changes
+from keystead.admin.backup.restore.replay_files import list_renewed_modules
 from keystead.backup.full.archive import Manifest
 from keystead.backup.full.create import find_needed_domain_keys, verify_domain
 from keystead.backup.target.targets import BackupTarget
@@ -38,6 +39,8 @@ class BackupSummary(msgspec.Struct, frozen=True):
     """What a continuous backup added. ``state`` and ``lost`` then describe the result."""
     lost_revocations: tuple[str, ...] = ()
     still_revoked: tuple[str, ...] = ()
+    gaps: Sequence[str] = ()
+    """What the result lacks although nobody chose that."""
 
     @property
     def restored_manifest(self) -> Manifest:
@@ -58,6 +61,15 @@ def apply_changes(
     state = verify_domain(copy, summary.manifest.domain)
     manifest = replace(summary.manifest, domain_keys=find_needed_domain_keys(copy, state))
     return BackupSummary(manifest, state, changes=changes)
+
+
+def describe_renewed_modules(copy: Path, summary: BackupSummary) -> list[str]:
+    """Name the modules that cannot follow the replayed domain. The replay goes on, because later keys may open."""
+    return [
+        f"{name} replaced its sealing key after the full backup, and cannot follow the domain without it. "
+        "Use a newer full backup, or give a time before the request renew-holder with --until"
+        for name in list_renewed_modules(copy, summary.state, summary.manifest.version)
+    ]
 
 
 def find_lost_versions(manifest: Manifest, against: Path, *, may_be_older: bool = False) -> list[str]:

@@ -1,4 +1,4 @@
-"""``keystead backup continuous``: enables or disables continuous backup, and parses the options for its target."""
+"""Starts and stops the continuous backup, and parses the options for its target."""
 
 import time
 from collections.abc import Collection
@@ -9,14 +9,12 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.common import predecessors, regions, stored_objects, unfinished_change
-from keystead.admin.backup.common.advice import format_backup_command
+from keystead.admin.backup.common import predecessors, regions, stored_objects
 from keystead.admin.backup.common.bucket_advice import probe_bucket
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.settings import continuous_units, notices, target_identity
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
-from keystead.backup.full import recovery_keys
 from keystead.backup.state import copy_mark, state_files
 from keystead.backup.state.continuous_files import (
     read_failure_reason,
@@ -41,7 +39,6 @@ from keystead.host.arguments import parse_time
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
-    REGIONS_DIRECTORY,
     DataDirectory,
     find_shared_services_directory,
     locate_repository,
@@ -68,20 +65,10 @@ class S3SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ContinuousBackupSetup(msgspec.Struct, frozen=True):
-    """The output of ``keystead backup continuous --json``."""
+    """The output of ``keystead backup continuous --off --json``, which says that there is no target any more."""
 
-    target: str | None
-    """None if continuous backup is off."""
-    stream: str | None
-    """This host's directory in the target."""
-
-
-class TargetSwitch(msgspec.Struct, frozen=True):
-    """The result of giving the coordinator a target."""
-
-    setup: ContinuousBackupSetup
-    is_new_stream: bool
-    is_shipping: bool
+    target: None = None
+    stream: None = None
 
 
 def parse_replay_options(target: str, s3_settings: Path | None, until: str | None) -> ReplayOptions:
@@ -125,38 +112,6 @@ def _is_valid_endpoint_url(text: str) -> bool:
     return url.scheme in {"http", "https"} and bool(url.hostname) and "@" not in url.netloc
 
 
-def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, dialog: Dialog) -> Result:
-    """Make the coordinator upload every change to ``target``, and wait for the first upload; raises OperatorError."""
-    s3 = read_s3_settings(s3_settings)
-    _require_installation(data)
-    _refuse_own_storage(data, s3)
-
-    def switch_region(region: Path, builder: ResultBuilder) -> TargetSwitch:
-        notices.require_current_settings(region)
-        keys = recovery_keys.read_writer_keys(region / recovery_keys.KEYS_FILE)
-        return start_shipping(region, notices.build_choices(target, keys, read_policy(region)), s3, builder)
-
-    command = ["backup", "continuous", "--to", target if "://" in target else str(Path(target).absolute())]
-    if s3_settings is not None:
-        command += ["--s3-settings", str(s3_settings.absolute())]
-    with ResultBuilder(dialog) as builder:
-        following = list(filter(read_policy, regions.choose_regions_for_target(data, target, builder)))
-        automatic = list(filter(read_policy, [data, *following]))
-        with unfinished_change.track_change(automatic, command, builder):
-            switch = switch_region(data, builder)
-            destination = f"{str(switch.setup.target).rstrip('/')}/{switch.setup.stream}"
-            builder.add(Result(report=switch.setup, lines=[f"continuous backup to {destination}"]))
-            further = regions.apply_to_regions(following, switch_region, builder)
-            unfinished_change.finish_change(automatic, None)
-        switches = {data: switch} | {data / REGIONS_DIRECTORY / name: other for name, other in further.items()}
-        if idle := [region for region, other in switches.items() if not other.is_shipping]:
-            builder.add_verdict(describe_idle_coordinator(idle[0]))
-        elif switch.is_new_stream:
-            step = format_backup_command(data)
-            builder.add_remarks([Remark(f"changes can only be restored onto a new full backup; next: {step}")])
-    return builder.result
-
-
 def describe_idle_coordinator(data: Path) -> Result:
     """Return the result of a command whose new target the coordinator has not used."""
     what = f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds"
@@ -173,8 +128,8 @@ def start_shipping(
     *,
     replaces_key: bool = False,
     yes: bool = False,
-) -> TargetSwitch:
-    """Give the coordinator a target, and wait for its first upload.
+) -> bool:
+    """Give the coordinator a target, wait for its first upload, and return whether that came.
 
     If the coordinator cannot use the new target, it goes back to the previous one. Raises OperatorError.
     """
@@ -187,7 +142,7 @@ def start_shipping(
         )
     target = choices.target
     if "://" not in target:
-        target = _resolve_directory(Path(target), data, has_units=has_units)
+        target = require_target_directory(Path(target), data, has_units=has_units)
     # Keep the key that encrypts the continuous backup. Earlier full backups contain that key, so changes in the new
     # target can be applied to them too.
     former = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
@@ -215,7 +170,7 @@ def start_shipping(
     if is_shipping and s3 is not None:
         for warning in probe_bucket(settings.target, s3, stream_id):
             builder.add_remarks([Remark(f"warning: {warning}")])
-    return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
+    return is_shipping
 
 
 def build_settings(
@@ -258,7 +213,7 @@ def _prepare_target(
 def require_usable_target(data: Path, target: str, s3_settings: Path | None, *, has_units: bool) -> None:
     """Raise OperatorError for a target that is wrong in itself. Nothing is contacted or changed."""
     if "://" not in target:
-        _resolve_directory(Path(target), data, has_units=has_units)
+        require_target_directory(Path(target), data, has_units=has_units)
     s3 = read_s3_settings(s3_settings)
     open_target(target, s3, "")
     _refuse_own_storage(data, s3)
@@ -306,7 +261,7 @@ def disable_continuous_backup(data: Path, dialog: Dialog) -> Result:
         regions.apply_to_regions(regions.list_further_regions(data), _stop_backups, builder)
         if has_units:
             continuous_units.uninstall_units()
-        builder.add(Result(report=ContinuousBackupSetup(None, None), lines=["continuous backup is off"]))
+        builder.add(Result(report=ContinuousBackupSetup(), lines=["continuous backup is off"]))
     return builder.result
 
 
@@ -332,7 +287,8 @@ def _require_installation(data: Path) -> None:
         raise build_missing_installation_error(data)
 
 
-def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
+def require_target_directory(target: Path, data: Path, *, has_units: bool = False) -> str:
+    """Return the real path of a directory for backups; raises OperatorError if it is unfit."""
     volumes.require_mounted(target)
     if not target.is_dir():
         raise NotFoundError(f"there is no directory {target}", "create or mount it first")

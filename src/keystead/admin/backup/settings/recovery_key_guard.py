@@ -11,6 +11,7 @@ from typing import Final
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import Survey, survey_target
 from keystead.admin.backup.common.unreadable import find_signs_of_replaced_key
+from keystead.admin.backup.settings import replaced_keys
 from keystead.admin.backup.settings.notices import call_in_time
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.create import require_installation
@@ -74,26 +75,32 @@ def refuse_unrelated_key(data: Path, identity: age.Identity, target: ReplayOptio
 def refuse_replaced_key(
     data: Path, identity: age.Identity, target: ReplayOptions, dialog: Dialog, *, override: str
 ) -> None:
-    """Raise ForbiddenError if a new recipient opens earlier backups but not the newest, unless the operator agrees.
+    """Raise ForbiddenError if a recipient seems to have been replaced, unless the operator agrees.
 
     ``override`` says how to agree without a terminal.
     """
     fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
-    if fingerprint in recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints:
+    sign = _find_sign_of_replacement(data, identity, target, dialog)
+    if sign is None or dialog.confirm(f"{sign}. Should whoever has that key be able to open the new backups?"):
         return
-    domain = require_installation(data).domain
-    for source in _list_sources(data, target):
-        survey = _try_to_survey(source, identity, dialog)
-        if sign := next(find_signs_of_replaced_key(survey, domain), None):
-            what = f"the recovery key {fingerprint} opens earlier backups in {source.target}, but not the newest"
-            if dialog.confirm(f"{what}. Should whoever has that key be able to open the new backups?"):
-                return
-            current = " or ".join(sorted(list_known_fingerprints(data) - {fingerprint})) or "the newest recovery key"
-            raise ForbiddenError(
-                f"{what}, so it may have been replaced",
-                f"give --recovery-key the file of {current}. To trust this key again, {override}",
-                details=(sign,),
-            )
+    current = " or ".join(sorted(list_known_fingerprints(data) - {fingerprint})) or "the newest recovery key"
+    raise ForbiddenError(
+        f"{sign}, so it may have been replaced",
+        f"give --recovery-key the file of {current}. To trust this key again, {override}",
+    )
+
+
+def _find_sign_of_replacement(data: Path, identity: age.Identity, target: ReplayOptions, dialog: Dialog) -> str | None:
+    """Consult the target too, because a host that was restored from an earlier backup lacks the later records."""
+    fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
+    if fingerprint not in recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints:
+        domain = require_installation(data).domain
+        for source in _list_sources(data, target):
+            if any(find_signs_of_replaced_key(_try_to_survey(source, identity, dialog), domain)):
+                return f"the recovery key {fingerprint} opens earlier backups in {source.target}, but not the newest"
+    if fingerprint in replaced_keys.read_recorded_keys(data):
+        return f"an operator has removed the recovery key {fingerprint} from the backups"
+    return None
 
 
 def _list_sources(data: Path, target: ReplayOptions) -> list[ReplayOptions]:

@@ -17,7 +17,14 @@ from keystead.admin.backup.common import advice, regions, unfinished_change, way
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.common.writer import includes_root_secrets
-from keystead.admin.backup.settings import continuous, continuous_units, notices, recovery_key_guard, reverted_setup
+from keystead.admin.backup.settings import (
+    continuous,
+    continuous_units,
+    notices,
+    recovery_key_guard,
+    replaced_keys,
+    reverted_setup,
+)
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.backup.full import create
@@ -98,6 +105,11 @@ class _GivenKey(NamedTuple):
 
     file: Path
     identity: age.Identity
+
+    @property
+    def fingerprint(self) -> str:
+        """The short name of the key."""
+        return keys_file.compute_fingerprint(self.identity.recipient)
 
     def add_to(self, keys: WriterKeys) -> WriterKeys:
         """Return the settings with this key among the recipients."""
@@ -197,7 +209,9 @@ def _set_up_region(
             "this host has no current recovery key",
             "name its file with --recovery-key. If the domain has never had one, that file is created",
         )
+    removed = set(policy.recipients).difference(keys.fingerprints)  # by a command that was interrupted
     if key is not None and newer is not None:
+        removed = set(keys.fingerprints).difference(newer.choices.recipients or keys.fingerprints)
         keys, policy = reverted_setup.drop_outdated_choices(newer, keys, policy, key.identity)
         if has_ended:
             reverted_setup.record_abandoned_streams(data, target, key.identity)
@@ -208,12 +222,12 @@ def _set_up_region(
     choices = notices.build_choices(options.target, keys, policy)
     is_removal_unfinished = newer is None and not set(policy.recipients) <= set(keys.fingerprints)
     replaces_key = has_ended or is_removal_unfinished
-    switch = continuous.start_shipping(data, choices, target.s3, builder, replaces_key=replaces_key, yes=options.yes)
-    if not switch.is_shipping:
+    if not continuous.start_shipping(data, choices, target.s3, builder, replaces_key=replaces_key, yes=options.yes):
         return None
     if has_units:
         continuous_units.enable_backup_writer()
     store_keys(data, keys)
+    replaced_keys.record_change(data, removed=removed, trusted=() if key is None else [key.fingerprint])
     if newer is not None:
         builder.add_remarks(reverted_setup.describe_differences(data, newer.choices, choices))
     return order_backup(data, _update_policy(policy, keys), builder.dialog)
@@ -226,8 +240,7 @@ def _change_regions(
     _back_up_regions(directories, action, key, builder)
     if builder.result.status is not ExitStatus.DONE:
         return False
-    fingerprint = None if key is None else keys_file.compute_fingerprint(key.identity.recipient)
-    unfinished_change.finish_change(directories, fingerprint)
+    unfinished_change.finish_change(directories, None if key is None else key.fingerprint)
     return True
 
 
@@ -312,7 +325,7 @@ def change_recipients(
         with unfinished_change.track_change([data, *further], _list_recipient_words(new_key, removed), builder):
             key = None if new_key is None else _load_new_recipient(data, new_key, dialog, is_confirmed=is_confirmed)
             chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
-            is_finished = _change_regions(list(chosen), partial(_use_keys, chosen), key, builder)
+            is_finished = _change_regions(list(chosen), partial(_use_keys, chosen, key), key, builder)
         if is_finished and known.difference(*(keys.fingerprints for keys in chosen.values())):
             drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
             what = (
@@ -370,18 +383,20 @@ def _choose_recipients(data: Path, key: _GivenKey | None, removed: list[str] | N
     return keys
 
 
-def _use_keys(chosen: dict[Path, WriterKeys], data: Path, builder: ResultBuilder) -> BackupEntry | None:
+def _use_keys(
+    chosen: dict[Path, WriterKeys], key: _GivenKey | None, data: Path, builder: ResultBuilder
+) -> BackupEntry | None:
     keys = chosen[data]
     policy = _require_working_backups(data)
     settings = _require_settings(data)
-    is_removing = bool(_list_recipients(data) - set(keys.fingerprints))
+    removed = _list_recipients(data) - set(keys.fingerprints)
     former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
     store_keys(data, keys)
     choices = notices.build_choices(settings.target, keys, policy)
-    if is_removing:
+    if removed:
         # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
         try:
-            if not continuous.start_shipping(data, choices, settings.s3, builder, replaces_key=True).is_shipping:
+            if not continuous.start_shipping(data, choices, settings.s3, builder, replaces_key=True):
                 return None
         except BaseException:
             if _require_settings(data).stream_key == settings.stream_key:
@@ -390,6 +405,8 @@ def _use_keys(chosen: dict[Path, WriterKeys], data: Path, builder: ResultBuilder
         policy = replace(policy, drilled=())
     else:
         builder.add_remarks(notices.record_choices(data, settings, settings, choices))
+    # The backup gets this record, so a restored host has it too.
+    replaced_keys.record_change(data, removed=removed, trusted=() if key is None else [key.fingerprint])
     return order_backup(data, _update_policy(policy, keys), builder.dialog)
 
 
@@ -398,12 +415,13 @@ def require_encrypted_backups(data: Path) -> None:
     create.require_installation(data)
     if asyncio.run(_read_format_level(data)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
         raise ForbiddenError(
-            "encrypted backups are unavailable until the upgrade is finished", advice.suggest_finishing_upgrade(data)
+            "encrypted backups are unavailable until the upgrade is finished",
+            format_command("upgrade", "finish", data=data),
         )
 
 
 async def _read_format_level(data: Path) -> int:
-    # Only the database has the level wherever this command runs. A backup job has no coordinator to write it to a file.
+    # Only the database has the level wherever this command runs.
     try:
         async with open_database_context(locate_repository(data)) as database:
             return await SqlDataFormatLevelRepository(database).read_data_format_level()

@@ -8,12 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.backup.common.advice import suggest_finishing_upgrade
 from keystead.admin.backup.settings.notices import act_as_writer, call_in_time
 from keystead.backup.state.continuous_files import read_own_notices
 from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.locations import open_stream
 from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable
+from keystead.host.advice import format_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.output.result import Remark
@@ -62,7 +62,7 @@ def identify_target(data: Path, former: BackupSettings, new: BackupSettings) -> 
         if not allows_alias:
             raise ForbiddenError(
                 f"the backups cannot move to {new.target} in another store until the upgrade is finished",
-                f"choose another bucket or prefix, or run {suggest_finishing_upgrade(data)}",
+                f"choose another bucket or prefix, or run {format_command('upgrade', 'finish', data=data)}",
             )
         new = _name_target(new, f"{new.target}#{new.written}")
     return new, [Remark(f"the previous target {previous} gets no more backups")]

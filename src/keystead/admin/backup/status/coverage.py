@@ -4,20 +4,19 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from keystead.admin.backup.common.advice import format_backup_command, format_setup_command
-from keystead.admin.backup.status.automatic_status import AutomaticBackupReport, describe_target_on_host
+from keystead.admin.backup.common.advice import format_setup_command
+from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.settings.value import MIN_FORMAT_LEVEL_FOR_SETTINGS
 from keystead.backup.state.known_keys import find_keys_on_host
 from keystead.errors import OperatorError
-from keystead.host import service_names, volumes
+from keystead.host import service_names
 from keystead.host.config import production, schema
 from keystead.host.config.toml_io import load
-from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY, DataDirectory
+from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY
 from keystead.host.endpoint import Endpoint
 from keystead.host.system import HostDisk
 from keystead.output.formatting import format_command
-from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import read_data_format_level
 
 
@@ -40,19 +39,6 @@ def list_uncovered(
             has_settings = read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) >= MIN_FORMAT_LEVEL_FOR_SETTINGS
         uncovered.append(f"paths, trust pins and comments in {configuration}" if has_settings else str(configuration))
     return uncovered
-
-
-def find_limits_of_file(data: Path, file: Path) -> Iterator[Remark]:
-    """Yield what a single backup file leaves out, and a warning if it would be lost with the host."""
-    if (objects := data / OBJECT_STORE_DIRECTORY).is_dir():
-        yield Remark(
-            f"the backup does not contain stored objects, which are in {objects}; see docs/how-to/store-objects.md"
-        )
-    for region in DataDirectory(data).list_additional_regions():
-        next_command = format_backup_command(data / REGIONS_DIRECTORY / region, region)
-        yield Remark(f"the backup does not contain the region {region}; next: {next_command}")
-    if volumes.is_lost_with(file.parent, data):
-        yield Remark(f"{describe_target_on_host(str(file.parent), data).what}: copy the file to another disk or host")
 
 
 def _is_restored_with(region: AutomaticBackupReport | None, first: AutomaticBackupReport | None) -> bool:

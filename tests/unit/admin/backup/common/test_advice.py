@@ -1,26 +1,23 @@
 """What the backup commands and ``status`` say about the secrets that a restore needs."""
 
 import asyncio
-import shutil
 import sqlite3
 from contextlib import closing
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice, ways
-from keystead.admin.backup.files.commands import take_backup, verify_backup
+from keystead.admin.backup.files.commands import verify_backup
 from keystead.admin.backup.status import full_status
-from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
 from keystead.core.backup.ways_back import Backup, find_ways_back, has_dependable_way
 from keystead.core.domain.state import MemberRole, RootSlotKind
-from keystead.host.system import HostClock, HostDisk
-from keystead.output.printing import TerminalDialog, print_result
-from keystead.persistence.domain.domain_directory import publish_data_format_level
+from keystead.host.system import HostClock
+from keystead.output.printing import print_result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.services.coordinator.monitoring import read_backup_metrics
+from tests.backup_files import write_unencrypted_file
 from tests.simulators.modules import ModuleDomain
 from tests.unit.backup.data_directories import RotatedDataDirectory, make_data_directory_with_domain
 
@@ -55,16 +52,16 @@ def modify_database(host, statement, *values):
 
 def test_a_backup_without_root_secrets_is_reported(host, tmp_path, capsys):
     needs = f"from after domain version {DROP_VERSION} replaced them"
-    print_result(take_backup(host.data, tmp_path / "keystead.backup", TerminalDialog(), root_slots=False))
+    write_unencrypted_file(host.data, tmp_path / "keystead.backup", root_slots=False)
     print_result(verify_backup(tmp_path / "keystead.backup"))
     printed = capsys.readouterr().err
-    assert [printed.count(text) for text in ("cannot be restored alone", needs, "not encrypted")] == [2, 2, 2]
+    assert [printed.count(text) for text in ("cannot be restored alone", needs, "not encrypted")] == [1, 1, 1]
     assert "cannot be restored without" in read_status(host)
     assert needs in read_status(host)
 
 
 def test_status_says_what_keeps_a_backup_file_from_being_restored(host, tmp_path):
-    print_result(take_backup(host.data, tmp_path, TerminalDialog(), root_slots=True))
+    write_unencrypted_file(host.data, tmp_path / "keystead.backup", root_slots=True)
     assert read_status(host).endswith("unencrypted, with root secrets")
     modify_database(host, "UPDATE backups SET domain_keys = NULL, has_root_secrets = NULL")
     assert read_status(host).endswith("may lack root secrets")
@@ -89,7 +86,6 @@ def test_a_secret_outside_the_hosts_counts_only_for_backups_since_its_renewal(ho
     assert has_dependable_way(later)
     assert needs not in ways.describe_needed_secrets(earlier)
     assert not has_dependable_way(earlier)
-    assert advice.suggest_safer_backup(state, advice.BackupCommand("command")) == "Take another: command"
 
 
 def test_the_metric_counts_a_backup_as_restorable_only_if_something_opens_it(host, tmp_path):
@@ -102,37 +98,19 @@ def test_the_metric_counts_a_backup_as_restorable_only_if_something_opens_it(hos
     first, *others = plain.members
     with_recovery = replace(plain, members=(replace(first, role=MemberRole.RECOVERY), *others))
     assert asyncio.run(read_metric(with_recovery)) == 0
-    print_result(take_backup(host.data, tmp_path, TerminalDialog(), root_slots=True))
+    write_unencrypted_file(host.data, tmp_path / "keystead.backup", root_slots=True)
     assert asyncio.run(read_metric(plain)) == 1
     for has_root_secrets in (0, None):
         modify_database(host, "UPDATE backups SET has_root_secrets = ?", has_root_secrets)
         assert [asyncio.run(read_metric(state)) for state in (plain, with_recovery)] == [0, 1]
 
 
-def test_no_unencrypted_backup_is_advised_once_the_upgrade_is_finished(host, tmp_path, capsys):
-    publish_data_format_level(HostDisk(host.data / "domain", public=True), MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS)
-    print_result(take_backup(host.data, tmp_path, TerminalDialog(), root_slots=False))
-    assert "keystead backup --to" not in capsys.readouterr().err
-
-    (host.data / "module-1").rename(tmp_path / "another-pod")
-    shutil.rmtree(host.data / "module-2", ignore_errors=True)
-    assert "--encrypt-with" in advice.format_backup_command(host.data)
-    assert "kubernetes-backup.md" in advice.suggest_proved_backup(host.data)
+def test_the_advised_backup_is_an_automatic_one(host):
+    assert advice.suggest_proved_backup(host.data).startswith("keystead backup setup --to TARGET")
 
 
-def test_the_job_of_the_chart_sends_the_operator_to_the_coordinators_pod_to_finish_the_upgrade(host, tmp_path):
-    assert advice.suggest_finishing_upgrade(host.data) == f"keystead upgrade finish --data {host.data}"
-    for module in host.data.glob("module-*"):
-        module.rename(tmp_path / module.name)
-    guide = (Path(__file__).parents[5] / "docs" / "how-to" / "kubernetes-upgrade.md").read_text()
-    assert f"    {advice.suggest_finishing_upgrade(host.data).replace('NAMESPACE', 'kms')}\n" in guide
-
-
-def test_the_newest_backup_is_kept_and_reported_after_the_clock_was_set_back(host, tmp_path):
-    print_result(
-        take_backup(host.data, tmp_path / "keystead-29990101T000000Z.backup", TerminalDialog(), root_slots=False)
-    )
-    modify_database(host, "UPDATE backups SET has_root_secrets = 1, taken = 2 * taken")
-    print_result(take_backup(host.data, tmp_path, TerminalDialog(), keep=1, root_slots=False))
-    assert [path.name.partition(".")[0] for path in tmp_path.glob("*.backup")] == ["keystead-29990101T000001Z"]
+def test_the_newest_backup_is_reported_after_the_clock_was_set_back(host, tmp_path):
+    write_unencrypted_file(host.data, tmp_path / "ahead.backup", root_slots=True)
+    modify_database(host, "UPDATE backups SET taken = 2 * taken")
+    write_unencrypted_file(host.data, tmp_path / "newest.backup")
     assert "cannot be restored without" in read_status(host)

@@ -107,5 +107,7 @@ def test_an_interrupted_change_of_the_target_fails_the_check(site, host, monkeyp
     site.target.mkdir()
     with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
         patch.setattr(notices, "record_choices", press_ctrl_c)
-        print_result(continuous.enable_continuous_backup(host.data, "second", None, TerminalDialog()))
+        print_result(
+            setup.set_up_backups(host.data, setup.SetupOptions(target="second", recovery_key=None), TerminalDialog())
+        )
     follow_advice(host)

@@ -19,6 +19,7 @@ from keystead.core.domain.change_request import AddMember, ChangeRequest
 from keystead.core.domain.state import MemberRole, RootSlotKind
 from keystead.host import service_names
 from keystead.persistence.engines.engine import open_database_context
+from tests.backup_files import write_unencrypted_file
 from tests.simulators import backup_host
 from tests.simulators.bounded_domain import BoundedDomain
 from tests.simulators.modules import ModuleDomain
@@ -99,13 +100,13 @@ def test_a_new_module_asks_for_a_backup_of_its_hsm(slot):
 @pytest.mark.parametrize("is_encrypted", [False, True])
 def test_the_last_backup_of_a_restored_host_is_the_one_that_it_came_from(site, is_encrypted):
     host = site.create_host()
-    site.run_command("backup", "--to", site.folder / "first", "--with-root-slots", "--data", host.data)
+    write_unencrypted_file(host.data, site.folder / "first", root_slots=True)
     if is_encrypted:
         taken = host.run_job()["taken"]
         site.restore("--data", site.folder / "restored")
     else:
-        taken = site.run_command("backup", "--to", site.folder / "second", "--data", host.data)["taken"]
-        site.run_command("restore", site.folder / "second", "--data", site.folder / "restored")
+        taken = write_unencrypted_file(host.data, site.folder / "second").taken
+        site.run_command("restore", site.folder / "second", "--data", site.folder / "restored", status=6)
     restored = backup_host.BackupHost(site, site.folder / "restored", host.domain)
     last = site.run(full_status.read_backup_report(restored.database, host.domain.state))
     assert (last.taken, last.has_root_secrets, last.encrypted) == (taken, is_encrypted, is_encrypted)

@@ -110,6 +110,6 @@ def test_setup_checks_the_target_before_it_needs_the_service(site):
 def test_a_job_does_not_replace_the_file_of_another_that_started_in_the_same_second(site, host, monkeypatch):
     other = site.target / host.run_job()["file"]
     content = other.read_bytes()
-    monkeypatch.setattr(retention, "choose_new_file", lambda _: other)
+    monkeypatch.setattr(retention, "choose_new_name", lambda _: other.name)
     host.run_job(status=ExitStatus.REFUSED)
     assert other.read_bytes() == content

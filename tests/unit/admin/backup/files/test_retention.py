@@ -1,19 +1,25 @@
-"""``backup --keep`` deletes only what the same data directory wrote."""
+"""``backup --keep`` deletes only what the same data directory has written and recorded."""
 
 import re
+import shutil
+from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import ways, writer
 from keystead.admin.backup.files import retention
-from keystead.backup.full import create, recovery_keys
-from keystead.backup.state import copy_mark, origin
+from keystead.backup.full import recovery_keys
+from keystead.backup.state import origin
 from keystead.core.journal import Checkpoint
-from keystead.host import volumes
+from keystead.errors import RepositoryUnavailable
+from keystead.host.exit_status import ExitStatus
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.lost_changes import report_unknown_changes
+from keystead.persistence.stores import drill_log
+from tests.backup_files import write_unencrypted_file
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow
@@ -26,9 +32,9 @@ def host(site):
     return site.create_host()
 
 
-def back_up(host, *options, to=None):
-    """Take an unencrypted backup, and return the files of the target."""
-    host.site.run_command("backup", "--to", to or host.site.target, "--data", host.data, *options)
+def back_up(host, *options, status=0):
+    """Take a copy, and return the files of its directory."""
+    host.run_job(*options, status=status)
     return set(host.site.target.iterdir())
 
 
@@ -55,7 +61,7 @@ def test_another_writer_deletes_only_its_own_backups(host, kind, monkeypatch):
     (second,) = back_up(other, "--keep", 1) - {first}
     files = back_up(other, "--keep", 1)
     assert (first in files, second in files, len(files)) == (True, False, 2)
-    assert first.name in host.site.messages
+    assert (first.name in host.site.messages) is (kind != "region")
 
 
 def test_a_file_that_disappears_before_its_deletion_does_not_fail_the_job(host, monkeypatch):
@@ -74,51 +80,11 @@ def test_a_file_that_disappears_before_its_deletion_does_not_fail_the_job(host, 
     assert re.findall(r"deleted: (.*)", host.site.messages) == [str(expired)]
 
 
-def test_a_copy_keeps_the_encrypted_backups_of_the_original(host):
-    first = host.run_job("--keep", 1)["file"]
-    second = host.copy("other").run_job("--keep", 1)["file"]
-    assert set(map(str, host.site.target.iterdir())) == {first, second}
-
-
-@pytest.mark.parametrize("kind", ["region", "restored", "container", "copied"])
-def test_the_content_decides_about_a_name_of_version_0_8(host, kind, monkeypatch):
-    foreign, own, damaged = (host.site.target / f"keystead-2025010{day}T000000Z.backup" for day in (1, 2, 3))
-    (host.data / "authentication" / "operator_key.pub").write_text("first")
-    copy_mark.record_first_place(host.data / "coordinator")
-    back_up(host, to=foreign)
-    other = become_other_writer(kind, host, monkeypatch)
-    back_up(other, to=own)
-    damaged.touch()
-    files = back_up(other, "--keep", 1)
-    assert {foreign, damaged} <= files
-    assert (own in files) is (kind == "copied")
-
-
-@pytest.mark.parametrize("is_joined", [False, True])
-def test_an_encrypted_backup_of_version_0_8_expires_unless_another_host_may_have_written_it(host, is_joined):
-    if is_joined:
-        (host.data / "link").mkdir()
-    host.run_job()
-    (file,) = host.site.target.iterdir()
-    old = file.rename(file.with_name(re.sub(r"-\w{8}\.age", ".age", file.name)))
-    host.run_job("--keep", 1)
-    assert old.exists() is is_joined
-
-
-def test_the_last_backup_with_root_secrets_stays_until_another_one_has_them(host):
-    (complete,) = back_up(host, "--with-root-slots")
-    back_up(host, "--keep", 1)
-    files = back_up(host, "--keep", 1)
-    assert (complete in files, len(files)) == (True, 2)
-    assert f"kept: {complete}" in host.site.messages
-    (newest,) = back_up(host, "--with-root-slots", "--keep", 1)
-    assert newest != complete
-
-
 def test_a_jobs_backup_that_nothing_opens_replaces_no_other(host, monkeypatch):
     host.run_job("--keep", 1)
     monkeypatch.setattr(ways, "find_ways_back", lambda *_: [])
-    host.run_job("--keep", 1)
+    monkeypatch.setattr(writer, "includes_root_secrets", lambda *_: False)
+    host.run_job("--keep", 1, status=ExitStatus.WAITING)
     assert len(list(host.site.target.iterdir())) == 2
 
 
@@ -133,9 +99,9 @@ def test_automatic_backups_that_need_a_copy_of_root_secret_files_do_not_displace
 def test_a_jobs_backup_that_needs_a_copy_of_root_secret_files_replaces_no_other(host, monkeypatch):
     host.run_job("--keep", 1)
     monkeypatch.setattr(writer, "includes_root_secrets", lambda *_: False)
-    host.run_job("--keep", 1)
+    host.run_job("--keep", 1, status=ExitStatus.WAITING)
     monkeypatch.setattr(retention.shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
-    host.run_job("--keep", 1)
+    host.run_job("--keep", 1, status=ExitStatus.WAITING)
     assert len(list(host.site.target.iterdir())) == 3
 
 
@@ -152,39 +118,82 @@ def lose_key(host):
 @pytest.mark.parametrize("lose", [lose_changes, lose_key])
 def test_backups_of_a_database_that_has_gone_back_in_time_replace_no_other(host, lose):
     host.run_job()
-    earlier = back_up(host, "--with-root-slots")
+    earlier = back_up(host)
     lose(host)
-    host.run_job("--keep", 1, status=1)
+    assert earlier < back_up(host, "--keep", 1, status=ExitStatus.FAILED)
     assert "failed its test" in host.site.messages
-    assert earlier < back_up(host, "--with-root-slots", "--keep", 1)
-    assert "--keep deletes nothing" in host.site.messages
 
 
-@pytest.mark.parametrize("is_encrypted", [False, True])
-def test_a_job_names_a_target_that_is_lost_with_the_host_and_what_it_leaves_out(host, monkeypatch, is_encrypted):
-    def run_job():
-        host.run_job() if is_encrypted else back_up(host)
-        return host.site.messages
-
-    monkeypatch.setattr(volumes, "is_in_memory", lambda path, *_: False)
-    assert "on the same file system" in run_job()
-    monkeypatch.setattr(volumes, "is_in_memory", lambda path, *_: path == host.site.target)
-    assert "a restart of this host erases all backups" in run_job()
-    monkeypatch.setattr(volumes, "is_lost_with", lambda *_: False)
-    (host.data / "object-store").mkdir()
-    messages = run_job()
-    assert "another disk" not in messages
-    assert "does not contain stored objects" in messages
+def revert_past_key(host):
+    """Return the only file with a key that the host has lost."""
+    revert = host.take_snapshot()
+    host.create_key()
+    file = Path(host.run_job("--keep", 1)["file"])
+    revert()
+    return file
 
 
-def test_the_root_secrets_of_removed_modules_do_not_displace_the_last_restorable_backup(host, monkeypatch):
-    """The modules were replaced by some with root secrets in memory. A later one has a file again."""
-    (complete,) = back_up(host, "--with-root-slots")
-    state = host.domain.state
-    removed = [replace(holder, until=state.version + 1) for holder in state.holders]
-    added = replace(state.holders[0], module=bytes(16), since=state.version + 2)
-    later = replace(state, version=state.version + 1, holders=(*removed, added))
-    monkeypatch.setattr(create, "verify_domain", lambda *_: later)
-    monkeypatch.setattr(retention, "read_domain", lambda _: SimpleNamespace(state=later))
-    back_up(host, "--with-root-slots", "--keep", 1)
-    assert complete in back_up(host, "--with-root-slots", "--keep", 1)
+@pytest.mark.parametrize("has_earlier_file", [True, False])
+def test_a_file_from_before_a_revert_stays_and_is_a_gap_until_it_is_moved(site, host, has_earlier_file):
+    if has_earlier_file:
+        host.run_job()
+    later = revert_past_key(host)
+    for _ in range(2):
+        newest = Path(host.run_job("--keep", 1)["file"])
+        assert later.name in site.messages
+        assert set(site.target.iterdir()) == {later, newest}
+    site.restore(status=ExitStatus.REFUSED)
+    key_id = host.create_key()
+    report = site.restore("--backup", later.name, "--against", host.data)
+    assert (report["opened_keys"], key_id in str(report["left_out"])) == (2, True)
+    later.rename(site.folder / later.name)
+    assert site.restore()["gaps"] == []
+
+
+def test_a_full_directory_does_not_cost_a_file_from_before_a_revert(host, monkeypatch):
+    later = revert_past_key(host)
+    monkeypatch.setattr(retention.shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    back_up(host, "--keep", 1)
+    assert later in back_up(host, "--keep", 1)
+
+
+def test_only_the_recorded_files_of_a_directory_that_has_moved_expire(site, host):
+    later = revert_past_key(host)
+    host.run_job()
+    site.target = site.target.rename(site.folder / "moved")
+    newest = host.run_job("--keep", 1)["file"]
+    assert set(site.target.iterdir()) == {site.target / later.name, Path(newest)}
+
+
+def test_the_files_of_earlier_versions_stay_and_are_named(site, host):
+    (unrecorded,) = back_up(host)
+    host.execute("DELETE FROM registers WHERE name LIKE 'job%'")
+    without_place = shutil.copy(unrecorded, re.sub(r"-[0-9a-f]{8}[.]age", ".age", str(unrecorded)))
+    unencrypted = unrecorded.with_suffix(".backup")
+    write_unencrypted_file(host.data, unencrypted)
+    back_up(host, "--keep", 1)
+    assert {unrecorded, Path(without_place), unencrypted} < back_up(host, "--keep", 1)
+    assert site.messages.count("--keep never deletes them") == 2
+
+
+def test_a_limit_above_the_number_of_remembered_files_holds(host, monkeypatch):
+    monkeypatch.setattr(retention, "_MAX_RECENT_RECORDS", 1)
+    (first,) = back_up(host)
+    back_up(host)
+    back_up(host)
+    assert first not in back_up(host, "--keep", 3)
+
+
+def test_the_newest_copy_stays_after_the_clock_was_set_back(site, host, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(retention, "HostClock", lambda: Mock(now=lambda: 2 * host.clock.now()))
+        (ahead,) = back_up(host)
+    (newest,) = back_up(host, "--keep", 1)
+    assert newest.name > ahead.name
+
+
+def test_a_copy_that_cannot_be_recorded_is_stored_and_replaces_none(site, host, monkeypatch):
+    earlier = back_up(host)
+    monkeypatch.setattr(drill_log, "write_job_backups", Mock(side_effect=RepositoryUnavailable("the disk is full")))
+    assert earlier < back_up(host, "--keep", 1, status=ExitStatus.FAILED)
+    assert "is written, but not recorded" in site.messages

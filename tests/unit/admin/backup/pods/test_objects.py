@@ -14,6 +14,7 @@ from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.primitives import age
 from tests.acceptance.namespace import Namespace
 from tests.acceptance.service import get_postgresql_server, running_keystead
+from tests.backup_files import write_unencrypted_file
 from tests.forking.programs import get_keystead_command
 
 INIT = "init --layout kubernetes --root objects --no-strict --operator-key operator_key --recovery-key recovery.key"
@@ -48,7 +49,7 @@ def test_root_secrets_stay_out_after_a_recovery(tmp_path, capfd):
     with running_keystead(tmp_path / "data"):
         run("recovery make medium --data data --passphrase-file words")
         run(f"domain request --data data --yes --sign-with {key} add-module recovery file:recovery.identity --offline")
-        run("backup --data data --to file")
+        write_unencrypted_file(tmp_path / "data", tmp_path / "file")
     run("restore file --data new")
     for module in tmp_path.glob("new/module-*"):  # as in a backup of pods
         shutil.rmtree(module)

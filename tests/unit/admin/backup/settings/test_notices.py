@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice
 from keystead.admin.backup.common.replay_options import ReplayOptions
-from keystead.admin.backup.settings import continuous, notices, reverted_setup
+from keystead.admin.backup.settings import notices, reverted_setup
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport, find_continuous_backup_problems
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.backup.full import recovery_keys
@@ -20,7 +20,6 @@ from keystead.core.backup.catalog import BackupPolicy
 from keystead.core.backup.notices import BackupChoices, Notice, open_notice, seal_notice
 from keystead.core.journal import Checkpoint
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, SealError
-from keystead.output.printing import TerminalDialog, print_result
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.persistence.history import lost_changes
 from keystead.primitives import age
@@ -118,7 +117,7 @@ def test_forgotten_choices_stop_only_the_full_backups(host, snapshot, change):
     notices.record_choices(host.data, host.settings, host.settings, replace(snapshot, **change))
     host.return_to_snapshot()
     with pytest.raises(ForbiddenError, match="gone back in time"):
-        print_result(continuous.enable_continuous_backup(host.data, str(host.target), None, TerminalDialog()))
+        notices.require_current_settings(host.data)
     host.ship_each("b")
     assert (host.restore()[0], host.shipper.was_rolled_back) == ("ab", True)
     host.run(FullBackups(None, None, host.context).run_round(host.shipper, BackupPolicy("", ("old",), order="now")))

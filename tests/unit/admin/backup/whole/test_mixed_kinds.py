@@ -14,28 +14,25 @@ pytestmark = pytest.mark.slow
 site, host = backup_host.site, backup_host.host
 
 
-def take_one_time_file(host, *, is_encrypted):
-    Path("copies").mkdir()
-    options = ("--encrypt-with", host.data / "backup-writer/keys") if is_encrypted else ()
-    host.site.run_command("backup", "--to", "copies", *options, "--data", host.data)
+def take_extra_copy(host):
+    host.site.run_command("backup", "--to", "copy.age", "--data", host.data)
 
 
-def test_a_one_time_file_does_not_end_the_alarm_of_a_revert(site, host):
+def test_an_extra_copy_does_not_end_the_alarm_of_a_revert(site, host):
     host.undo_revocation()
-    take_one_time_file(host, is_encrypted=False)
+    take_extra_copy(host)
     host.ship()
     assert host.shipper.was_rolled_back
     site.restore(status=ExitStatus.REFUSED)
 
 
-@pytest.mark.parametrize("is_encrypted", [False, True])
-def test_a_file_beside_automatic_backups_only_permits_a_drop(host, is_encrypted):
+def test_a_file_beside_automatic_backups_only_permits_a_drop(host):
     def read_records():
         readers = (rotations.read_last_backup, backups.read_last_backup_content, backups.read_last_test)
         return [host.run(read(host.database)) for read in readers]
 
     before, began = read_records(), host.clock.now()
-    take_one_time_file(host, is_encrypted=is_encrypted)
+    take_extra_copy(host)
     assert read_records() == before
     assert host.run(rotations.SqlRotationRepository(host.database).list_domain_keys_needed_by_backups(began - 1))
 

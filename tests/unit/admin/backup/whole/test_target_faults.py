@@ -9,6 +9,7 @@ import shutil
 import threading
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -24,7 +25,7 @@ from keystead.backup.target.targets import DirectoryTarget
 from keystead.cli.app import run_cli
 from keystead.core.journal import RETENTION_MS
 from keystead.core.keys.record import KeyTransaction
-from keystead.errors import ForbiddenError, PeerUnavailable
+from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.output.printing import TerminalDialog, print_result
@@ -32,6 +33,7 @@ from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
+from tests.backup_files import start_continuous_backup
 from tests.unit.admin.backup import shipping_host
 from tests.unit.persistence.keys.key_changes import make_new_key_change
 
@@ -205,12 +207,11 @@ def test_a_copy_is_refused_the_target_once_the_original_has_gone_on(host, kind, 
 
     copy_mark.take_over(copy)
 
-    def switch_to(target):
-        return run_cli(["backup", "continuous", "--data", str(copy), "--to", str(target)])
-
-    assert [switch_to(host.target), switch_to(host.folder / "own")] == [ExitStatus.DONE, ExitStatus.DONE]
+    for target in (host.target, host.folder / "own"):
+        assert start_continuous_backup(copy, target)
     host.ship_each("c")
-    assert switch_to(host.target) == ExitStatus.REFUSED
+    with pytest.raises(ForbiddenError):
+        start_continuous_backup(copy, host.target)
     assert read_state_file(copy, state_files.SETTINGS_FILE, state_files.BackupSettings).target.endswith("own")
 
 
@@ -246,8 +247,9 @@ def test_a_command_that_sees_another_path_than_the_coordinator_leaves_the_backup
     monkeypatch.setattr(continuous, "_wait_for_first_segment", run_first_round)
     for module in (continuous, continuous_files):
         monkeypatch.setattr(module, "identify_origin", lambda _: origin.Origin("/another/mount", ""))
-    status = run_cli(["backup", "continuous", "--data", str(host.data), "--to", str(host.target)])
-    assert (status, read_settings(host)) == (ExitStatus.UNREACHABLE, host.settings)
+    with pytest.raises(UnreachableError):
+        start_continuous_backup(host.data, host.target)
+    assert read_settings(host) == host.settings
     report = continuous_status.ContinuousBackupReport(0, failing=False, needs_full_backup=False, host_rolled_back=False)
     assert list(continuous_status.find_continuous_backup_problems(report, host.data, "")) == []
 
@@ -362,15 +364,15 @@ def test_a_restore_outlasts_a_bucket_that_throttles(host, bucket, capsys):
     assert "changes after the backup: 1" in capsys.readouterr().out
 
 
-def test_an_unsuitable_target_is_explained_and_the_working_one_stays(host, bucket, capsys, monkeypatch):
+def test_an_unsuitable_target_is_explained_and_the_working_one_stays(host, bucket, monkeypatch):
     def run_first_round(data, _settings):
         run_coordinator(host, lambda: read_failure_reason(data))
         return False
 
     monkeypatch.setattr(continuous, "_wait_for_first_segment", run_first_round)
-    status = run_cli(["backup", "continuous", "--data", str(host.data), "--to", *bucket.arguments])
-    assert status == ExitStatus.UNREACHABLE
-    assert "AccessDenied" in capsys.readouterr().err
+    url, _, settings = bucket.arguments
+    with pytest.raises(UnreachableError, match="AccessDenied"):
+        start_continuous_backup(host.data, url, Path(settings))
     assert (read_settings(host), read_failure_reason(host.data)) == (host.settings, None)
     host.create("b")
     run_coordinator(host, lambda: not (host.data / "coordinator" / state_files.FAILURE_FILE).exists())

@@ -15,7 +15,6 @@ from keystead.core.backup.last_backups import KeptBackup
 from keystead.errors import ForbiddenError
 from keystead.host import volumes
 from keystead.host.exit_status import ExitStatus
-from keystead.host.service_names import FRONT_END_SERVICE
 from keystead.host.system import HostDisk
 from keystead.output.printing import TerminalDialog, print_result
 from keystead.output.result import Remark, Result
@@ -36,7 +35,6 @@ def test_a_successful_command_has_at_most_two_lines_of_remarks(site, host, monke
     results = []
     monkeypatch.setattr(backup_cli, "print_result", record)
     monkeypatch.setattr(volumes, "is_lost_with", lambda *_: False)
-    HostDisk(host.data / FRONT_END_SERVICE).write("file", b"")  # which a complete host has
     data = f"--data {host.data}"
     for command, limit in (
         (f"backup setup --to {site.target} --recovery-key recovery.key {data}", 0),
@@ -45,8 +43,7 @@ def test_a_successful_command_has_at_most_two_lines_of_remarks(site, host, monke
         (f"backup drill --recovery-key recovery.key {data}", 0),
         (f"backup recipient add --recovery-key second.key {data}", 0),
         (f"backup recipient replace --recovery-key third.key {data}", 1),
-        (f"backup --to plain.backup --with-root-slots {data}", 1),
-        ("backup verify plain.backup", 1),
+        (f"backup --to copy.age {data}", 0),
         (f"restore --from {site.target} --recovery-key third.key --data restored", 2),
     ):
         site.run_command(*command.split())

@@ -1,0 +1,65 @@
+"""Checks where ``backup --to`` is to write, before anything is copied."""
+
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from keystead.admin.backup.settings.continuous import require_target_directory
+from keystead.backup.full import recovery_keys
+from keystead.errors import NotFoundError, OperatorError, UsageError
+from keystead.host import volumes
+from keystead.host.output_file import require_unused_path
+
+_REMOTE_NAME_PATTERN: Final = re.compile(r"[^/]*:")
+"""A URL, or a file on another host as scp and rsync name it."""
+_MAX_RECOVERY_KEY_BYTES: Final = 16 * 1024
+
+
+class Destination(NamedTuple):
+    """Where an extra copy goes."""
+
+    directory: Path
+    file_name: str | None = None
+    """None to name the file after the time."""
+
+
+def parse_destination(to: str, data: Path) -> Destination:
+    """Return the place that ``--to`` names; raises OperatorError if it is not fit for backups."""
+    if not to:
+        raise UsageError("--to is empty", "name a directory or a file")
+    path = Path(to).absolute()
+    if not path.is_dir() and _REMOTE_NAME_PATTERN.match(to):
+        # The value is not repeated, because a URL may contain a password.
+        raise UsageError(
+            "--to names another host or a bucket, but a copy is written only to a local path",
+            "mount that storage, or move the copy there afterwards. For a local name with a colon, begin with ./",
+        )
+    if path.is_dir():
+        require_target_directory(path, data)
+        return Destination(path)
+    volumes.require_mounted(path)
+    if to.endswith("/") or not path.suffix:  # a mistyped or absent directory must not become a file
+        raise NotFoundError(f"there is no directory {to}", "create or mount it first, or name a file that ends in .age")
+    require_unused_path(path, "choose another file with --to")
+    require_target_directory(path.parent, data)
+    return Destination(path.parent, path.name)
+
+
+def refuse_recovery_key_inside(directory: Path, keys: recovery_keys.WriterKeys) -> None:
+    """Raise UsageError if a directory for backups holds a recovery key that would open them."""
+    # A whole disk is not searched: only the directory's entries, and the deeper places from which a key was read.
+    deeper = [file for file in map(Path, keys.key_files) if file.is_relative_to(directory.resolve())]
+    for file in (*directory.iterdir(), *deeper):
+        if _read_fingerprint(file) in keys.fingerprints:
+            raise UsageError(
+                f"the recovery key {file} must not be in {directory}, where it would be stored with the backups",
+                "move it to your safe place, or choose another directory with --to",
+            )
+
+
+def _read_fingerprint(file: Path) -> str | None:
+    with suppress(OSError, OperatorError):
+        if file.is_file() and file.stat().st_size <= _MAX_RECOVERY_KEY_BYTES:
+            return recovery_keys.compute_fingerprint(recovery_keys.read_recovery_key(file).recipient)
+    return None

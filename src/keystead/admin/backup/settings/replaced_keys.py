@@ -1,0 +1,52 @@
+"""Remembers the recovery keys that operators have removed, so that no new backup is encrypted for one of them.
+
+The record is only a reason to refuse. No recipient is ever taken from it.
+"""
+
+from collections.abc import Awaitable, Callable, Collection
+from pathlib import Path
+from typing import TypeVar
+
+from keystead.admin.backup.settings import notices
+from keystead.backup.full import recovery_keys
+from keystead.backup.state import continuous_files
+from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
+from keystead.errors import RepositoryError, UnreachableError
+from keystead.host.data_directory import locate_repository
+from keystead.persistence.database import Database
+from keystead.persistence.engines.engine import run_on_database
+from keystead.persistence.stores import drill_log
+
+T = TypeVar("T")
+
+
+def record_change(data: Path, *, removed: Collection[str], trusted: Collection[str]) -> None:
+    """Record the fingerprints that an operator has just removed, or given as recipients; raises UnreachableError."""
+    if removed or not read_recorded_keys(data).isdisjoint(trusted):
+        _use_database(data, lambda database: drill_log.update_replaced_keys(database, removed, trusted))
+
+
+def read_recorded_keys(data: Path) -> set[str]:
+    """Return the fingerprints that were removed on any host, also before a restore; raises UnreachableError."""
+    return _use_database(data, drill_log.read_replaced_keys)
+
+
+def list_replaced_keys(data: Path) -> set[str]:
+    """Return the recorded fingerprints, and those whose removal a revert or version 0.11 has left unrecorded."""
+    own = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints
+    catalog = continuous_files.read_catalog(data)
+    used = set(own).union(*(entry.recipients for entry in (catalog.entries if catalog else ())))
+    settings = continuous_files.read_state_file(data, SETTINGS_FILE, BackupSettings)
+    is_copy = continuous_files.read_foreign_origin(data) is not None  # which must not read the original's target
+    newer = None if is_copy else notices.find_newer_notice(data, settings)
+    current = own if newer is None or not newer.choices.recipients else newer.choices.recipients
+    return read_recorded_keys(data).union(used.difference(current) if current else ())
+
+
+def _use_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
+    try:
+        return run_on_database(locate_repository(data), action)
+    except RepositoryError as error:
+        raise UnreachableError(
+            f"cannot use the database: {error}", "check that it is reachable, and try again"
+        ) from None
