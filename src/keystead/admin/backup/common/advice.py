@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
 from keystead.admin.backup.common.ways import describe_needed_secrets
 from keystead.admin.common.finding import Finding, Severity
@@ -18,8 +17,6 @@ from keystead.host.advice import get_layout, is_cluster_selected
 from keystead.host.layout import LayoutName
 from keystead.output.formatting import format_command
 from keystead.output.result import Remark
-
-COMPOSE_BACKUP_ADVICE: Final = "see 'Back up' in docs/how-to/containers.md"
 
 
 def _has_current_policy(data: Path) -> bool:

@@ -33,7 +33,7 @@ from keystead.core import journal
 from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
-from keystead.host import open_directories, service_names, volumes
+from keystead.host import compose, open_directories, service_names, volumes
 from keystead.host.advice import build_missing_installation_error
 from keystead.host.arguments import parse_time
 from keystead.host.config.toml_io import load
@@ -100,6 +100,7 @@ def read_s3_settings(path: Path | None) -> S3Settings | None:
         raise UsageError(f"the endpoint in {path} is invalid", "write https://HOST or https://HOST:PORT")
     if not file.access_key_id or not file.secret_access_key:  # boto3 would look for other credentials
         raise UsageError(f"the access key in {path} is empty", f"correct the file; see {CONTINUOUS_BACKUP_DOCS_PATH}")
+    compose.require_network()
     ca_bundle = None if file.ca_bundle is None else str(path.absolute().parent / file.ca_bundle)
     return S3Settings(file.access_key_id, file.secret_access_key, file.region, file.endpoint, ca_bundle)
 
@@ -214,7 +215,10 @@ def require_usable_target(data: Path, target: str, s3_settings: Path | None, *, 
     """Raise OperatorError for a target that is wrong in itself. Nothing is contacted or changed."""
     if "://" not in target:
         require_target_directory(Path(target), data, has_units=has_units)
+        compose.require_visible(Path(target).resolve())
     s3 = read_s3_settings(s3_settings)
+    if s3 is not None and s3.ca_bundle is not None:
+        compose.require_visible(Path(s3.ca_bundle))
     open_target(target, s3, "")
     _refuse_own_storage(data, s3)
 
