@@ -107,7 +107,7 @@ def test_only_a_shorter_retirement_is_called_shorter(difference_ms):
 def test_init_does_not_say_that_a_former_operator_governs(capsys):
     FIRST_KEY.write_bytes(GONE.key.dump())
     key = str(FIRST_KEY)
-    report = init.InitReport("", "", "", "", "", str(DATA), key, [key], None, None, None, [])
+    report = init.InitReport("", "", "", "", "", str(DATA), key, [key], None, None, [])
     init._print_report(report, has_pods=False, as_json=False)  # noqa: SLF001
     printed = capsys.readouterr()
     assert f"obsolete key    {key}" in printed.out
