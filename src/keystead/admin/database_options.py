@@ -8,7 +8,11 @@ from keystead.core.text import decode_text
 from keystead.errors import UsageError
 from keystead.host.terminal import print_message
 from keystead.persistence.engines.engine import is_well_formed_url
-from keystead.persistence.engines.postgresql_options import build_connect_options, describe_ignored_address
+from keystead.persistence.engines.postgresql_options import (
+    accepts_any_server,
+    build_connect_options,
+    describe_ignored_address,
+)
 
 
 def check_database_url(url: str) -> None:
@@ -28,6 +32,15 @@ def check_database_url(url: str) -> None:
     build_connect_options(url)  # fails before the URL is saved anywhere
     if warning := describe_ignored_address(url):
         print_message(f"warning: {warning}")
+
+
+def require_verified_server(url: str) -> None:
+    """Raise UsageError if anyone could pose as a new database. One that is in use only fails ``status --check``."""
+    if accepts_any_server(url):
+        raise UsageError(
+            "with this sslmode, whoever intercepts the connection to the database gets the login",
+            "write sslmode=verify-full, and add sslrootcert=FILE if the server has a private authority",
+        )
 
 
 def build_pgpass_content(source: Path) -> bytes:

@@ -56,7 +56,7 @@ def put(  # noqa: PLR0913, options of a command
         bool,
         typer.Option(
             "--accept-unverified-email",
-            help="With --subject-claim email, also accept tokens whose email_verified is false. Anyone who can choose "
+            help="Trust the claim email even if email_verified is false or missing. Anyone who can choose "
             "their address at the provider can then pose as someone else.",
         ),
     ] = False,

@@ -71,10 +71,7 @@ class Authority:
     def from_server(cls, pair: KeyPair) -> "Authority | None":
         """Return a server certificate that is its own authority, as up to version 0.5; None for any other."""
         certificate, key = x509.load_pem_x509_certificate(pair.chain), _load_key(pair.key)
-        usages = [item.value for item in certificate.extensions if isinstance(item.value, x509.KeyUsage)]
-        if key is None or certificate.issuer != certificate.subject or not any(use.key_cert_sign for use in usages):
-            return None
-        return cls(certificate, key)
+        return cls(certificate, key) if key is not None and _is_own_authority(certificate) else None
 
     @classmethod
     def from_server_key(cls, pem: bytes, name: str, now: int) -> "Authority | None":
@@ -109,6 +106,16 @@ def create_server_certificate(names: Sequence[str], now: int, *, uses_rsa: bool 
     """Return the chain and the private key for a server that is the only one of its authority."""
     pair = Authority.generate(now, uses_rsa=uses_rsa).issue(names, now)
     return pair.chain, pair.key
+
+
+def is_own_authority(chain: bytes) -> bool:
+    """Return whether a server's certificate may sign other certificates, and has signed itself."""
+    return any(map(_is_own_authority, _load_certificates(chain)[:1]))
+
+
+def _is_own_authority(certificate: x509.Certificate) -> bool:
+    usages = [item.value for item in certificate.extensions if isinstance(item.value, x509.KeyUsage)]
+    return certificate.issuer == certificate.subject and any(use.key_cert_sign for use in usages)
 
 
 def find_anchor(chain: bytes) -> bytes:

@@ -1,6 +1,7 @@
 """Finds parts of identity policies that no request can match: misspelled names and ineffective statements.
 
-Such policies are valid, because they may be meant for other services. So they cause warnings, not errors.
+These are warnings, because a part may be meant for other services. ``core.policy.enforceability`` refuses a new Deny
+that can match nothing at all.
 """
 
 import re
@@ -21,30 +22,25 @@ from keystead.core.objects.conditions import (
     find_unsupported_condition_keys,
     list_policy_condition_keys,
 )
-from keystead.core.objects.headers import ENCRYPTION_CONTEXT_KEY
 from keystead.core.objects.policy_validation import find_arns_that_never_match, find_inapplicable_actions
-from keystead.core.operations.table import OPERATIONS
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import covers_action
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.conditions import Condition
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement
-from keystead.core.policy.enforceability import needs_condition_key
+from keystead.core.policy.enforceability import BUCKET_ARN_PATTERN, OBJECT_CONTEXT_CONDITION_KEY, needs_condition_key
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
 from keystead.core.policy.known_keys import FEDERATED_PROVIDER_KEY, is_known_condition_key
 from keystead.core.policy.operators import OPERATORS, compile_resource_pattern
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
+from keystead.core.policy.targets import TARGETS_BY_ACTION
 from keystead.identifiers import is_key_id
 
 _KEYSTEAD_ACTION_PREFIXES: Final = ("iam:", "keystead:", "kms:", "sts:")
 """Prefixes of actions and condition keys that belong to no service other than Keystead."""
 KNOWN_ACTIONS: Final = frozenset(
     (
-        *(f"kms:{name}" for name in OPERATIONS if "." not in name and name != "ReEncrypt"),
-        *("kms:ReEncryptFrom", "kms:ReEncryptTo"),
-        *("keystead:CreateKmipObjects", "keystead:DescribeDomain", "keystead:LookupEvents"),
-        *("keystead:ReKey", "keystead:ReKeyToOtherKey", "keystead:ReinstateKey", "keystead:RewrapObject"),
-        *("keystead:SearchKeys", "keystead:ShredAccountKey", "keystead:ShredKey", "keystead:SuspendKey"),
+        *TARGETS_BY_ACTION,
         *(f"{service}:{name}" for service, name in IDENTITY_OPERATIONS),
         *("sts:SetSourceIdentity", "sts:TagSession"),
     )
@@ -55,9 +51,6 @@ _AVAILABLE_CONDITION_KEYS: Final = trust.TRUST_CONDITION_KEYS | {
 }
 """Includes every global condition key (prefix ``aws:``) that Keystead sets for any request."""
 _LITERAL_KEY_ARN_PATTERN: Final = re.compile(r"arn:[^:]*:kms:[^:]*:[^:]*:key/([^*?$]*)")
-_OBJECT_CONTEXT_CONDITION_KEY: Final = f"kms:encryptioncontext:{ENCRYPTION_CONTEXT_KEY}"
-_BUCKET_ARN_PATTERN: Final = re.compile(r"arn:[^:]*:s3:[^:]*:[^:]*:(?:\$\{[^}]*\}|[^/$])+")
-"""An S3 ARN without an object's name. A slash inside a policy variable does not start one."""
 _ACTIONS_WITHOUT_RESOURCE: Final = frozenset(
     action.lower() for action in ACTIONS_EXEMPT_FROM_KEY_POLICIES - {"kms:ListRetirableGrants"}
 )
@@ -129,9 +122,9 @@ def describe_bucket_contexts(document: PolicyDocument, *, only_harmless: bool = 
 
 def _list_buckets_without_objects(condition: Condition) -> list[str]:
     """Return the bucket ARNs in a condition on the context of objects, unless it also covers their objects."""
-    if fold_case(condition.key) != _OBJECT_CONTEXT_CONDITION_KEY:
+    if fold_case(condition.key) != OBJECT_CONTEXT_CONDITION_KEY:
         return []
-    buckets = [value for value in condition.values if _BUCKET_ARN_PATTERN.fullmatch(value)]
+    buckets = [value for value in condition.values if BUCKET_ARN_PATTERN.fullmatch(value)]
     if not buckets or not OPERATORS[condition.operator].wildcards:
         return buckets
     prefixes = tuple(value.removesuffix("*") for value in condition.values if value.endswith("*"))

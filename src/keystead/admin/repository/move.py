@@ -6,7 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.admin.database_options import check_database_url
+from keystead.admin.database_options import check_database_url, require_verified_server
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
 from keystead.host.advice import build_missing_installation_error, format_command
 from keystead.host.data_directory import SQLITE_FILE, DataDirectory
@@ -23,6 +23,7 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
     If the keys are in that database already, only the URL's user and parameters change.
     """
     check_database_url(url)
+    require_verified_server(url)
     directory = DataDirectory(data.resolve())
     installation = directory.read_installation() if directory.path.is_dir() else None
     if installation is None:

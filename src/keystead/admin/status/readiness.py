@@ -7,6 +7,7 @@ from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.changes import disk_encryption, operator_keys
+from keystead.admin.status.weak_trust import find_weak_trust
 from keystead.errors import OperatorError
 from keystead.host import compose, service_names
 from keystead.host.advice import format_command
@@ -35,6 +36,7 @@ def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: boo
         what = "there is no audit archive, so the audit trails fill this disk and are lost with it"
         yield Finding("production-audit-archive", Severity.MISSING, what, command)
     yield from find_lax_modules(data, configuration)
+    yield from find_weak_trust(configuration)
     yield from _find_operator_keys(data, root)
 
 

@@ -105,7 +105,6 @@ def find_recommendations(facts: HostFacts) -> Iterator[Finding]:
     for report in services.list_reports(service_names.AUTHENTICATION_SERVICE):
         yield from find_identity_store_warnings(report)
     yield from find_upgrade_warnings(services.format_levels)
-    yield from find_host_name_warnings(services.get_report(service_names.IDENTITY_SERVICE))
 
 
 def find_blind_spots(facts: HostFacts) -> Iterator[Finding]:
@@ -308,7 +307,7 @@ def find_host_warnings(front_end: MonitoringReport) -> Iterator[Finding]:
 
 
 def find_identity_store_warnings(authentication: MonitoringReport) -> Iterator[Finding]:
-    """Yield a note if the identity store was rolled back, or if it still has one key instead of separate ones."""
+    """Yield a note if the identity store was rolled back, and a warning if it has one key for all purposes."""
     if _read_maximum(authentication, metrics.IDENTITY_STORE_ROLLBACKS_METRIC):
         what = "the database had older users and access keys than this host, which stored the newest again"
         step = "was it restored? See docs/how-to/users-and-roles.md"
@@ -316,7 +315,7 @@ def find_identity_store_warnings(authentication: MonitoringReport) -> Iterator[F
     if metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(0) in authentication.samples:
         what = "one key encrypts users, sessions and buckets, and never ends"
         step = f"Once no upgrade is unfinished, run {format_command('principal', 'replace-keys')}"
-        yield Finding("identity-store-single-key", Severity.NOTE, what, step, separator=". ")
+        yield Finding("identity-store-single-key", Severity.WARNING, what, step, separator=". ")
 
 
 def find_upgrade_warnings(levels: FormatLevelStatus | None) -> Iterator[Finding]:
@@ -324,12 +323,3 @@ def find_upgrade_warnings(levels: FormatLevelStatus | None) -> Iterator[Finding]
     if levels is not None and levels.level < max(levels.newest, MAX_SUPPORTED_FORMAT_LEVEL):
         step = f"see {format_command('upgrade', 'status')}"
         yield Finding("upgrade-unfinished", Severity.NOTE, "an upgrade is not finished", step)
-
-
-def find_host_name_warnings(identity: MonitoringReport | None) -> Iterator[Finding]:
-    """Yield a note if the identity service of a production host accepts requests signed for any host name."""
-    is_production_host = get_layout().name in {LayoutName.SYSTEMD, LayoutName.COMPOSE}
-    if is_production_host and identity and metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(0) in identity.samples:
-        what = "the identity service accepts requests signed for any host, so a front end could forward them"
-        step = "Set names in identity.toml: see docs/how-to/identity-service.md"
-        yield Finding("identity-service-any-host", Severity.NOTE, what, step, separator=". ")

@@ -40,7 +40,7 @@ _ACTIONS_ON_KEYS: Final = (
     *("kms:UntagResource", "kms:UpdateKeyDescription", "kms:UpdatePrimaryRegion", "kms:Verify"),
     *("kms:VerifyMac",),
     *("keystead:ReKey", "keystead:ReKeyToOtherKey", "keystead:ReinstateKey", "keystead:ShredKey"),
-    "keystead:SuspendKey",
+    *("keystead:ShredAccountKey", "keystead:SuspendKey"),
 )
 _OWN_ACTIONS_WITHOUT_RESOURCE: Final = ("CreateKmipObjects", "DescribeDomain", "LookupEvents", "SearchKeys")
 TARGETS_BY_ACTION: Final = {

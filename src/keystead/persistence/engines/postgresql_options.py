@@ -86,6 +86,15 @@ def describe_ignored_address(url: str) -> str:
     )
 
 
+def accepts_any_server(url: str) -> bool:
+    """Return whether a URL's ``sslmode`` looks like protection, but lets anyone pose as a server on another host."""
+    parts = split_database_url(url)
+    parameters = dict(parse_qsl(parts.query))
+    mode = parameters.get("sslmode")
+    is_unverified = mode in {"allow", "prefer"} or (mode == "require" and "sslrootcert" not in parameters)
+    return is_unverified and _is_remote(parts.netloc.split("@", 1)[-1] or parameters.get("host", ""))
+
+
 def _parse_timeout(seconds: str) -> float:
     if not re.fullmatch(r"[0-9]{1,6}", seconds):
         raise build_parameter_error("connect_timeout", "give it a whole number of seconds")

@@ -8,6 +8,7 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from keystead.admin.iam.principals import lock_identity_store
 from keystead.core.identities import size_quotas
 from keystead.core.identities.session import format_iso_time
 from keystead.host import endpoint
@@ -130,7 +131,7 @@ def test_misspelled_actions_are_reported_and_listed(
 ) -> None:
     """When the policy is stored, and before an upgrade that knows more."""
     policy = tmp_path / "policy.json"
-    policy.write_text('{"Statement": {"Effect": "Deny", "Action": "kms:Encryptt", "Resource": "*"}}')
+    policy.write_text('{"Statement": {"Effect": "Deny", "Action": ["kms:Encryptt", "kms:Sign"], "Resource": "*"}}')
     assert shell.run_for_json("check") == {}
     assert shell.run_for_exit_status("put", "user/alice", "--boundary", str(policy)) == ExitStatus.DONE
     assert "no request needs the action kms:Encryptt" in capsys.readouterr().err
@@ -151,12 +152,25 @@ def test_a_bucket_as_the_context_fails_the_check_only_if_it_leaves_access_open(
     shell, tmp_path, capsys, effect, operator, status
 ):
     context = "kms:EncryptionContext:aws:s3:arn"
-    condition = {operator: {context: "arn:aws:s3:::payroll"}, "Null": {context: "false"}}
+    condition = {operator: {context: ["arn:aws:s3:::payroll", "arn:aws:s3:::other/file"]}, "Null": {context: "false"}}
     statement = {"Effect": effect, "Action": "kms:Decrypt", "Resource": "*", "Condition": condition}
     (tmp_path / "policy").write_text(json.dumps({"Statement": statement}))
     shell.run_for_json("put", "user/alice", "--policy", str(tmp_path / "policy"))
     assert shell.run_for_exit_status("check") == status
     assert "always an object's ARN" in capsys.readouterr().out
+
+
+def test_a_stored_deny_without_effect_stays_valid_when_its_policy_changes(shell, data, tmp_path):
+    idle = {"Effect": "Deny", "Action": "kms:DeleteKey", "Resource": "*"}
+    allow = {"Effect": "Allow", "Action": "kms:Sign", "Resource": "*"}
+    (tmp_path / "policy").write_text(json.dumps({"Statement": [allow, idle]}))
+    putting = ("put", "user/alice", "--policy", str(tmp_path / "policy"))
+    assert shell.run_for_exit_status(*putting) == ExitStatus.REFUSED
+    shell.run_for_json("put", "user/alice")
+    with lock_identity_store(data, "put") as store:
+        root, alice = store.identities
+        store.replace_identities((root, replace(alice, policies=(json.dumps({"Statement": idle}),))))
+    assert shell.run_for_exit_status(*putting) == ExitStatus.DONE
 
 
 def test_a_deny_of_an_action_that_changes_nothing_passes_the_check(shell, tmp_path):

@@ -43,6 +43,7 @@ from keystead.admin.status import (
     readiness,
     replication,
     service_checks,
+    weak_trust,
 )
 from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
 from keystead.admin.status.report import HostReport, StatusReport
@@ -250,7 +251,6 @@ def report_alarming_metrics() -> Iterator[Finding]:
     for service in ("coordinator", "module-1", "events"):
         yield from judge_report(service, FAILING_WORK_METRIC.sample(60, "sweep_failed"))
     yield from judge_report("events", metrics.EVENT_INDEX_LAG_METRIC.sample(601))
-    yield from judge_report("identity", metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(0))
     yield from judge_report(
         "coordinator",
         metrics.TAMPER_ALARM_AGE_METRIC.sample(1, "module-1"),
@@ -405,6 +405,7 @@ def skip_production_steps() -> Iterator[Finding]:
         supply(readiness.disk_encryption.volumes, list_unencrypted=["DATA"]),
         supply(readiness, read_domain=SimpleNamespace(state=None)),
         supply(readiness.operator_keys, list_keys_on_host=["FILE"]),
+        supply(weak_trust, list_signing_certificates=["FILE"], list_files_with_unverified_database=["FILE"]),
     ):
         endpoint = Endpoint("http://localhost", "eu-central-1", isolation=SEPARATE_USERS_ISOLATION)
         yield from readiness.find_missing_items(DATA, endpoint, has_proved_backup=False)

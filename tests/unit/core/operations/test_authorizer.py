@@ -584,6 +584,19 @@ def test_principals_in_a_new_policy_must_exist(service: SimulatedService) -> Non
     service.call("PutKeyPolicy", key_id=key_id, policy=policy, bypass_policy_lockout_safety_check=True)
 
 
+def test_a_stored_deny_without_effect_stays_valid_for_its_key_and_principal(service, monkeypatch) -> None:
+    service.unique_ids = {USER: "AIDAEXAMPLEEXAMPLE1"}
+    idle = {"Effect": "Deny", "Principal": {"AWS": USER}, "Action": "kms:DeleteKey", "Resource": "*"}
+    with monkeypatch.context() as earlier_version:
+        earlier_version.setattr("keystead.core.operations.authorizer.require_enforceable_policy", lambda *_, **__: None)
+        key_id = service.create(policy=_make_policy(idle))
+    added = {"Effect": "Allow", "Principal": {"AWS": USER}, "Action": "kms:Decrypt", "Resource": "*"}
+    service.call("PutKeyPolicy", key_id=key_id, policy=_make_policy(added, idle))
+    for key, statement in ((key_id, idle | {"Principal": "*"}), (service.create(), idle)):
+        with pytest.raises(ServiceError, match="no request needs the action"):
+            service.call("PutKeyPolicy", key_id=key, policy=_make_policy(statement))
+
+
 def test_a_policy_stays_with_its_principal_when_the_arn_is_reused(service: SimulatedService) -> None:
     """The new principal has another unique id."""
     service.unique_ids = {USER: "AIDAEXAMPLEEXAMPLE1"}

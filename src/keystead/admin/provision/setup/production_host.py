@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin.common import systemd_units
-from keystead.admin.database_options import build_pgpass_content, check_database_url
+from keystead.admin.database_options import build_pgpass_content, check_database_url, require_verified_server
 from keystead.admin.domain import files
 from keystead.admin.provision import up
 from keystead.admin.provision.changes import disk_encryption
@@ -151,6 +151,8 @@ def check_database(options: HostOptions, domain: str | None = None) -> None:
         return
     if options.has_own_database:  # it does not exist yet, or admits this host only after a quorum approves it
         return
+    if domain is None:
+        require_verified_server(options.database)
     with _lend_password(options.database, options.database_password) as url:
         try:
             asyncio.run(

@@ -20,7 +20,7 @@ from keystead.host.endpoint import (
     write_endpoint_file,
 )
 from keystead.services.frontend.health import FrontEndHealth
-from tests.unit.admin.status.examples import COMPOSE, SYSTEMD, judge_report, print_status, select_layout
+from tests.unit.admin.status.examples import COMPOSE, judge_report, print_status, select_layout
 
 
 def format_lines(findings) -> list[str]:
@@ -164,16 +164,6 @@ def test_an_outdated_identity_store_in_the_database_is_reported() -> None:
     missing_key = " ".join(format_lines(judge_report("authentication", *without_key.samples)))
     assert "no host gives" in missing_key
     assert "repair the link" in missing_key
-
-
-def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
-    without, with_names = (
-        monitoring.MonitoringReport("", (metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(count),)) for count in (0, 1)
-    )
-    with select_layout(SYSTEMD):
-        assert "Set names" in format_lines(service_warnings.find_host_name_warnings(without))[0]
-        assert format_lines(service_warnings.find_host_name_warnings(with_names)) == []
-    assert format_lines(service_warnings.find_host_name_warnings(without)) == []
 
 
 def test_front_ends_of_the_first_version_are_understood() -> None:
