@@ -148,7 +148,7 @@ def test_one_host_replaces_its_modules_and_keys_in_place(image: Disk, tmp_path: 
             retry_slowly(lambda: host.run("keystead status"))
             host.run(f"{choice}\n{remove_key}")
         theft.finish(host, host)
-        host.run("keystead host declare-encryption 'by the provider' && rm operator_key cy")
+        host.run("keystead host declare-encryption 'by the provider' && rm operator_key cy recovery.key new.key")
         retry_slowly(lambda: host.run("keystead audit verify && keystead status --check"))
     theft.try_copy()
 

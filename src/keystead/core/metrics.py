@@ -319,6 +319,9 @@ _define_key_store_metric = partial(define_metric, "key store service")
 KEY_STORE_REQUEST_DURATION_METRIC: Final = _define_key_store_metric(
     "histogram", "keystead_key_store_duration_seconds", "Duration of modules' requests to custom key stores", "task"
 )
+KEY_STORE_FAILED_METRIC: Final = _define_key_store_metric(
+    "gauge", "keystead_key_store_failed", "1 for each custom key store whose connection has failed", "store"
+)
 KEY_STORE_ERRORS_METRIC: Final = _define_key_store_metric(
     "counter",
     "keystead_key_store_errors_total",

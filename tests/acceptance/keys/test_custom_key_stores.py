@@ -23,6 +23,7 @@ from tests.acceptance.service import (
     SHREDDABLE_POLICY,
     Service,
     call_extension_operation,
+    read_status_json,
     run_keystead_command,
     running_keystead,
 )
@@ -484,6 +485,7 @@ def test_errors_of_the_hsm_are_reported(key_stores: KeyStores) -> None:
     kms.update_custom_key_store(CustomKeyStoreId=store, KeyStorePassword="sesame-10")
     entry = key_stores.connect(store)
     assert (entry["ConnectionState"], entry["ConnectionErrorCode"]) == ("FAILED", "INVALID_CREDENTIALS")
+    assert f"the custom key store {store} has failed" in str(read_status_json(key_stores.service.data)["problems"])
     kms.disconnect_custom_key_store(CustomKeyStoreId=store)
     kms.update_custom_key_store(
         CustomKeyStoreId=store, KeyStorePassword=PASSWORD, CloudHsmClusterId="cluster-f2b3c4d5e6f"

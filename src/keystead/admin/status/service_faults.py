@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from keystead.admin.common.finding import Finding, Severity
-from keystead.admin.status.facts import HostFacts
+from keystead.admin.status.facts import HostFacts, read_values
 from keystead.admin.status.next_steps import OVERLOAD_ADVICE, suggest_log_or_start
 from keystead.admin.status.service_states import ServiceState
 from keystead.core.common_metrics import OBJECT_STORE_TARGET
+from keystead.core.metrics import KEY_STORE_FAILED_METRIC
 from keystead.host import service_names
 from keystead.host.advice import format_kubectl_command, get_layout
 from keystead.host.config.service_table import SERVICES
@@ -26,6 +27,7 @@ def find_service_faults(facts: HostFacts) -> Iterator[Finding]:
     """Yield the findings of all services, each of which is a cause rather than a symptom."""
     states = facts.services.states
     yield from _find_unwritable_directories(facts)
+    yield from _find_failed_key_stores(facts)
     # Without any report, Keystead is stopped or overloaded as a whole, or this user may not connect.
     if any(map(facts.services.list_reports, facts.services.processes)):
         for state in states:
@@ -77,6 +79,14 @@ def _find_unwritable_directories(facts: HostFacts) -> Iterator[Finding]:
             "keep the files, which may have the only copy of keys (docs/how-to/troubleshooting.md#a-disk-is-read-only)"
         )
         yield Finding("disk-unwritable", Severity.PROBLEM, what, step)
+
+
+def _find_failed_key_stores(facts: HostFacts) -> Iterator[Finding]:
+    report = facts.services.get_report(service_names.KEY_STORE_SERVICE)
+    for store in read_values(report, KEY_STORE_FAILED_METRIC.name):
+        what = f"the custom key store {store} has failed to connect, so its keys cannot be used"
+        step = "read the reason with DescribeCustomKeyStores, and reconnect it (docs/how-to/custom-key-stores.md)"
+        yield Finding("key-store-failed", Severity.PROBLEM, what, step)
 
 
 def _find_failing_object_store(state: ServiceState, facts: HostFacts) -> Iterator[Finding]:

@@ -68,7 +68,10 @@ class RequestHandler:
         self._errors: Counter[tuple[str, str]] = Counter()
 
     def collect_samples(self) -> Iterator[Sample]:
-        """Return the metric samples about requests."""
+        """Return the metric samples about requests, and about key stores that have failed."""
+        for store in self._registry.stores.values():
+            if store.state == "FAILED":
+                yield metrics.KEY_STORE_FAILED_METRIC.sample(1, store.id)
         for task, durations in self._durations.items():
             yield from durations.collect_samples(metrics.KEY_STORE_REQUEST_DURATION_METRIC, task)
         for (task, code), count in self._errors.items():
