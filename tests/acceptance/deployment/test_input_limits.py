@@ -7,7 +7,7 @@ import pytest
 from keystead.cli.app import run_cli
 from tests.acceptance.service import running_keystead
 from tests.unit.interfaces.commands import COMMANDS_BY_PATH
-from tests.unit.interfaces.test_every_command import FAILURES, MISSING_DATA_OPTIONS, MISSING_PROFILE_OPTIONS
+from tests.unit.interfaces.failures import FAILURES, MISSING_DATA_OPTIONS, MISSING_PROFILE_OPTIONS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -48,7 +48,7 @@ class AgingHost:
         self.busy_key = ""
 
     def start(self, *, has_archive: bool = True) -> None:
-        options = ("--events", "--audit-archive", str(self.archive)) if has_archive else ("--events",)
+        options = ("--events", f"--audit-archive={self.archive}" if has_archive else "--no-audit-archive")
         self.service = self._services.enter_context(running_keystead(self.data, *options))
         self.client = self._services.enter_context(closing(self.service.create_client()))
         self.busy_key = self.busy_key or self.client.create_key()["KeyMetadata"]["KeyId"]

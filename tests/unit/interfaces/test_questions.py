@@ -12,7 +12,7 @@ from keystead.host.advice import remember_arguments
 from keystead.host.questions import require_matching_fingerprints, require_yes
 from tests.questions import find_repetition
 from tests.unit.interfaces.commands import find_usage_error
-from tests.unit.interfaces.test_every_command import FAILURES
+from tests.unit.interfaces.failures import FAILURES
 
 SOURCE = Path(keystead.__file__).parent
 ASKING_COMMANDS = {

@@ -28,7 +28,7 @@ from keystead.services.authentication.credentials import CredentialStore
 from tests.questions import find_repetition
 from tests.unit.admin.iam.principal_shell import ACCOUNT, data, shell
 from tests.unit.interfaces.commands import COMMANDS_BY_PATH
-from tests.unit.interfaces.test_every_command import FAILURES, MISSING_DATA_OPTIONS
+from tests.unit.interfaces.failures import FAILURES, MISSING_DATA_OPTIONS
 
 __all__ = ["data", "shell"]
 
