@@ -52,7 +52,7 @@ def measure_in(folder: Path, key_count: int) -> Iterator[Figure]:
         add_principals(service.data, keys[: min(key_count, _KEYS_AT_QUOTA)])
         who = measure_cost(folder, "access", "who", keys[0], *_DATA)
         yield from _report("access who", who, memory_goal="300 MiB", time_goal="20 s")
-        revoke = measure_cost(folder, "access", "revoke", "user/user-0", *_DATA)
+        revoke = measure_cost(folder, "access", "revoke", "user/user-0", *_DATA, status=6)  # the roles still trust it
         yield from _report("access revoke of a user whom every role trusts", revoke, memory_goal="200 MiB")
 
         measure_cost(folder, "backup", "keygen", "--recovery-key", "recovery.key", "--output", "writer")

@@ -230,7 +230,7 @@ def test_revoke_says_what_remains(run, kms, key: str, user: str) -> None:
     everyone = run(find_advice(run(f"access list --key {arn}")))
     assert "root (can give access to others: PutKeyPolicy, CreateGrant)" in everyone
     assert f"allowed by grant {grant}\n    allowed by policy keystead-access-" in everyone
-    remaining = run(f"access revoke {user} --key {arn}").partition("these jobs remain")[2]
+    remaining = run(f"access revoke {user} --key {arn}", ExitStatus.WAITING).partition("these jobs remain")[2]
     assert f"encrypt, decrypt on {key} (arn:" in remaining
     assert f"still has access to other-{key}" in remaining
     assert grant in remaining
@@ -358,11 +358,11 @@ def test_access_to_a_prefix_follows_the_name_until_it_is_revoked(run, key: str, 
     run(f"access grant {user} --key {gone}")
     run(f"key shred {gone} --yes")
     assert gone not in run(f"access list {user} --key {user}/*")
-    run(f"access revoke {user} --key {gone}")
+    run(f"access revoke {user} --key {gone}", ExitStatus.WAITING)  # its names, which the prefix may cover, are unknown
     assert f"user/{user}" in run(f"access who {user}/acme")
     assert f"user/{user}" in run(f"access who {user}/*", ExitStatus.WAITING)
     assert f"user/{user}" not in run("access who other/*", ExitStatus.WAITING)
-    assert "still has access" in run(f"access revoke {user} --key {user}/acme")
+    assert "still has access" in run(f"access revoke {user} --key {user}/acme", ExitStatus.WAITING)
     assert "revoked from" in run(f"access revoke {user} --key {user}/*")
     wait_until(lambda: "plans" not in run(f"decrypt --profile {user} message", None))
 
@@ -416,10 +416,13 @@ def test_the_job_create_destroys_no_named_key_whatever_its_policy_says(run, user
         ("Keystead.HandOverKey", {"KeyId": own}),
         ("ScheduleKeyDeletion", {"KeyId": own}),
         ("PutKeyPolicy", {"KeyId": own, "Policy": policy}),
-        ("DeleteAlias", {"AliasName": f"alias/{user}/own"}),
     ):
         with pytest.raises(ServiceError, match="explicit deny"):
             client.request(operation, **members)
+    (renaming,) = client.request("Keystead.CheckPermissions", KeyId=own, Actions=["kms:DeleteAlias"])["Permissions"]
+    assert "explicit deny" in renaming["Reason"]
+    (naming,) = client.request("Keystead.CheckPermissions", Actions=["kms:CreateAlias"])["Permissions"]
+    assert not naming["IsAllowed"]
 
 
 def test_the_job_erase_shreds_the_keys_of_its_prefix_and_does_nothing_else(run, key: str, user: str) -> None:
@@ -430,7 +433,7 @@ def test_the_job_erase_shreds_the_keys_of_its_prefix_and_does_nothing_else(run, 
     for name in (user, eraser):
         run(f"access import {name}.profile")
     run(f"key create {user}/own --profile {user}")
-    run(f"key create {user}/signing --profile {user} --spec ECC_NIST_P256")
+    run(f"key create {user}/signing --profile {user} --spec ECC_NIST_P256 --usage SIGN_VERIFY")
     run(f"key create {user}/administered")
     run(f"encrypt plain --key {user}/own -o sealed --profile {user}")
     run(f"decrypt sealed --profile {eraser}", ExitStatus.REFUSED)

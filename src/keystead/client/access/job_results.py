@@ -210,7 +210,7 @@ def _list_gaps(revocation: Revocation, around: Surroundings) -> Iterator[str]:
     """Yield what was not checked, apart from the parts of single keys."""
     outcome = revocation.outcome
     yield from (part for part in around.left_out if part != UNREAD_LIMITS)
-    if not revocation.is_total and any(scope.resource == ALL_KEYS for scope in revocation.revoked):
+    if not revocation.is_total and not all(is_single_key(scope.resource) for scope in revocation.revoked):
         yield "the policies and grants of other keys"
     if not outcome.has_asked_other_hosts:
         yield "whether every host has the change"

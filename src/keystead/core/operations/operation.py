@@ -332,7 +332,7 @@ def _authorize_uncached(
         context = structs.replace(context, recipient=recipient)
     request_context = _authorize_all(operation, context, request, authorization)
     if operation.states is not None and not _is_consent(operation, context, keys):
-        for key_index in operation.state_checked:
+        for key_index in operation.state_checked if keys else ():  # CheckPermissions may name none
             _require_state(operation.states, context, keys[key_index].metadata)
     if (
         request_context is not None

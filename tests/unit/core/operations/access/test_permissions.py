@@ -68,3 +68,8 @@ def test_permissions_on_keys_of_other_accounts_cannot_be_checked(service, alice_
     theirs = service.read_key_metadata(service.create(OTHER_ACCOUNT)).arn
     with pytest.raises(ServiceError, match="does not exist in this Region"):
         alice_client(CHECK_PERMISSIONS_OPERATION, key_id=theirs, actions=["kms:Decrypt"])
+
+
+def test_without_a_key_the_identity_policies_decide(alice_client):
+    response = alice_client(CHECK_PERMISSIONS_OPERATION, actions=["kms:EnableKey", "kms:CreateAlias"])
+    assert [permission.is_allowed for permission in response.permissions] == [True, False]
