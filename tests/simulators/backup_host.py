@@ -293,7 +293,8 @@ class Site:
 
     def restore(self, *options, status=0, recovery_key="recovery.key"):
         """Return the report of a restore, which is a dry run unless ``--data`` is given."""
-        words = ("--from", self.target, "--recovery-key", self.folder / recovery_key, *options)
+        source = () if "--from" in options else ("--from", self.target)
+        words = (*source, "--recovery-key", self.folder / recovery_key, *options)
         return self.run_command("restore", *words, *["--dry-run"] * ("--data" not in options), status=status)
 
     def restore_host(self, name, *options):

@@ -86,6 +86,11 @@ def remove_files(directory: int, names: Iterable[str]) -> None:
     os.fsync(directory)
 
 
+def format_temporary_name(name: str) -> str:
+    """Return the name that a file has until it is complete."""
+    return f".keystead-{name}.new"
+
+
 def _copy_into_directory(directory: int, source: Path, name: str) -> None:
     """Copy a file with its owner and permissions, completely or not at all."""
     status = source.stat()
@@ -101,7 +106,7 @@ def _copy_into_directory(directory: int, source: Path, name: str) -> None:
 @contextmanager
 def _replace_file(directory: int, name: str) -> Iterator[IO[bytes]]:
     """Yield a private temporary file, which gets the name if the block succeeds, and is removed otherwise."""
-    temporary_name = f".keystead-{name}.new"
+    temporary_name = format_temporary_name(name)
     with suppress(FileNotFoundError):
         os.unlink(temporary_name, dir_fd=directory)  # left by a killed process
     descriptor = os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory)

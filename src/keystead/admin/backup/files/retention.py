@@ -29,6 +29,7 @@ from keystead.core.domain.state import DomainState
 from keystead.errors import OperatorError, RepositoryError, UnreachableError
 from keystead.host import service_names
 from keystead.host.data_directory import find_shared_services_directory, locate_repository
+from keystead.host.open_directories import format_temporary_name
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.system import HostClock
 from keystead.output.result import Remark
@@ -163,6 +164,7 @@ def apply_retention(files: BackupFiles, new: BackupSecrets, state: DomainState, 
     """Delete all but the ``keep`` newest backups, and say which others stay."""
     plan = plan_retention(files, files.list_names())
     _delete_files(files, plan, builder)
+    _delete_partial_files(files, new.file)
     for kept in plan.kept:
         condition, step = explain_release(kept, DrillFacts(recipients=new.recipients), state, files.data)
         builder.add_remarks([Remark(f"kept: {files.directory / kept.file}, until {condition}: {step}")])
@@ -190,6 +192,13 @@ def _delete_files(files: BackupFiles, plan: RetentionPlan, builder: ResultBuilde
         with suppress(FileNotFoundError):  # an operator or another job was faster
             (files.directory / name).unlink()
             builder.add_remarks([Remark(f"deleted: {files.directory / name}")])
+
+
+def _delete_partial_files(files: BackupFiles, newest: str) -> None:
+    """Delete what a command left when it was killed while it stored an earlier copy."""
+    for file in files.directory.glob(format_temporary_name(f"*{files.own_ending}")):
+        if files.keep and file.name < format_temporary_name(newest):
+            file.unlink(missing_ok=True)
 
 
 def _has_own_content(entry: Path) -> bool:

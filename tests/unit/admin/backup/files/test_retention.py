@@ -16,6 +16,7 @@ from keystead.backup.state import origin
 from keystead.core.journal import Checkpoint
 from keystead.errors import RepositoryUnavailable
 from keystead.host.exit_status import ExitStatus
+from keystead.host.open_directories import format_temporary_name
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.lost_changes import report_unknown_changes
 from keystead.persistence.stores import drill_log
@@ -174,6 +175,12 @@ def test_the_files_of_earlier_versions_stay_and_are_named(site, host):
     back_up(host, "--keep", 1)
     assert {unrecorded, Path(without_place), unencrypted} < back_up(host, "--keep", 1)
     assert site.messages.count("--keep never deletes them") == 2
+
+
+def test_the_partial_file_of_a_killed_command_is_deleted(host):
+    (first,) = back_up(host)
+    partial = first.rename(first.with_name(format_temporary_name(first.name)))
+    assert partial not in back_up(host, "--keep", 2)
 
 
 def test_a_limit_above_the_number_of_remembered_files_holds(host, monkeypatch):

@@ -69,7 +69,7 @@ def test_a_copy_that_opens_no_key_is_written_but_neither_succeeds_nor_permits_a_
 def test_an_automatic_backup_that_opens_no_key_permits_no_drop_either(host):
     recovery_keys.write_writer_keys(host.data, replace(host.keys, root_secrets=False))
     host.back_up()
-    first, second = (entry.taken for entry in host.run_round())
+    first, second, *_ = (entry.taken for entry in host.run_round())
     assert (permits_drop(host, first), permits_drop(host, second)) == (True, False)
 
 
