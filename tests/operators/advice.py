@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from math import inf
 from pathlib import Path
 
+from keystead.backup.full.recovery_keys import compute_fingerprint, read_recovery_key
 from keystead.key_requests.records_cache import CACHE_TTL_SECONDS
 from tests.acceptance.probes import wait_until
 from tests.operators.disaster import BACKUP_ALONE, WITH_HSM, list_ways_back, start_restored_host
@@ -15,7 +16,7 @@ from tests.operators.features import Feature
 from tests.operators.host import Host
 from tests.operators.opening import WITHOUT_ALIAS, describe_lost_objects, find_lost_ciphertexts
 from tests.operators.owner import Owner
-from tests.operators.safe import Safe
+from tests.operators.safe import PASSPHRASE_FILE, Safe
 from tests.operators.site import Site
 
 READABLE, REVOKED = "served", "DisabledException"
@@ -25,6 +26,8 @@ _COMMAND_PATTERN = re.compile(
 _QUESTION_PATTERN = re.compile("accept-loss|confirm-clock|take-over")
 _OPTIONAL_PATTERN = re.compile("keystead backup (drill|list)")
 """The promises must also hold for an operator who ignores these notes."""
+_DRILL_IS_DUE = "no drill has opened the backups"
+"""The operator drills only when nothing else is left to do, and if the check must pass."""
 _MAX_ADVISED_COMMANDS = 12
 _SHIPPING_SECONDS = 6.0
 """After this long without an upload, ``status`` may have advice about the reason."""
@@ -37,7 +40,7 @@ def find_commands(text: str) -> list[str]:
 def _list_advice(status: dict) -> list[str]:
     problems = [f"{problem['what']}; {problem['next_step']}" for problem in status["problems"]]
     warnings = [line for line in status["warnings"] if not _OPTIONAL_PATTERN.search(line)]
-    return [*problems, *warnings, *status["failed_checks"]]
+    return [*problems, *warnings, *(line for line in status["failed_checks"] if _DRILL_IS_DUE not in line)]
 
 
 def _is_restore_promised(status: dict) -> bool:
@@ -217,10 +220,30 @@ class Operator:
             if commands or (is_complete and self._is_satisfied_with(status)):
                 self.safe.heed_status(self.host, status)
                 return status, commands, stated_time
+            if is_complete:
+                self._run_due_drill()
             wait_until(is_shipped)
             return None
 
         return wait_until(read_advice)
+
+    def _run_due_drill(self) -> None:
+        """Run the first drill that the check asks for, if it asks for nothing else."""
+        statuses = map(self.host.read_status, self.host.directories)
+        findings = [found for status in statuses for found in status["findings"] if found["severity"] != "note"]
+        due = [found for found in findings if found["code"] != "region-check-failed"]
+        if not due or any(_DRILL_IS_DUE not in found["what"] for found in due):
+            return
+        files = {
+            compute_fingerprint(read_recovery_key(file).recipient): file for file in self.site.folder.glob("*.key")
+        }
+        key = next((file for name, file in files.items() if name in due[0]["what"]), self.recovery_key)
+        command = due[0]["next_step"].replace("--recovery-key FILE", f"--recovery-key {key}")
+        command = command.replace("--device FILE", f"--device {self.site.device_file}")
+        medium = f"--medium {self.safe.recovery_member} --passphrase-file {PASSPHRASE_FILE}"
+        result = self.host.run(command.replace("--medium DIRECTORY", medium), check=False)
+        # A drill of one of several recovery keys needs no further secret, and then opens no key.
+        assert result.returncode == 0 or "opened no key" in result.stderr, result.stderr
 
     def _is_satisfied_with(self, status: dict) -> bool:
         """Only in a history without features may a warning remain that names no command."""

@@ -351,8 +351,9 @@ def test_a_damaged_backup_is_found_and_replaced_at_the_next_start(tmp_path: Path
         target, key = set_up(service)
     flip_last_byte(*list_full_backups(target))
     with running_keystead(tmp_path / "data") as service:
-        wait_until(lambda: len(json.loads(run("backup", "list", "--json", "--data", service.data))) == 2)
-        assert "missing or damaged" in run("backup", "list", "--data", service.data)
+        listing = ("backup", "list", "--data", str(service.data))
+        wait_until(lambda: len(json.loads(run_keystead_command(*listing, "--json").stdout)) == 2)
+        assert "failed backups: 1 of 2" in fail(ExitStatus.FAILED, *listing)
         run("backup", "drill", "--recovery-key", key, "--data", service.data)
 
 

@@ -240,11 +240,19 @@ class RestoredKeys:
             return False
         return point.epoch == oldest.epoch or max(point.epoch, inventory.time) <= oldest.epoch
 
-    def identify_tokens(self, history: Sequence[Inventory], own: MaterialIds, read: Callable[[], MaterialIds]) -> None:
+    def identify_tokens(
+        self,
+        history: Sequence[Inventory],
+        own: MaterialIds,
+        read: Callable[[], MaterialIds],
+        *,
+        is_own_past: bool = False,
+    ) -> None:
         """Compare by material ID those tokens of a backup, stream or host that the journal does not account for.
 
         A rewrap changes a token just as a rotation in another history does, and ``follows`` may only be guessing.
         ``own`` is of the result. ``read`` opens the keys at the end of ``history``, and is called only if necessary.
+        ``is_own_past`` says that no revert or clone is known in between, so that keys that stay closed raise no doubt.
         """
         doubts = [
             (inventory.checkpoint, token)
@@ -260,8 +268,10 @@ class RestoredKeys:
         lineage = Lineage(max(points, key=lambda point: (point.epoch, point.position)), history)
         for point, token in doubts:
             material = (token.key_id, token.version)
-            is_known = material in ids and lineage.contains(point.position, point.hash)
-            self._is_same_material[token] = ids[material] == own[material] if is_known else None
+            if material in ids and lineage.contains(point.position, point.hash):
+                self._is_same_material[token] = ids[material] == own[material]
+            else:
+                self._is_same_material[token] = True if is_own_past else None
 
     def _is_accounted_for(self, inventory: Inventory) -> bool:
         """Whether the journal shows, without a guess, all that this inventory has and the result lacks."""

@@ -75,6 +75,7 @@ from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus
 from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.core.synchronous_commits import ReplicationState
 from keystead.errors import OperatorError, RepositoryUnavailable
+from keystead.host import service_names
 from keystead.host.advice import Selection, format_command, get_layout, select_cluster, select_installation
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import ComposeLayout, LayoutName, SystemdLayout
@@ -327,6 +328,7 @@ def break_storage() -> Iterator[Finding]:
 @occurs_in(UP, SYSTEMD)
 def lose_hsm() -> Iterator[Finding]:
     yield from judge_report("module-1", HSM_UNAVAILABLE_METRIC.sample(1))
+    yield from judge_report(service_names.KEY_STORE_SERVICE, metrics.KEY_STORE_FAILED_METRIC.sample(1, "STORE"))
 
 
 @occurs_in(*LayoutName)

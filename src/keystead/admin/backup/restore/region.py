@@ -127,10 +127,12 @@ class RegionRestore:
     def _build_history(self, candidate: Candidate) -> HostHistory:
         stream = candidate.stream
         recorded = [other.newest.predecessors.get(stream.id, stream.last_number) for other in self._streams]
+        # A host that has adopted its database stays in the epoch of its predecessor, and so continues those files.
+        is_restored_host = stream.directory is None and stream.id in stream.newest.predecessors
         return HostHistory(
             RestoredKeys(candidate.inventories[0], self._known),
             contents.read_settings(candidate.scratch.directory),
-            has_outlived_restore=min(recorded) < stream.last_number,
+            has_outlived_restore=min(recorded) < stream.last_number and not is_restored_host,
         )
 
     def _ask_for_choice(self, found: dict[str, HostHistory]) -> UsageError:
@@ -163,7 +165,8 @@ class RegionRestore:
         keys = RestoredKeys(result.inventories[0], [*self._known, *host.inventories[1:]], proof.destroyed)
         for (stream, backup), evidence in groupby(self._evidence, lambda found: (found.stream, found.backup)):
             read = partial(self._unpacker.read_material_ids, stream, backup, partial(self._open_with_member, result))
-            keys.identify_tokens([found.inventory for found in evidence], proof.material_ids, read)
+            history = [found.inventory for found in evidence]
+            keys.identify_tokens(history, proof.material_ids, read, is_own_past=_is_own_past(result, stream, history))
         read = partial(contents.read_material_ids, self._options.installed.get(manifest.domain), manifest.domain)
         keys.identify_tokens(host.inventories, proof.material_ids, read)
         later = list(self._read_later_settings(result))
@@ -348,6 +351,13 @@ def _rank_candidate(streams: Sequence[Stream], candidate: Candidate) -> tuple[in
     lacks_root_secrets = ways.describe_needed_secrets(candidate.summary.ways_back) is not None
     is_behind = bool(peers.list_peers_ahead(candidate, streams))
     return bool(candidate.stop_reason), lacks_root_secrets, is_behind, -candidate.stream.end_time
+
+
+def _is_own_past(result: Candidate, stream: Stream, history: Sequence[Inventory]) -> bool:
+    """Whether the result's host has written this in the same epoch. Its coordinator would have noticed a revert."""
+    epoch = result.inventories[0].checkpoint.epoch
+    is_watched = stream is result.stream and stream.directory is not None
+    return is_watched and all(inventory.checkpoint.epoch == epoch for inventory in history)
 
 
 def _was_rejected(found: Evidence, epoch: int, recorded: dict[str, int]) -> bool:

@@ -27,6 +27,7 @@ from keystead.admin.backup.settings import (
 )
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
+from keystead.admin.common.monitoring import find_monitoring_address, query_first_process
 from keystead.backup.full import create
 from keystead.backup.full import recovery_keys as keys_file
 from keystead.backup.full.recovery_keys import WriterKeys
@@ -60,10 +61,11 @@ from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives import age
 from keystead.primitives.randomness import SystemRandomness
-from keystead.transport.unix import parse_socket_path
+from keystead.transport.unix import is_listening, parse_socket_path
 
 BACKUP_TIMEOUT_SECONDS: Final = 3600.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
+MAX_SILENCE_SECONDS: Final = 60.0
 _CHECK_INTERVAL_SECONDS: Final = 10.0
 _RegionAction: TypeAlias = Callable[[Path, ResultBuilder], BackupEntry | None]
 """Ends with a full backup of a region, and returns it; None if the target got no segment."""
@@ -504,7 +506,7 @@ def order_backup(data: Path, policy: BackupPolicy, dialog: Dialog) -> BackupEntr
     """Store the policy with a new order, and return the backup that fulfils it; raises OperatorError."""
     order = SystemRandomness().generate_bytes(16).hex()
     continuous_files.write_policy(data, replace(policy, order=order))
-    started = checked = time.monotonic()
+    started = checked = answered = time.monotonic()
     while time.monotonic() - started < BACKUP_TIMEOUT_SECONDS:
         # A later order, from another command, begins later too, so its backup is as good.
         order = require_policy(data).order
@@ -518,9 +520,24 @@ def order_backup(data: Path, policy: BackupPolicy, dialog: Dialog) -> BackupEntr
             _require_running_coordinator(data)
             if reason := continuous_files.read_failure_reason(data):
                 raise _build_backup_error(data, reason)
+            answered = _require_answering_coordinator(data, answered)
             dialog.report_progress(f"still taking the backup, after {checked - started:.0f} s")
         time.sleep(_POLL_INTERVAL_SECONDS)
     raise _build_backup_error(data, Failure("it is not finished after an hour"))
+
+
+def _require_answering_coordinator(data: Path, last_answer: float) -> float:
+    """Return the monotonic time of the coordinator's last answer; raises UnreachableError if it hangs."""
+    service = service_names.COORDINATOR_SERVICE
+    with chdir(data):  # the absolute path may be too long for a socket
+        if not is_listening(find_monitoring_address(service)) or asyncio.run(query_first_process(service)) is not None:
+            return time.monotonic()
+    if time.monotonic() - last_answer < MAX_SILENCE_SECONDS:
+        return last_answer
+    raise UnreachableError(
+        f"the coordinator, which takes the backups, has not answered for {MAX_SILENCE_SECONDS:.0f} s",
+        f"{format_command('status', data=data)} says how to restart it; it then takes this backup",
+    )
 
 
 def _build_backup_error(data: Path, reason: Failure) -> OperatorError:

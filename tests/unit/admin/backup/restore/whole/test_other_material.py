@@ -3,11 +3,15 @@
 import json
 import shutil
 from base64 import b64decode, b64encode
+from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding
+from msgspec.structs import replace
 
+from keystead.admin.backup.common.predecessors import read_predecessors, record_predecessors
+from keystead.backup.full import recovery_keys
 from keystead.core.domain.change_request import AddDomainKey, AddOperator
 from keystead.core.domain_key_rotation.repository import RewrapOutcome
 from keystead.host.terminal import ExitStatus
@@ -173,3 +177,32 @@ def test_the_earlier_files_of_a_job_are_no_omission_after_a_rewrap_or_an_ended_v
     report = site.drill("--data", host.data)
     assert list_omissions(report) == []
     assert (report["opened_keys"], report["keys_pending_import"]) == (6, 0)
+
+
+def test_an_own_earlier_backup_whose_keys_stay_closed_is_no_omission(site, host):
+    rotate(host)
+    host.ship()
+    closed = replace(host.keys, root_secrets=False)
+    recovery_keys.write_writer_keys(host.data, closed)
+    earlier = host.back_up(keys_digest=closed.digest, keep=1, keep_days=0)
+    content = earlier.read_bytes()
+    recovery_keys.write_writer_keys(host.data, host.keys)
+    rewrap(host)
+    host.ship()
+    host.back_up(keys_digest=host.keys.digest)
+    expire_segments(host)
+    earlier.write_bytes(content)
+    assert list_omissions(site.drill("--data", host.data)) == []
+
+
+def test_the_files_of_a_host_that_has_adopted_its_database_stay_one_history_after_an_accepted_loss(site):
+    host = create_host(site)
+    host.run_job()
+    site.restore("--data", "restored")
+    # With the original's database, the restored host would go on in this epoch.
+    record_predecessors(host.data, read_predecessors(site.folder / "restored"))
+    host.run_job()
+    host.run(SqlJournal(host.database).start_epoch(host.clock.now()))
+    host.call("DisableKey", host.first_key)
+    newest = host.run_job()["file"]
+    assert site.restore()["backup"] == Path(newest).name
