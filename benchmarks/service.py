@@ -46,11 +46,11 @@ def run_temporary_keystead(
     """Run ``keystead up`` in an empty directory for the duration of the block, with TLS if it has a certificate."""
     if certificate:
         arguments += ("--tls-cert", str(certificate[0]), "--tls-key", str(certificate[1]))
+    if "--most-keys" not in arguments:
+        arguments += ("--most-keys", str(_KEY_QUOTA))
     with (
         TemporaryDirectory(prefix="keystead-") as folder,
-        running_keystead(
-            Path(folder) / "data", "--most-keys", str(_KEY_QUOTA), *arguments, environment=environment
-        ) as service,
+        running_keystead(Path(folder) / "data", *arguments, environment=environment) as service,
     ):
         yield service
 
