@@ -413,6 +413,15 @@ def skip_production_steps() -> Iterator[Finding]:
         yield from readiness.find_missing_items(DATA, endpoint, has_proved_backup=False)
 
 
+@occurs_in(COMPOSE)
+def keep_lax_modules() -> Iterator[Finding]:
+    with (
+        supply(readiness.compose, has_shipped_file=True),
+        supply(readiness.production, load_configurations={"module-1": SimpleNamespace(strict=False)}),
+    ):
+        yield from readiness.find_lax_modules(DATA, Path("etc/keystead"))
+
+
 @occurs_in(SYSTEMD)
 def break_units() -> Iterator[Finding]:
     Path("events.toml").write_text('monitoring = "unix:events.sock"')
