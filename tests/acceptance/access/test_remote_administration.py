@@ -210,7 +210,7 @@ def test_repeating_completes_a_change_that_stops_at_each_request(run, name, iam,
     (key,) = iam.list_all("ListAccessKeys", "AccessKeyMetadata", UserName=name)
     assert key["AccessKeyId"] in Path(f"{name}.profile").read_text()
     failed.clear()
-    for operation in ("DeleteUserPolicy", "DeleteAccessKey"):
+    for operation in ("DeleteAccessKey", "DeleteUserPolicy"):
         assert f"perhaps done: {operation}" in run(revoke, ExitStatus.UNREACHABLE)
     run(revoke)
     assert run(f"access list {name} --json") == iam.list_all("ListAccessKeys", "AccessKeyMetadata", UserName=name) == []
@@ -259,8 +259,23 @@ def test_a_revocation_names_a_role_that_keeps_the_access_or_says_that_it_cannot_
     remotely = run(f"access revoke user/{name} --key {name} --iam")
     assert "other access may remain" in remotely.splitlines()[1]
     assert "Not checked: the roles that it can assume" in remotely
-    assert f"through role/{name}" in run(f"access revoke user/{name} --key {name}").partition("warning: ")[2]
+    on_host = run(f"access revoke user/{name} --key {name}", ExitStatus.WAITING)
+    assert f"through role/{name}" in on_host.partition("warning: ")[2]
     assert f"can be assumed by user/{name}" in run(remotely.partition("On the host, see keystead ")[2].splitlines()[0])
+
+
+@pytest.mark.parametrize("way", ["", "--iam"])
+def test_a_revocation_keeps_the_denies_of_a_managed_policy_and_empties_a_trust_policy(run, name, iam, way):
+    trust = build_policy({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "000000000000"}})
+    allow, deny = ({"Effect": effect, "Action": "kms:Sign", "Resource": "*"} for effect in ("Allow", "Deny"))
+    document = json.dumps({"Version": "2012-10-17", "Statement": [allow, deny]})
+    arn = iam.request("CreatePolicy", PolicyName=name, PolicyDocument=document)["Policy"]["Arn"]
+    iam.request("CreateRole", RoleName=name, AssumeRolePolicyDocument=trust)
+    iam.request("AttachRolePolicy", RoleName=name, PolicyArn=arn)
+    run(f"access revoke role/{name} {way}")
+    role = run(f"principal show role/{name} --json")
+    assert [json.loads(text)["Statement"] for text in role["policies"]] == [[deny]]
+    assert (role["managed_policies"], "Allow" in role["trust"]) == ([], False)
 
 
 def test_lists_are_read_to_their_last_page(iam, name):

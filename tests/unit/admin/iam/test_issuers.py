@@ -193,7 +193,8 @@ def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell
 def test_another_provider_gets_the_roles_of_a_name_only_after_a_yes(shell: Shell, tmp_path: Path, is_removed) -> None:
     arn = shell.put("login", "--audience", "keys", "--url", "https://old.example")[1].strip()
     statement = {"Effect": "Allow", "Principal": {"Federated": arn}, "Action": "sts:AssumeRoleWithWebIdentity"}
-    statement["Condition"] = {"StringEquals": {"login:sub": "ada"}}
+    statement["Condition"] = {"StringEquals": {"login:sub": "ada", "login:aud": "keys"}}
+    publish_data_format_level(HostDisk(tmp_path / "domain"), 4)
     (tmp_path / "trust").write_text(json.dumps({"Statement": statement}))
     assert shell.run_principal("put", "role/payments", "--trust", str(tmp_path / "trust"))[0] == ExitStatus.DONE
     assert shell.put("login", "--audience", "keys", "--url", "https://old.example")[0] == ExitStatus.DONE
