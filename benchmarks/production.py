@@ -86,7 +86,7 @@ def measure(options: Options) -> list[Figure]:
         request_count = sum(map(len, plan))
         _wait_for_events(service, request_count)
         _check_backup(service, folder, len(names))
-        wait_until(lambda: _count_archived_requests(service, folder) == request_count)
+        wait_until(lambda: _count_archived_requests(folder) == request_count)
         run("audit", "verify", "--archive", folder / "archive", "--data", service.data)
     return [
         *figures,
@@ -158,9 +158,9 @@ def _check_backup(service: Service, folder: Path, key_count: int) -> None:
         raise RuntimeError(f"the backup does not have all {key_count} keys: {drill}")
 
 
-def _count_archived_requests(service: Service, folder: Path) -> int:
+def _count_archived_requests(folder: Path) -> int:
     """Use ``--trail``, because ``--archive`` would also read the files on the modules' disks."""
     trails = {f"--trail={file.parent}" for file in folder.glob("archive/*/*.log.gz")}
     if not trails:
         return 0
-    return run("audit", "show", "--operation", "Encrypt", *trails, "--data", service.data).count(" Encrypt ")
+    return run("audit", "show", "--operation", "Encrypt", *trails).count(" Encrypt ")

@@ -82,7 +82,8 @@ class Shell:
     def __call__(self, *arguments: str, ending: ExitStatus = ExitStatus.DONE) -> str:
         """Return the output of a command, or its error if it is to fail."""
         self._printed.readouterr()
-        assert run_cli(["audit", *arguments, "--data", str(self._data)]) == ending
+        data = () if arguments[0] == "show" and "--trail" in arguments else ("--data", str(self._data))
+        assert run_cli(["audit", *arguments, *data]) == ending
         printed = self._printed.readouterr()
         return printed.err if ending and "--json" not in arguments else printed.out
 
@@ -540,7 +541,7 @@ def test_a_search_by_access_key_says_since_when_events_name_it(data, capsys):
     assert f"only since {format_time(FIXED_NOW_MS + 6000)}" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("value", ["", LEAKED.lower(), LEAKED[:-1], "s3cr3t/+" * 5])
+@pytest.mark.parametrize("value", [" " + LEAKED, LEAKED.lower(), LEAKED[:-1], "s3cr3t/+" * 5])
 def test_a_malformed_access_key_is_refused_and_not_repeated(data, capsys, value):
     error = Shell(data, capsys)("show", "--access-key", value, ending=ExitStatus.USAGE)
     assert "not the ID of an access key" in error
