@@ -7,15 +7,18 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.backup.common.writer import includes_root_secrets
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.recovery import commands
 from keystead.admin.recovery.commands import RecoveryMemberFiles
 from keystead.admin.recovery.drill import load_key_opener
 from keystead.admin.recovery.member import create_recovery_member, load_recovery_member
+from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.state import copy_mark
 from keystead.backup.state.restored_version import record_restored_version
 from keystead.core.domain import change_request as changes
 from keystead.core.domain import promise
+from keystead.core.domain.backup_secrets import has_recovery_member
 from keystead.core.domain.domain_token import decode_body, hash_token
 from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.core.domain.quorum import OperatorThreshold, RequestKind, RuleForRequestKind
@@ -404,3 +407,10 @@ def test_an_automatic_rotation_sets_no_recovery_aside(team):
     team.recover(team.restore("real"))
     team.setup.install(team.approve(team.original, changes.AddDomainKey(), signer="rotator"))
     team.require_refusal("the quorum has not changed", team.attest, team.original, yes=True)
+
+
+def test_backups_omit_the_root_secrets_while_a_recovery_has_left_the_member_active(team):
+    data = team.recover(team.restore("recovered"))
+    assert not has_recovery_member(read(data).state)
+    assert not includes_root_secrets(WriterKeys(), data)
+    assert includes_root_secrets(WriterKeys(root_secrets=True), data)

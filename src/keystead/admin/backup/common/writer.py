@@ -17,6 +17,7 @@ import msgspec
 from keystead.admin.backup.common.predecessors import read_predecessors
 from keystead.admin.backup.common.proof import ProofResult, fail_if_incomplete, prove_backup
 from keystead.admin.backup.common.ways import add_ways_to_entry, find_ways_of_manifest
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import archive, create, encrypted_file, recovery_keys
 from keystead.backup.full.parts import PART_FILE
 from keystead.backup.full.recovery_keys import WriterKeys
@@ -26,8 +27,7 @@ from keystead.backup.state.full_files import WriterReport, WriterRequest
 from keystead.backup.state.host_files import hash_domain_files
 from keystead.core.backup.catalog import BackupEntry
 from keystead.core.backup.segments import derive_stream_id
-from keystead.core.domain.backup_secrets import has_recovery_member
-from keystead.core.domain.state import DomainState
+from keystead.core.domain.backup_secrets import has_recovery_member, is_recovery_member_in_use
 from keystead.errors import KeysteadError, NotFoundError, OperatorError
 from keystead.host import open_directories, service_names
 from keystead.host.advice import format_command
@@ -67,11 +67,17 @@ class WrittenBackup(NamedTuple):
     """The ciphertext, in the scratch directory on disk."""
 
 
-def includes_root_secrets(keys: WriterKeys, state: DomainState) -> bool:
-    """Whether backups get root secrets. A recipient needs no quorum, so a recovery member is preferred."""
-    if keys.root_secrets is None:
-        return not has_recovery_member(state)
-    return keys.root_secrets
+def includes_root_secrets(keys: WriterKeys, data: Path) -> bool:
+    """Whether backups get root secrets; raises OperatorError.
+
+    A recipient needs no quorum, so a recovery member is preferred, also while a recovery has left it active.
+    """
+    if keys.root_secrets is not None:
+        return keys.root_secrets
+    if has_recovery_member(create.verify_domain(data, create.require_installation(data).domain)):
+        return False
+    tokens = read_domain(DomainDocumentLocation(data=data)).iter_verified_tokens()
+    return not is_recovery_member_in_use(token.state for _, token in tokens)
 
 
 def encrypt_and_prove(
@@ -196,7 +202,7 @@ def write_backup(
     installation, keys = create.require_installation(data), source.keys
     if not keys.recipients:
         raise NotFoundError("backups have no recipient", f"run {format_command('backup', 'setup')}")
-    root_secrets = includes_root_secrets(keys, create.verify_domain(data, installation.domain))
+    root_secrets = includes_root_secrets(keys, data)
     with create_scratch(source.scratch_directory) as copy:
         with os.fdopen(os.open(copy.database, EXCLUSIVE_CREATE_FLAGS, 0o600), "wb") as file:
             shutil.copyfileobj(database, file)

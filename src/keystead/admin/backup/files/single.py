@@ -11,6 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import asdict, replace
 
 from keystead.admin.backup.common import advice, regions, ways, writer
+from keystead.admin.backup.common.omissions import describe_missing_settings
 from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.files import retention
@@ -76,6 +77,7 @@ def write_extra_copy(
         builder.add(Result(report=asdict(first) | {"further_regions": reports}))
         if further and not included:
             builder.add(_describe_missing_regions(data, further, keys_file))
+        builder.add(describe_missing_settings(data))
         builder.add_remarks(_find_limits(data, destination.directory))
     return builder.result
 
@@ -138,7 +140,7 @@ def _copy_region(
 
 def _encrypt_and_test(data: Path, scratch: Scratch, keys: WriterKeys, name: str, dialog: Dialog) -> _TestedCopy:
     domain = create.require_installation(data).domain
-    root_slots = writer.includes_root_secrets(keys, create.verify_domain(data, domain))
+    root_slots = writer.includes_root_secrets(keys, data)
     taken = create.copy_snapshot(data, domain, *scratch, root_slots=root_slots)
     state = create.verify_domain(scratch.directory, domain)
     manifest = create.build_manifest(scratch.directory, state, taken, root_slots=root_slots)

@@ -75,9 +75,7 @@ class PartServer(UnixStreamServer):
             return Part(ProofResult(Proof.CHECKED), ciphertext, files[IDENTITY_STORE_FILE])
         domain = create.require_installation(self._data).domain
         # The writer's documents could end before the recovery member was added.
-        if not includes_root_secrets(
-            WriterKeys(root_secrets=pin.root_secrets), create.verify_domain(self._data, domain)
-        ):
+        if not includes_root_secrets(WriterKeys(root_secrets=pin.root_secrets), self._data):
             raise NotReady("it keeps its root secret out of backups")
         given = ProofInput(bytes.fromhex(domain), request.documents, {self._service: files})
         return Part(proof.prove_keys(given, _receive_records(channel)), ciphertext)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.common import advice, regions, unfinished_change, ways
+from keystead.admin.backup.common.omissions import describe_omissions
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.common.writer import includes_root_secrets
@@ -133,6 +134,7 @@ def set_up_backups(data: Path, options: SetupOptions, dialog: Dialog) -> Result:
             _apply_retention_to_failing_target(region, options, dialog)
         with unfinished_change.track_change(directories, options.list_words(), builder):
             is_finished = _change_regions(directories, action, key, builder)
+        builder.add(describe_omissions(data))
         if is_finished and (data / OBJECT_STORE_DIRECTORY).is_dir():
             builder.add_remarks([Remark("backups do not contain stored objects; see docs/how-to/store-objects.md")])
     return builder.result
@@ -298,6 +300,7 @@ def take_backup_now(data: Path, dialog: Dialog) -> Result:
 
     with ResultBuilder(dialog) as builder:
         _back_up_regions([data, *regions.list_regions_with_backups(data)], order, None, builder)
+        builder.add(describe_omissions(data))
     return builder.result
 
 
@@ -447,7 +450,7 @@ def warn_about_recovery_key(data: Path, file: Path, dialog: Dialog) -> None:
     keys = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
     state = create.verify_domain(data, create.require_installation(data).domain)
     power = "every key without a quorum"
-    next_backup = Backup(state.version, includes_root_secrets(keys, state))
+    next_backup = Backup(state.version, includes_root_secrets(keys, data))
     if not has_way(find_ways_back(state, next_backup), WayKind.BACKUP):
         power = "their credentials without a quorum, but the root secrets are left out"
     need = "No backup can be restored without it"
