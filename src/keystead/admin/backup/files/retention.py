@@ -19,7 +19,9 @@ from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.status.drill_status import explain_release
 from keystead.backup.full import create
 from keystead.backup.full.encrypted_file import DOMAIN_PREFIX_CHARACTERS
+from keystead.backup.state.copy_mark import advise_taking_over, is_known_copy
 from keystead.backup.state.drill_facts import DrillFacts
+from keystead.backup.state.earlier_backups import read_backups_that_may_expire
 from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
 from keystead.backup.state.origin import identify_origin
 from keystead.core.backup import job_names
@@ -57,6 +59,8 @@ class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
     records: Mapping[str, BackupSecrets]
     """By file name, and of every directory, because this one may have had another path."""
     drills: Sequence[Drill]
+    superseded: Mapping[str, BackupSecrets] = {}
+    """By file name, the backups from before a restore that this data directory has replaced."""
 
     @property
     def job_id(self) -> str:
@@ -98,6 +102,7 @@ def read_backup_files(data: Path, directory: Path, keep: int | None) -> BackupFi
             keep=keep,
             records={backup.file: backup for backup in await drill_log.read_backups_of_all_jobs(database)},
             drills=log.drills,
+            superseded={backup.path: backup.secrets for backup in read_backups_that_may_expire(data)},
         )
 
     try:
@@ -112,15 +117,17 @@ def plan_retention(files: BackupFiles, present: Sequence[str]) -> RetentionPlan:
     if not files.keep:
         return RetentionPlan()
     own = [name for name in present if name.endswith(files.own_ending)]
-    recorded = [name for name in own if name in files.records]
-    beyond_limit = recorded[: -files.keep]
-    last_backups = select_last_backups([files.records[name] for name in recorded], files.drills)
+    others = [name for name in present if name not in own and not job_names.is_of_other_domain(name, files.domain)]
+    recorded = {name: files.superseded[name] for name in others if name in files.superseded}
+    recorded |= {name: files.records[name] for name in own if name in files.records}
+    beyond_limit = list(recorded)[: -files.keep]
+    last_backups = select_last_backups(list(recorded.values()), files.drills)
     staying = {backup.file for backup in last_backups}
     return RetentionPlan(
         delete=[name for name in beyond_limit if name not in staying],
         kept=[backup for backup in last_backups if backup.file in beyond_limit],
         forgotten=[name for name in own if name not in files.records],
-        foreign=[name for name in present if name not in own and not job_names.is_of_other_domain(name, files.domain)],
+        foreign=[name for name in others if name not in recorded],
     )
 
 
@@ -184,6 +191,8 @@ def apply_retention(files: BackupFiles, new: BackupSecrets, state: DomainState, 
             f"move or upgrade, such as {plan.foreign[-1]}"
         )
         step = "--keep never deletes them. Delete them when they are obsolete, and give a test copy another directory"
+        if is_known_copy(files.data):
+            step = f"--keep deletes none of them in a copy; {advise_taking_over()}"
         builder.add_remarks([Remark(what, [step])])
 
 
