@@ -75,7 +75,6 @@ class Host:
         self.may_take_over = True
         """False for a copy that shares its HSM with a running original."""
         self.may_have_rolled_back_keys = False
-        self.has_adopted_database = False
         self.changed_at = 0.0
         """The monotonic time of the last event of which the continuous backup must take notice."""
         self.printed: list[str] = []

@@ -392,8 +392,9 @@ HELP_PANELS: Final[Mapping[str, Mapping[str, str]]] = {
 """The headings of ``keystead --help`` with their commands, in order. A summary fits into 80 columns."""
 HELP_PANELS_BY_GROUP: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     "backup": {
-        "Automatic backups (recommended)": ("setup", "drill", "now", "list", "fetch", "recipient"),
-        "For single files": ("keygen", "settle", "verify", "continuous"),
+        "Automatic backups": ("setup", "drill", "now", "list", "fetch", "recipient"),
+        "For extra copies and old files": ("keygen", "verify"),
+        "To stop backups": ("continuous",),
     },
     "host": {
         "Add and remove hosts": ("grow", "add", "fingerprints", "remove", "admit"),

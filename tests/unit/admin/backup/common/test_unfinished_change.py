@@ -71,7 +71,7 @@ def test_a_later_interruption_fails_the_check_until_the_advice_is_followed(site,
     notices.record_choices(host.data, None, host.settings, notices.build_choices(str(site.target), host.keys, None))
     interrupt(host, monkeypatch, module, step, Path("new.key"), None)
     follow_advice(host)
-    site.drill("--recovery-key", "new.key", "--data", host.data)
+    site.run_command("backup", "drill", "--recovery-key", "new.key", "--data", host.data)
 
 
 def test_an_interrupted_removal_can_be_repeated(host, monkeypatch):

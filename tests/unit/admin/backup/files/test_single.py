@@ -16,7 +16,7 @@ from keystead.host.exit_status import ExitStatus
 from keystead.persistence.domain.rotations import SqlRotationRepository
 from keystead.primitives import age
 from tests.simulators import backup_host
-from tests.unit.host.test_safe_paths import give_to_another_user
+from tests.unit.host.ownership import give_to_another_user
 
 pytestmark = pytest.mark.slow
 site, host = backup_host.site, backup_host.host
@@ -67,10 +67,11 @@ def test_a_copy_that_opens_no_key_is_written_but_neither_succeeds_nor_permits_a_
 
 
 def test_an_automatic_backup_that_opens_no_key_permits_no_drop_either(host):
+    host.back_up()
+    complete = host.run_round()[-1].taken
     recovery_keys.write_writer_keys(host.data, replace(host.keys, root_secrets=False))
     host.back_up()
-    first, second, *_ = (entry.taken for entry in host.run_round())
-    assert (permits_drop(host, first), permits_drop(host, second)) == (True, False)
+    assert (permits_drop(host, complete), permits_drop(host, complete + 1)) == (True, False)
 
 
 def test_a_file_that_fails_its_test_is_written_but_permits_no_drop(site, host):

@@ -196,20 +196,6 @@ def test_a_kept_backup_names_the_removed_key_that_it_needs(site):
         assert ("keep the removed recovery key old" in note.what) is is_named
 
 
-def test_a_job_keeps_the_last_file_that_version_0_9_wrote_for_a_replaced_key(site, monkeypatch):
-    host = site.create_host()
-    with monkeypatch.context() as patch:
-        patch.setattr(retention, "apply_retention", lambda *_: None)  # which records the files
-        host.run_job(recovery_key="old.key")
-        old = site.target / host.run_job(recovery_key="old.key")["file"]
-    host.run_job("--keep", 1)
-    newest = site.target / host.run_job("--keep", 1)["file"]
-    assert set(site.target.iterdir()) == {old, newest}
-    site.drill("--data", host.data)
-    host.run_job("--keep", 1)
-    assert len(list(site.target.iterdir())) == 1
-
-
 @pytest.fixture(params=["dangling link", "link to a sibling", "empty file", "directory"])
 def create_false_backup(request):
     def create_entry(path, sibling):
@@ -263,6 +249,6 @@ def test_a_job_does_not_take_the_record_of_another_that_ran_in_the_same_second(s
     name = Path(host.run_job(recovery_key="other.key")["file"]).name
     site.target = site.folder / "second"
     site.target.mkdir()
-    monkeypatch.setattr(retention, "choose_new_file", lambda files: files.directory / name)
+    monkeypatch.setattr(retention, "choose_new_name", lambda _: name)
     host.run_job()
     assert not read_facts(host).kept

@@ -2,16 +2,13 @@
 
 import shutil
 import sys
-from pathlib import Path
 
 import pytest
 
 from keystead.admin.backup.common import stored_objects
 from keystead.admin.backup.common.result_builder import ResultBuilder
-from keystead.admin.backup.files import retention
 from keystead.cli import backup as backup_cli
 from keystead.cli.app import run_cli
-from keystead.core.backup.last_backups import KeptBackup
 from keystead.errors import ForbiddenError
 from keystead.host import volumes
 from keystead.host.exit_status import ExitStatus
@@ -105,24 +102,3 @@ def test_a_failure_after_the_report_keeps_it_and_becomes_the_verdict():
         remarks=[Remark("next: repeat it")],
         status=ExitStatus.REFUSED,
     )
-
-
-@pytest.mark.parametrize(
-    ("has_known_losses", "can_replace_earlier", "deleted"),
-    [(False, True, ["2.own"]), (True, True, []), (False, False, [])],
-)
-def test_the_plan_deletes_only_own_backups_that_are_replaced(has_known_losses, can_replace_earlier, deleted):
-    files = retention.BackupFiles(
-        data=Path(),
-        directory=Path(),
-        suffix="",
-        own_ending=".own",
-        adopted=(),
-        keep=1,
-        has_known_losses=has_known_losses,
-        has_modules=True,
-    )
-    present = list(map(Path, ["0.other", "1.own", "2.own", "3.own"]))
-    plan = retention.plan_retention(files, present, [KeptBackup("1.own", ())], can_replace_earlier=can_replace_earlier)
-    assert [file.name for file in plan.delete] == deleted
-    assert bool(plan.obstacle) == (not deleted)
