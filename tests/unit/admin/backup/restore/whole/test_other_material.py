@@ -191,6 +191,8 @@ def test_an_own_earlier_backup_whose_keys_stay_closed_is_no_omission(site, host)
     host.ship()
     host.back_up(keys_digest=host.keys.digest)
     expire_segments(host)
+    host.execute("DELETE FROM journal WHERE position < (SELECT max(position) FROM journal)")
+    host.back_up()
     earlier.write_bytes(content)
     assert list_omissions(site.drill("--data", host.data)) == []
 
