@@ -7,7 +7,7 @@ from random import Random  # noqa: TID251 - seeded
 
 import pytest
 
-from tests.operators import job_steps, mistake_steps, owner_steps, recovery_steps, steps, target_steps, time_steps
+from tests.operators import copy_steps, mistake_steps, owner_steps, recovery_steps, steps, target_steps, time_steps
 from tests.operators.catalog import STEPS
 from tests.operators.features import Feature
 from tests.operators.plans import RELEASE_SEED, generate_plans
@@ -34,7 +34,7 @@ def test_each_pair_of_a_feature_and_a_step_occurs_or_has_a_reason_not_to(plans):
 
 
 def test_the_catalog_has_every_step():
-    modules = (job_steps, mistake_steps, owner_steps, recovery_steps, target_steps, time_steps)
+    modules = (copy_steps, mistake_steps, owner_steps, recovery_steps, target_steps, time_steps)
     functions = {function for module in modules for _, function in inspect.getmembers(module, inspect.isfunction)}
     public = {function for function in functions if not function.__name__.startswith("_")}
     written = {function for function in public if list(inspect.signature(function).parameters) == ["history"]}
