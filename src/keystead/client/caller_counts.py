@@ -85,7 +85,7 @@ class CallerCounter:
         """Count single events, and return whether these were all."""
         attribute = {"AttributeKey": "ResourceName", "AttributeValue": query["ResourceName"]}
         request = {"LookupAttributes": [attribute], "StartTime": query["StartTime"], "EndTime": query.get("EndTime")}
-        callers, token = Counter[str](), None
+        callers, token = dict[str, str](), None  # by event ID, which a repeated request has twice
         for _ in range(_MAX_LISTED_PAGES):
             page = self._request("Keystead.LookupEvents", **request, NextToken=token)
             for event in page["Events"]:
@@ -93,10 +93,10 @@ class CallerCounter:
                 if self._is_wanted(event["EventName"]) and ("errorCode" in details) == query["HasError"]:
                     identity = details["userIdentity"]
                     role = identity.get("sessionContext", {}).get("sessionIssuer", {}).get("userName")
-                    callers[role or event.get("Username") or f"account:{identity['accountId']}"] += 1
+                    callers[event["EventId"]] = role or event.get("Username") or f"account:{identity['accountId']}"
             if not (token := page.get("NextToken")):
                 break
-        return callers, not token
+        return Counter(callers.values()), not token
 
     def _request(self, operation: str, **members: object) -> dict[str, Any]:
         response = self._client.request(operation, **members)

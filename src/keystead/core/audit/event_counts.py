@@ -49,6 +49,12 @@ def count_records(records: AuditRecordsForAccount) -> Counter[CounterKey]:
     return changes
 
 
+def is_change(encoded_claims: bytes) -> bool:
+    """Return whether the request of an audit record may change a key."""
+    operation = OPERATIONS.get(_parse_caller_and_operation(encoded_claims)[-1])
+    return operation is not None and operation.effect == "change"
+
+
 @cache_results("claims", lambda _names, encoded: 700 + len(encoded))
 def _parse_caller_and_operation(encoded: bytes) -> tuple[str, str, str, str]:
     """Return the account, caller name, session name and operation from an audit record's encoded request details."""

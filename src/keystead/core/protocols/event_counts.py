@@ -17,6 +17,8 @@ MIN_FORMAT_LEVEL_FOR_COUNTING: Final = 4
 TIME_SLOT_DURATION_MS: Final = 900_000
 """Events are counted by quarter of an hour, so that a period can start at a full hour in every time zone."""
 MAX_PERIODS_PER_QUERY: Final = 1_000
+MIN_FORMAT_LEVEL_FOR_EXACT_CALLERS: Final = 12
+"""Event readers of version 0.11 would count no events for a name with its kind, such as ``user/NAME``."""
 MAX_RANKING_ENTRIES: Final = 1_000
 """The number of callers, keys and operations that an event reader returns for each module."""
 
@@ -36,7 +38,7 @@ class CountQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
     key: str = ""
     """A key ID or key ARN."""
     user_name: str = ""
-    """The name of a user, role or session."""
+    """The name of a user, role or session; or ``user/NAME``, ``role/NAME`` or ``assumed-role/ROLE/SESSION``."""
     effects: tuple[str, ...] = ()
     """The categories of operations to count: ``use``, ``reading`` or ``change`` (``Operation.effect``)."""
     has_error: bool | None = None

@@ -36,7 +36,12 @@ A query that reaches the limit omits its oldest periods.
 _PLACEHOLDER_FOR_ALL_KEYS: Final = 0
 """Takes the place of a key's hash in the counters that are not specific to one key."""
 _FILTER_CONDITION_SQL: Final = """
-    (:user_name = '' OR :user_name IN (caller, session)) AND (:has_error IS NULL OR has_error = :has_error)
+    (:has_error IS NULL OR has_error = :has_error) AND (
+        :user_name = '' OR :user_name IN (caller, session) OR CASE session
+            WHEN '' THEN :user_name = 'user/' || caller
+            ELSE :user_name IN ('role/' || caller, 'assumed-role/' || caller || '/' || session)
+        END
+    )
 """
 _SELECT_TIME_SLOT_COUNTS: Final = f"""
     WITH RECURSIVE used (used_slot) AS (

@@ -34,6 +34,7 @@ from keystead.core.protocols.proof import decode_caller_claims
 from keystead.core.request_ids import derive_event_id
 from keystead.identifiers import ModuleId
 from keystead.persistence.events.event_counters import COUNTER_SCHEMA, EventTotals, read_totals, update_counters
+from keystead.persistence.events.repeats import REPEATS_SCHEMA, forget_repeats, note_repeats
 from keystead.primitives.digest import sha256
 
 _SCHEMA_VERSION: Final = 2
@@ -74,6 +75,9 @@ _CLOCK_STEP_SCHEMA: Final = """
         account INTEGER, before INTEGER, time INTEGER, high INTEGER, PRIMARY KEY (account, before)
     )
 """
+_TABLES_BY_ACCOUNT: Final = (
+    *("access_key_coverage", "attributes", "clock_steps", "counted_keys", "counters", "repeats", "uses"),
+)
 _MIN_CLOCK_STEP_MS: Final = 60_000
 _CORRUPTION_ERRORS: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 _BATCH_ROWS: Final = 1_000
@@ -121,6 +125,7 @@ class EventIndex:
             raise sqlite3.DatabaseError("the event index has an unsupported schema version")
         database.execute(_ACCESS_KEY_COVERAGE_SCHEMA)
         database.execute(_CLOCK_STEP_SCHEMA)
+        database.execute(REPEATS_SCHEMA)
         return database
 
     def _recreate_file(self) -> sqlite3.Connection:
@@ -231,9 +236,9 @@ class EventIndex:
         """Delete a module's indexed events, and restart indexing at this position."""
         with self._database:
             self._database.execute("BEGIN")
-            for table in ("access_key_coverage", "attributes", "clock_steps", "counted_keys", "counters", "uses"):
+            for table in _TABLES_BY_ACCOUNT:
                 self._database.execute(
-                    f"DELETE FROM {table} WHERE account IN "  # noqa: S608 - one of the names above
+                    f"DELETE FROM {table} WHERE account IN "  # noqa: S608 - a constant
                     "(SELECT accounts.id FROM accounts JOIN trails ON trails.id = trail WHERE module = ?)",
                     (module,),
                 )
@@ -275,15 +280,16 @@ class EventIndex:
                 since = min(since, until)
                 account, before = self._get_or_create_account_id(trail, uses.account), uses.before.uses
                 self._extend_access_key_coverage(account, uses, until)
+                event_ids = _hash_event_ids(uses)
+                counted[account].update(count_records(note_repeats(self._database, account, uses, event_ids)))
                 self._database.execute(
                     "INSERT INTO uses (account, before, last, time, content) VALUES (?, ?, ?, ?, ?)",
                     (account, before, uses.last_sequence_number, until, encoded),
                 )
                 self._database.executemany(
                     "INSERT INTO attributes VALUES (?, ?, ?)",
-                    [(account, number, before) for number in _hash_attributes(module, uses)],
+                    [(account, number, before) for number in {*event_ids, *_hash_shared_attributes(module, uses)}],
                 )
-                counted[account].update(count_records(uses))
             for account, changes in counted.items():
                 update_counters(self._database, account, changes)
             self._close_clock_steps(trail, until)
@@ -476,7 +482,7 @@ class EventIndex:
                 if time - now <= _MIN_CLOCK_STEP_MS:  # otherwise a clock step says since when events are complete
                     self._database.execute("UPDATE trails SET since = max(since, ?) WHERE id = ?", (time + 1, trail))
                 if before >= uncounted:
-                    counted[account].subtract(count_records(uses))
+                    counted[account].subtract(count_records(forget_repeats(self._database, account, uses)))
             self._database.execute(
                 "DELETE FROM clock_steps WHERE time < "
                 "(SELECT since FROM trails JOIN accounts ON trails.id = trail WHERE accounts.id = clock_steps.account) "
@@ -488,14 +494,20 @@ class EventIndex:
 
 
 def _hash_attributes(module: ModuleId, uses: AuditRecordsForAccount) -> set[int]:
+    return {*_hash_event_ids(uses), *_hash_shared_attributes(module, uses)}
+
+
+def _hash_event_ids(uses: AuditRecordsForAccount) -> list[int]:
+    return [_hash_attribute("EventId", derive_event_id(use.id)) for use in uses.uses]
+
+
+def _hash_shared_attributes(module: ModuleId, uses: AuditRecordsForAccount) -> set[int]:
     # Many requests in a batch differ only in their IDs, so the other attributes are computed once for all of them.
     different = tuple({(use.claims_index, use.keys, use.code): use for use in uses.uses}.values())
     found = {
         pair for entry in iter_entries(module, replace(uses, uses=different)) for pair in list_lookup_attributes(entry)
     }
-    return {_hash_attribute(*pair) for pair in found} | {
-        _hash_attribute("EventId", derive_event_id(use.id)) for use in uses.uses
-    }
+    return {_hash_attribute(*pair) for pair in found}
 
 
 @lru_cache(4096)

@@ -165,6 +165,8 @@ class SecurityModule:
         module, sign = self.identity.id, self.identity.signing.sign_ed25519
         if isinstance(wanted, CountQuery):
             self.vault.permitted_level.require_at_least(event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING)
+            if "/" in wanted.user_name:
+                self.vault.permitted_level.require_at_least(event_counts.MIN_FORMAT_LEVEL_FOR_EXACT_CALLERS)
             return SIGNED_COUNT_QUERY_CODEC.encode(CountPermit(module, expires, wanted), sign)
         if wanted.query.attribute == ACCESS_KEY_ATTRIBUTE:
             self.vault.permitted_level.require_at_least(MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS)

@@ -313,3 +313,11 @@ def test_an_index_of_version_1_keeps_its_events_and_gets_counters(
     listed = Counter(name for name in host.list_event_names() if name not in {COUNT_EVENTS_OPERATION, "DescribeKey"})
     assert get_ranking(response, "Operations") == listed
     assert host.list_event_names(LookupAttributes=FAILURES) == ["Encrypt"]
+
+
+def test_a_name_with_its_kind_counts_only_that_caller(host: EventLookupHost) -> None:
+    callers = [make_user_claims("bob"), *[make_session_claims("payments", "bob")] * 2]
+    for claims in [*callers, *[make_session_claims("bob", "job")] * 4]:
+        host.front_ends[0].submit_one("CreateKey", b"{}", principal=claims.principal, attached=claims.attached)
+    totals = {"bob": 7, "user/bob": 1, "assumed-role/payments/bob": 2, "role/bob": 4, "user/payments": 0}
+    assert {name: sum(get_ranking(count(host, Username=name), "Callers").values()) for name in totals} == totals
