@@ -11,6 +11,7 @@ from typing import Final, Protocol
 import msgspec
 
 from keystead.core.backup.catalog import Proof
+from keystead.core.backup.ways_back import Backup, find_ways_back, has_dependable_way
 from keystead.core.clocks import HostClockReport
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_preview import format_request_kind
@@ -67,6 +68,9 @@ class DomainStatusReader(Protocol):
 
     async def read_last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
         """Return when the last backup was taken, and the domain keys that it needs if they are known."""
+
+    async def read_last_backup_content(self) -> Backup | None:
+        """Return what the last backup contains."""
 
     async def read_last_backup_test(self) -> tuple[Proof, int] | None:
         """Return the result and time of the last backup that was proved or checked."""
@@ -189,14 +193,22 @@ def describe_rotation(
 
 
 def describe_backup(
-    taken: int, needed: frozenset[DomainKeyId] | None, state: DomainState, test: tuple[Proof, int] | None
+    taken: int,
+    needed: frozenset[DomainKeyId] | None,
+    content: Backup | None,
+    state: DomainState,
+    test: tuple[Proof, int] | None,
 ) -> extension.BackupOfDomain:
     """Report when a backup was taken, and whether it can still be restored.
 
     A backup can be restored as long as the security modules have all the domain keys that it depends on (``needed``).
     """
     is_restorable = None if needed is None else needed <= {key.id for key in state.domain_keys}
-    backup = extension.BackupOfDomain(taken_date=to_api_timestamp(taken), is_restorable=is_restorable)
+    backup = extension.BackupOfDomain(
+        taken_date=to_api_timestamp(taken),
+        is_restorable=is_restorable,
+        has_way_back=None if content is None else has_dependable_way(find_ways_back(state, content)),
+    )
     if test is None:
         return backup
     proof, tested = test

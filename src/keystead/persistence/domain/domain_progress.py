@@ -4,13 +4,14 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from keystead.core.backup.catalog import Proof
+from keystead.core.backup.ways_back import Backup
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain_description import DomainStatusReader, RotationBacklog, StoredDomainVersion
 from keystead.core.domain_key_rotation.rotation import Rotation
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence.database import Database
 from keystead.persistence.domain import domain_tokens, rotations
-from keystead.persistence.domain.backups import read_last_test
+from keystead.persistence.domain.backups import read_last_backup_content, read_last_test
 from keystead.persistence.keys.rewrapping import SqlKeysToRewrapReader
 
 _SELECT_NEWEST_TOKENS: Final = """
@@ -67,6 +68,10 @@ class SqlDomainStatusReader(DomainStatusReader):
     async def read_last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
         """Return when the last backup was taken, and the domain keys that it needs if they are known."""
         return await rotations.read_last_backup(self._database)
+
+    async def read_last_backup_content(self) -> Backup | None:
+        """Return what the last backup contains."""
+        return await read_last_backup_content(self._database)
 
     async def read_last_backup_test(self) -> tuple[Proof, int] | None:
         """Return the result and time of the last backup that was proved or checked."""

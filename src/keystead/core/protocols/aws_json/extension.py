@@ -543,6 +543,8 @@ class BackupOfDomain(Shape, frozen=True, kw_only=True):
     taken_date: Timestamp
     is_restorable: bool | None = None
     """Whether the domain still has the domain keys that the backup needs; absent if they are unknown."""
+    has_way_back: bool | None = None
+    """Whether the backup's root secrets, a recovery member or an HSM can open its keys."""
     test_result: str | None = None
     """PROVED or CHECKED, for the last encrypted backup that passed its test; absent if there is none."""
     tested_date: Timestamp | None = None
@@ -604,7 +606,7 @@ class CountEventsRequest(Shape, frozen=True, kw_only=True):
     resource_name: Annotated[str, Meta(min_length=1, max_length=2_000)] | None = None
     """Counts only the events of the key with this ID or ARN."""
     username: Annotated[str, Meta(min_length=1, max_length=2_000)] | None = None
-    """Counts only the events of the user, role or session with this name."""
+    """Counts only the events of users, roles and sessions with this name, or of one of them, such as ``user/NAME``."""
     effects: Annotated[list[EventEffect], Meta(min_length=1, max_length=3)] | None = None
     """Counts only operations that use keys, change something, or only read."""
     has_error: bool | None = None

@@ -61,8 +61,6 @@ class DescribeDomainStage:
             await self._modules(),
         )
         state, progress = self._domain.state, self._progress
-        backup = await progress.read_last_backup()
-        test = None if backup is None else await progress.read_last_backup_test()
         return extension.DescribeDomainResponse(
             domain_id=state.domain.hex(),
             domain_version=state.version,
@@ -75,9 +73,16 @@ class DescribeDomainStage:
                 for version in await progress.list_versions(domain_description.MAX_LISTED_VERSIONS)
             ],
             rotation=rotation,
-            last_backup=None if backup is None else domain_description.describe_backup(*backup, state, test),
+            last_backup=await self._describe_last_backup(),
             warnings=list(list_state_warnings(state)),
         )
+
+    async def _describe_last_backup(self) -> extension.BackupOfDomain | None:
+        backup = await self._progress.read_last_backup()
+        if backup is None:
+            return None
+        content, test = await self._progress.read_last_backup_content(), await self._progress.read_last_backup_test()
+        return domain_description.describe_backup(*backup, content, self._domain.state, test)
 
     async def _describe_rotation(self) -> extension.RotationOfDomain | None:
         rotation, rate = await self._progress.read_last_rotation(), None

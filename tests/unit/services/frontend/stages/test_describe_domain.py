@@ -178,7 +178,13 @@ def test_a_rotation_and_a_backup_are_described_despite_a_damaged_token(domain, r
 
     answer = asyncio.run(scenario())
     assert answer["Versions"][0]["Change"] == "unknown"
-    assert answer["LastBackup"] == {"TakenDate": 5, "IsRestorable": False, "TestResult": "PROVED", "TestedDate": 5}
+    assert answer["LastBackup"] == {
+        "TakenDate": 5,
+        "IsRestorable": False,
+        "HasWayBack": False,
+        "TestResult": "PROVED",
+        "TestedDate": 5,
+    }
     rotation = answer["Rotation"]
     assert (rotation["Stage"], rotation["Cause"], rotation["IsPaused"]) == ("PLANNED", "AGE", True)
     assert rotation["Obstacles"] == ["all keys must be rewrapped, and the old domain keys retired"]
