@@ -5,7 +5,9 @@ import os
 import signal
 import subprocess
 import time
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import boto3
@@ -26,6 +28,7 @@ from keystead.host.service_names import (
 )
 from tests.acceptance.service import run_keystead_command
 from tests.acceptance.service_processes import find_free_port, make_clock_ahead_program
+from tests.postgresql import running_server
 
 PASSWORD = "one:two\\three\n"
 START_TIMEOUT_SECONDS = 60.0
@@ -137,6 +140,31 @@ class ProductionHost:
             aws_session_token=credentials.get("session_token"),
             config=Config(retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=20),
         )
+
+
+@contextmanager
+def run_two_hosts(list_options=lambda: ()):
+    """Yield two running hosts that share a database, and the root user's credentials."""
+    with TemporaryDirectory(ignore_cleanup_errors=True) as folder, running_server() as server, ExitStack() as stack:
+        first, second = (ProductionHost(Path(folder) / name) for name in "ab")
+        stack.callback(first.kill)
+        stack.callback(second.kill)
+        key, invitation = str(first.root / "operator_key"), str(first.root / "invitation.json")
+        named = ("--name", "host-a", "--address", first.address, *list_options())
+        root = first.provision("init", "--operator-key", key, *named, "--database", server.format_url())
+        first.start()
+        retry_until_success(first.create_client(root).list_keys)
+        run_json_command("host", "invite", invitation, "--root", str(first.root))
+        joined = second.provision("join", invitation, "--name", "host-b", "--address", second.address, *list_options())
+        second.start()
+        request = ("domain", "request", "--data", str(first.state), "--sign-with", key)
+        added = run_keystead_command(
+            *request, "--fingerprint", joined["host_fingerprint"], "add-host", joined["application"]
+        )
+        assert added.returncode == 0, added.stderr
+        second.wait_for_authentication_service()
+        retry_until_success(second.create_client(root).list_keys)
+        yield first, second, root
 
 
 def run_json_command(*command: str) -> dict[str, Any]:

@@ -29,6 +29,15 @@ class CallersQuery(msgspec.Struct, frozen=True):
     operations: Sequence[str] = ()
 
 
+class Period(msgspec.Struct, frozen=True):
+    """What a query covers. Times are in seconds since the Unix epoch."""
+
+    start: int
+    end: int | None
+    """None if it lasts until now."""
+    operations: Sequence[str]
+
+
 class Caller(msgspec.Struct):
     """A user, a role, or ``account:ID`` for the callers from another account."""
 
@@ -100,7 +109,7 @@ def fetch_callers(client: KmsClient, query: CallersQuery) -> CallersReport:
     """Answer a query; raises ServiceError and OperatorError."""
     now_ms = HostClock().now()
     start, end = _parse_period(query, now_ms)
-    operations = sorted({name for typed in query.operations for name in _expand_operation(typed)})
+    operations = _expand_operations(query)
     effects = sorted({OPERATIONS[name].effect.upper() for name in operations}) or ["USE"]
     metadata = describe_key(client, query.key)
     arn = metadata["Arn"]
@@ -118,6 +127,16 @@ def fetch_callers(client: KmsClient, query: CallersQuery) -> CallersReport:
     is_selected = (end is None or used < end) and (not operations or last_use.get("Operation") in operations)
     report = build_report(arn, start, counter, used if is_selected else 0)
     return msgspec.structs.replace(report, until="" if end is None else format_timestamp(end), operations=operations)
+
+
+def resolve_query(query: CallersQuery) -> Period:
+    """Return the slots and the operations that an answer to a query covers; raises UsageError."""
+    start, end = _parse_period(query, HostClock().now())
+    return Period(max(int(start // SLOT_SECONDS * SLOT_SECONDS), 0), end, _expand_operations(query))
+
+
+def _expand_operations(query: CallersQuery) -> list[str]:
+    return sorted({name for typed in query.operations for name in _expand_operation(typed)})
 
 
 def _parse_period(query: CallersQuery, now_ms: int) -> tuple[float, int | None]:

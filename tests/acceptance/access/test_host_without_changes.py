@@ -1,21 +1,18 @@
 """A host that reaches the database, but not the host that has replaced the identity store's key."""
 
 import json
-from contextlib import ExitStack, closing
+from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPConnection
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 from botocore.exceptions import ClientError
 
 from keystead.host.exit_status import ExitStatus
 from tests.acceptance.probes import wait_until
-from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
+from tests.acceptance.production_hosts import run_two_hosts
 from tests.acceptance.service import run_keystead_command
 from tests.acceptance.service_processes import find_free_port
-from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.real_processes, pytest.mark.timeout(600)]
 
@@ -23,24 +20,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.real_processes, py
 @pytest.fixture
 def hosts():
     """Return two running hosts, and the root user's credentials."""
-    with TemporaryDirectory(ignore_cleanup_errors=True) as folder, running_server() as server, ExitStack() as stack:
-        first, second = (ProductionHost(Path(folder) / name) for name in "ab")
-        stack.callback(first.kill)
-        stack.callback(second.kill)
-        key, invitation = str(first.root / "operator_key"), str(first.root / "invitation.json")
-        named = ("--name", "host-a", "--address", first.address, *list_kmip_options())
-        root = first.provision("init", "--operator-key", key, *named, "--database", server.format_url())
-        first.start()
-        retry_until_success(first.create_client(root).list_keys)
-        run_json_command("host", "invite", invitation, "--root", str(first.root))
-        named = ("--name", "host-b", "--address", second.address, *list_kmip_options())
-        joined = second.provision("join", invitation, *named)
-        second.start()
-        request = ("domain", "request", "--sign-with", key, "--fingerprint", joined["host_fingerprint"])
-        assert run(first, *request, "add-host", joined["application"]).returncode == 0
-        second.wait_for_authentication_service()
-        retry_until_success(second.create_client(root).list_keys)
-        yield first, second, root
+    with run_two_hosts(list_kmip_options) as running:
+        yield running
 
 
 def list_kmip_options():

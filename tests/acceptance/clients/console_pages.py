@@ -1,10 +1,12 @@
 """Fixtures that open the console of a running service in Chromium."""
 
+import shlex
+
 import pytest
 
 from tests.acceptance.browser import PAGE_TIMEOUT_MS, run_chromium, run_console, wait_until_idle
 from tests.acceptance.console_data import add_day_of_events, create_company_keys
-from tests.acceptance.service import running_keystead
+from tests.acceptance.service import run_keystead_command, running_keystead
 
 EVENTS_PER_DAY = 3_000
 
@@ -72,6 +74,13 @@ def open_view(page, view):
     """Show a view anew."""
     page.evaluate("(view) => new Promise((done) => { onhashchange = () => done(); location.hash = view })", view)
     wait_until_idle(page)
+
+
+def run_shown_command(service, element, file=None):
+    """Run the command that an element shows, with a file in place of the word FILE."""
+    program, *words = shlex.split(element.inner_text())
+    assert program == "keystead"
+    return run_keystead_command(*(str(file) if word == "FILE" else word for word in words), f"--data={service.data}")
 
 
 FIND_LAYOUT_FAULTS_SCRIPT = """() => {

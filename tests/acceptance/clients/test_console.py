@@ -6,6 +6,7 @@ import re
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -28,6 +29,7 @@ from tests.acceptance.clients.console_pages import (
     kms,
     open_view,
     page,
+    run_shown_command,
     service,
     tabs,
 )
@@ -142,7 +144,7 @@ def test_descriptions_are_searched_and_suspended_keys_have_their_own_state(page,
     expect(page.locator("tbody a")).to_have_text(["legal-archive"])
 
 
-def test_loaded_rows_are_sorted_by_a_column(page, company_keys):
+def test_keys_are_sorted_by_a_column(page, company_keys):
     open_view(page, "#/keys?text=env=production")
     names = ["backups", "customer-documents", "payments/cards", "payroll"]
     header = page.get_by_role("button", name="Key", exact=True)
@@ -196,8 +198,7 @@ def test_destroying_a_key_warns_of_a_use_since_the_page_was_opened(page, service
     page.get_by_role("button", name=label).click()
     expect(dialog).to_contain_text("This key was used recently")
     assert find_accessibility_violations(page) == []
-    _, *words = dialog.get_by_text("keystead key who").inner_text().split()
-    assert "root" in run_keystead_command(*words, "--data", str(service.data)).stdout
+    assert "root" in run_shown_command(service, dialog.get_by_text("keystead key who")).stdout
 
 
 def test_a_deletion_waits_for_the_last_use_and_says_if_it_is_unknown(page, kms):
@@ -220,8 +221,7 @@ def test_a_denied_event_has_the_command_that_explains_it(page, service, kms):
         kms.encrypt(KeyId=key, Plaintext=b"x")
     open_view(page, f"#/events?key={key}")
     page.get_by_role("button", name="Details of Encrypt").click()
-    _, *words = page.get_by_text("keystead policy explain").inner_text().split()
-    assert "NoEncryption" in run_keystead_command(*words, "--data", str(service.data)).stdout
+    assert "NoEncryption" in run_shown_command(service, page.get_by_text("keystead policy explain")).stdout
 
 
 def test_a_link_in_a_new_tab_shares_the_session(page, tabs, console_server, company_keys):
@@ -260,22 +260,18 @@ def test_nothing_is_squeezed_or_cut_off_on_any_screen(page, company_keys, tmp_pa
 
 def test_a_key_is_managed_through_its_whole_life_cycle(page, service, kms):
     page.get_by_role("button", name="Create key").click()
-    page.get_by_label("Alias").fill("aws/reserved")
     page.get_by_label("also shred").check()
-    page.keyboard.press("Enter")
-    key = re.search(
-        r"The key (\S+) was created, but its alias was not", page.get_by_role("alert").locator(".notice").inner_text()
-    )[1]
     page.get_by_label("Alias").fill("alias/whole")
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="whole")).to_be_visible()
+    key = kms.describe_key(KeyId="alias/whole")["KeyMetadata"]["KeyId"]
     confirm_change(page, "Add alias", "The alias is added.", Alias="alias/whole-again")
     assert {alias["AliasName"] for alias in kms.list_aliases(KeyId=key)["Aliases"]} == {
         "alias/whole",
         "alias/whole-again",
     }
 
-    kms.create_grant(KeyId=key, GranteePrincipal="arn:aws:iam::000000000000:root", Operations=["Decrypt"])
+    grant = kms.create_grant(KeyId=key, GranteePrincipal="arn:aws:iam::000000000000:root", Operations=["Decrypt"])
     confirm_change(page, "Rotate now", "The key is rotated.")
     confirm_change(page, "Rotate automatically", "The key rotates automatically.", Period="90")
     confirm_change(page, "Add tag", "The tag is added.", Name="team", Value="red")
@@ -285,7 +281,7 @@ def test_a_key_is_managed_through_its_whole_life_cycle(page, service, kms):
     access = page.get_by_label("Who can use it").last
     expect(access.get_by_role("row", name="This account")).to_contain_text(["kms:*", "Decrypt"])
     expect(page.get_by_text("keystead access who arn:")).to_be_visible()
-    confirm_change(page, "Revoke grant for root", "The grant is revoked.")
+    confirm_change(page, f"Revoke grant {grant['GrantId'][:16]} for root", "The grant is revoked.")
     confirm_change(page, "Remove tag team", "The tag is removed.")
     assert (kms.list_grants(KeyId=key)["Grants"], kms.list_resource_tags(KeyId=key)["Tags"]) == ([], [])
     confirm_change(page, "Schedule deletion", "The deletion is scheduled.", Waiting="7")
@@ -420,7 +416,7 @@ def test_events_by_key_and_caller(page, kms):
         58,
         1,
     ]
-    assert len(titles) == 24
+    assert len(titles) == 25
     page.get_by_label("Requests").select_option("failures")
     expect(page.get_by_role("group", name="Events", exact=True).locator("tbody tr")).to_contain_text(["Sign"])
     page.get_by_text("As a table").click()
@@ -456,9 +452,11 @@ def test_the_chart_counts_a_whole_day_and_leads_to_its_events(page, company_keys
     assert page.locator(".bars > div:has(.succeeded)").count() >= 22
     rows = page.get_by_role("group", name="Events", exact=True).locator("tbody tr")
     bar = page.locator(".bars > div").nth(5)
-    hour = bar.get_attribute("title")[:13]
+    start = datetime.fromisoformat(bar.get_attribute("title")[:16])
     bar.click()
-    expect(rows).to_contain_text([hour] * 25)
+    wait_until_idle(page)
+    times = [datetime.fromisoformat(text) for text in rows.locator("[data-column=Time]").all_inner_texts()]
+    assert [timedelta() <= time - start < timedelta(hours=1) for time in times] == [True] * 25
     failed = int(re.search(r"(\d+) failed", total.inner_text())[1])
     page.get_by_label("Requests").select_option("failures")
     expect(total).to_have_text(f"{failed} events, {failed} failed")
@@ -523,12 +521,16 @@ def test_the_domain_view_gives_the_age_of_the_last_proof(tabs, tmp_path):
 def test_the_chart_marks_hours_with_incomplete_events(page):
     """The service's answer is replaced, because no test can wait for hours."""
     periods = [{"StartTime": 3600 * hour, "Succeeded": hour // 2, "Failed": 0} for hour in range(6)]
-    answer = {"Periods": periods, "CompleteSince": 12_600, "ModulesAway": [{"ModuleId": "abc"}]}
+    answer = {
+        "Periods": periods,
+        "CompleteSince": 12_600,
+        "ModulesAway": [{"ModuleId": "abc", "CompleteUntil": 18_000}],
+    }
     answer |= {"Callers": [{"Name": "account:111122223333", "Count": 6}], "Keys": [], "Operations": []}
     page.route("**/*.CountEvents", lambda route: route.fulfill(json=answer))
-    open_view(page, "#/events?hours=6")
+    open_view(page, "#/events?since=6h")
     titles = page.locator(".bars > div").evaluate_all("(bars) => bars.map((bar) => bar.title.split(/: |,/)[1])")
-    assert titles == [*["at least 0 events"] * 2, *["at least 1 event"] * 2, "2 events", "2 events"]
+    assert titles == [*["at least 0 events"] * 2, *["at least 1 event"] * 2, "2 events", "at least 2 events"]
     expect(page.locator(".notice")).to_contain_text(["Module abc does not respond", "Older events may be missing"])
     expect(page.locator(".ranking li").first).to_have_text("account 1111222233336")
 
@@ -596,10 +598,10 @@ def test_another_page_in_the_same_browser_can_do_nothing(page, tabs, console_ser
 def test_events_are_filtered_by_operation_for_as_long_as_they_last(page, kms):
     key = kms.create_key()["KeyMetadata"]["KeyId"]
     kms.decrypt(CiphertextBlob=kms.encrypt(KeyId=key, Plaintext=b"a")["CiphertextBlob"])
-    open_view(page, f"#/events?key={key}&operation=Decrypt&hours=all")
+    open_view(page, f"#/events?key={key}&operation=Decrypt&since=3650d")
     expect(page.get_by_role("group", name="Callers", exact=True).locator("tbody tr")).to_have_text(["root10"])
     expect(page.get_by_role("group", name="Events", exact=True).locator("tbody tr")).to_have_count(1)
-    open_view(page, f"#/events?key={key}&operation=Sign&hours=yesterday")
+    open_view(page, f"#/events?key={key}&operation=Sign&since=yesterday&until=today")
     expect(page.get_by_text("None were found.")).to_be_visible()
 
 

@@ -1,32 +1,86 @@
-"""Answers for the page that take several requests, from the same code as those of ``keystead key``."""
+"""What the page gets from the code of the commands, so that both decide alike."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import TypeVar
 
 import msgspec
 
 from keystead import errors
-from keystead.client.key_callers import CallersQuery, fetch_callers
+from keystead.client.key_callers import CallersQuery, fetch_callers, resolve_query
+from keystead.client.key_changes import CreateKeyOptions, add_named_key, complete_key_options
 from keystead.client.key_labels import describe_risk, fetch_labeled_key, plan_names, plan_tags
+from keystead.client.key_reports import KeyReport
 from keystead.client.kms_client import KmsClient
+from keystead.client.web_console.denials import DeniedEvent, explain_denial
 from keystead.core.access.lockout import find_needed_labels
+from keystead.host.arguments import parse_unique_pairs
+
+T = TypeVar("T")
 
 
-class _LockoutQuery(msgspec.Struct, frozen=True):
-    """A key, and the tags or names that the user is about to give it."""
+class _LabelChange(msgspec.Struct, frozen=True, rename="camel"):
+    """A key, and the tags and names that the user is about to give it or take from it."""
 
     key: str
-    tags: dict[str, str] = {}
+    tags: Mapping[str, str] = {}
     names: Sequence[str] = ()
+    removed_tags: Sequence[str] = ()
+    removed_names: Sequence[str] = ()
+
+
+class _NewKey(msgspec.Struct, frozen=True):
+    name: str
+    spec: str
+    usage: str
+    description: str = ""
+    tags: Sequence[str] = ()
+    """Each is ``NAME=VALUE``."""
+    policy: str | None = None
 
 
 def build_report(client: KmsClient, name: str, body: bytes) -> object:
-    """Return the report ``callers`` or ``lockout`` about a key; raises ServiceError and OperatorError."""
+    """Return a report, for which only reading operations are called; raises ServiceError and OperatorError."""
+    match name:
+        case "callers":
+            return fetch_callers(client, _decode(body, CallersQuery))
+        case "period":
+            return resolve_query(_decode(body, CallersQuery))
+        case "denial":
+            return explain_denial(_decode(body, DeniedEvent))
+        case "lockout":
+            return _check_label_change(client, _decode(body, _LabelChange))
+        case _:
+            raise errors.ServiceError("Forbidden", "The console has no such report.")
+
+
+def create_key(client: KmsClient, body: bytes) -> KeyReport:
+    """Create a key with a name; raises ServiceError and OperatorError."""
+    key = _decode(body, _NewKey)
+    tags = parse_unique_pairs(key.tags, "the tags")
+    options = CreateKeyOptions(
+        name=key.name, description=key.description, spec=key.spec, usage=key.usage, tags=tags, policy=key.policy
+    )
+    outcome: list[str] = []
     try:
-        query = msgspec.json.decode(body, type=CallersQuery if name == "callers" else _LockoutQuery)
+        return add_named_key(client, complete_key_options(options), lambda *lines: outcome.extend(lines))
+    except (errors.ServiceError, errors.OperatorError) as error:
+        if not outcome:
+            raise
+        raise errors.OperatorError(f"the key could not be named: {error}", "; ".join(outcome)) from None
+
+
+def _check_label_change(client: KmsClient, change: _LabelChange) -> Mapping[str, object]:
+    """Refuse what ``key tag`` and ``key name`` refuse, and return the risk about which they would ask."""
+    key = fetch_labeled_key(client, change.key)
+    steps = list(plan_tags(change.tags, change.removed_tags, key))
+    if change.names or change.removed_names:
+        steps += plan_names(change.names, change.removed_names, key)
+    risk = [line.removeprefix("warning: ") for line in describe_risk(key, steps)]
+    return {"needed": find_needed_labels(key), "risk": risk}
+
+
+def _decode(body: bytes, shape: type[T]) -> T:
+    try:
+        return msgspec.json.decode(body, type=shape)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise errors.ServiceError("BadRequest", "The request has no valid key, operations and times.") from None
-    if isinstance(query, CallersQuery):
-        return fetch_callers(client, query)
-    key = fetch_labeled_key(client, query.key)
-    steps = [] if key.unread else [*plan_tags(query.tags, (), key), *plan_names(query.names, (), key)]
-    return {"needed": find_needed_labels(key), "unread": key.unread, "risky": bool(describe_risk(key, steps))}
+        raise errors.ServiceError("BadRequest", "The request lacks a member, or has one of a wrong type.") from None

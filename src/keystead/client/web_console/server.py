@@ -16,10 +16,10 @@ import msgspec
 
 from keystead.client.kms_client import KmsClient
 from keystead.client.login.http_requests import HttpResponse
-from keystead.client.web_console.reports import build_report
+from keystead.client.web_console.reports import build_report, create_key
 from keystead.client.web_console.sessions import NO_SESSION_ERROR_CODE, SessionStore
 from keystead.core.protocols.aws_json import extension
-from keystead.errors import OperatorError, ServiceError
+from keystead.errors import OperatorError, ServiceError, UnreachableError
 from keystead.host.terminal import try_print_message
 
 ALLOWED_OPERATIONS: Final = frozenset(
@@ -38,7 +38,7 @@ ALLOWED_OPERATIONS: Final = frozenset(
             extension.LOOKUP_EVENTS_OPERATION,
             extension.SEARCH_KEYS_OPERATION,
         ),
-        *("CancelKeyDeletion", "CreateAlias", "CreateKey", "DeleteAlias", "DisableKey", "DisableKeyRotation"),
+        *("CancelKeyDeletion", "CreateAlias", "DeleteAlias", "DisableKey", "DisableKeyRotation"),
         *("EnableKey", "EnableKeyRotation", "RevokeGrant", "RotateKeyOnDemand", "ScheduleKeyDeletion"),
         *("TagResource", "UntagResource", extension.SHRED_KEY_OPERATION, extension.SUSPEND_KEY_OPERATION),
     )
@@ -181,7 +181,8 @@ class _RequestHandler(BaseHTTPRequestHandler):
         except ServiceError as error:
             self._send_error_response(error)
         except OperatorError as error:
-            self._send_error_response(ServiceError("NoAnswer", f"{error}."))
+            code = "NoAnswer" if isinstance(error, UnreachableError) else "Refused"
+            self._send_error_response(ServiceError(code, f"{error}."))
 
     def _dispatch(self, secret: str, body: bytes) -> HttpResponse:
         if self.path == "/session":
@@ -193,7 +194,9 @@ class _RequestHandler(BaseHTTPRequestHandler):
         if self.path == "/caller":
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(self.server.service.get_caller_identity()))
         prefix, _, operation = self.path.rpartition("/")
-        if self.path in {"/reports/callers", "/reports/lockout"}:
+        if self.path == "/named-keys":
+            return HttpResponse(HTTPStatus.OK, msgspec.json.encode(create_key(self.server.service, body)))
+        if prefix == "/reports":
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(build_report(self.server.service, operation, body)))
         if prefix != "/operations" or operation not in ALLOWED_OPERATIONS:
             raise ServiceError("Forbidden", "The console does not allow this operation.")

@@ -53,6 +53,8 @@ export const LIFECYCLE_CHANGES = [
         fields: (key) => [publicKeyField(), confirmationField(key)],
         parameters: async ({ file }) => ({ PublicKey: btoa(String.fromCharCode(...(await readPublicKey(file)))) }),
         isDangerous: true,
+        warnsOfRecentUse: true,
+        restrictedAction: "suspend",
         successMessage: "The key is suspended.",
     },
     {
@@ -87,6 +89,7 @@ export const LIFECYCLE_CHANGES = [
         fields: confirmationField,
         isDangerous: true,
         warnsOfRecentUse: true,
+        restrictedAction: "shred",
         successMessage: "The key is shredded.",
     },
 ];
@@ -131,8 +134,7 @@ export const ADD_ALIAS = {
     ],
     fields: () => field("Alias", input("alias", { ...ALIAS_INPUT_ATTRIBUTES, required: true }), ALIAS_HINT),
     parameters: ({ alias }, key) => ({ KeyId: undefined, TargetKeyId: key.KeyId, AliasName: formatAlias(alias) }),
-    touches: () => false,
-    adds: ({ alias }) => ({ names: [formatAlias(alias).slice("alias/".length)] }),
+    labels: ({ alias }) => ({ names: [alias] }),
     successMessage: "The alias is added.",
 };
 
@@ -150,8 +152,7 @@ export const ADD_TAG = {
             field("Value", input("value", { maxlength: 256 })),
         ),
     parameters: ({ name, value }) => ({ Tags: [{ TagKey: name, TagValue: value }] }),
-    touches: ({ tags }) => tags.length > 0,
-    adds: ({ name, value }) => ({ tags: { [name]: value } }),
+    labels: ({ name, value }) => ({ tags: { [name]: value } }),
     successMessage: "The tag is added.",
 };
 
@@ -161,7 +162,7 @@ export const removeAlias = (name) => ({
     explanation: [["Requests that use ", code(name), " will fail from now on. The key is not deleted."]],
     parameters: () => ({ KeyId: undefined, AliasName: name }),
     isDangerous: true,
-    touches: ({ aliases }) => aliases.includes(name),
+    labels: () => ({ removedNames: [name.replace("alias/", "")] }),
     successMessage: "The alias is removed.",
 });
 
@@ -171,7 +172,7 @@ export const removeTag = (name) => ({
     explanation: [["Policies with conditions on the tag ", code(name), " may grant more or less access to the key."]],
     parameters: () => ({ TagKeys: [name] }),
     isDangerous: true,
-    touches: ({ tags }) => tags.includes(name),
+    labels: () => ({ removedTags: [name] }),
     successMessage: "The tag is removed.",
 });
 
@@ -179,7 +180,9 @@ export const revokeGrant = (grant) => ({
     operation: "RevokeGrant",
     label: "Revoke grant",
     explanation: [
-        [code(getGrantee(grant)), " loses the permissions of this grant. Policies and other grants still apply."],
+        [code(getGrantee(grant)), " loses the permissions of the grant ", code(getGrantLabel(grant)), ":"],
+        [grant.Operations.join(", "), grant.Constraints && [" if ", code(JSON.stringify(grant.Constraints))]],
+        "Policies and other grants still apply.",
     ],
     parameters: () => ({ GrantId: grant.GrantId }),
     isDangerous: true,
@@ -187,6 +190,9 @@ export const revokeGrant = (grant) => ({
 });
 
 export const getGrantee = (grant) => grant.GranteePrincipal ?? grant.GranteeServicePrincipal;
+
+/** Names need not be unique, so the label has the start of the ID too. */
+export const getGrantLabel = ({ Name, GrantId }) => [Name, GrantId.slice(0, 16)].filter(Boolean).join(" ");
 
 /** Return the IAM action that authorizes an operation. */
 export const getAction = (operation) =>
@@ -202,7 +208,7 @@ export const CHANGE_ACTIONS = [
     ADD_TAG,
     removeAlias(),
     removeTag(),
-    revokeGrant({}),
+    revokeGrant({ GrantId: "", Operations: [] }),
 ].map((change) => getAction(change.operation));
 
 function confirmationField(key) {

@@ -15,11 +15,12 @@ export function renderChart(hours, onSelect) {
     const summary = busiest.total
         ? `Events by hour. The busiest hour started at ${formatHour(busiest)}, with ${formatNumber(busiest.total)}.`
         : "No events in any hour.";
-    const hoursPerLabel = hours.length > HOURS_PER_DAY ? HOURS_PER_DAY : Math.ceil(hours.length / MAX_AXIS_LABELS);
+    const showsDays = hours.length > 2 * HOURS_PER_DAY;
+    const hoursPerLabel = showsDays ? HOURS_PER_DAY : Math.ceil(hours.length / MAX_AXIS_LABELS);
     const labelled = hours.filter((_, index) => index % hoursPerLabel === 0);
     const label = (hour) =>
         setRelativeSize(
-            h("span", {}, formatHour(hour).slice(hours.length > HOURS_PER_DAY ? 5 : 11)),
+            h("span", {}, formatHour(hour).slice(showsDays ? 5 : 11)),
             "width",
             hoursPerLabel / hours.length,
         );
@@ -33,7 +34,7 @@ export function renderChart(hours, onSelect) {
         ),
         h(
             "div",
-            { class: hours.length > HOURS_PER_DAY ? "bars narrow" : "bars" },
+            { class: showsDays ? "bars narrow" : "bars" },
             hours.map((hour) => renderBar(hour, scaleMax, onSelect)),
         ),
         h("div", { class: "hours" }, labelled.map(label)),
@@ -51,16 +52,21 @@ export function renderLegend(hours) {
 
 export function renderHourTable(hours, onSelect) {
     const rows = hours
-        .filter((hour) => hour.total)
+        .filter((hour) => hour.total || hour.isPartial)
         .map((hour) => [
             button(formatHour(hour), () => onSelect(hour), { class: "small" }),
             formatNumber(hour.succeeded),
             formatNumber(hour.failed),
-            hour.isPartial ? "no" : "yes",
+            describeCompleteness(hour),
         ]);
     return rows.length
         ? table("Events by hour", ["Hour", "Succeeded", "Failed", "Complete"], rows.reverse())
         : mutedParagraph("No events.");
+}
+
+function describeCompleteness({ isPartial, startTime }) {
+    if (isPartial) return "no";
+    return startTime + SECONDS_PER_HOUR > Date.now() / 1000 ? "so far" : "yes";
 }
 
 /** Set a width or height through the style property, because the content security policy forbids style attributes. */

@@ -1,6 +1,6 @@
 // Modal dialogs. The browser traps the focus inside them, closes them on Escape, and restores the focus afterwards.
 
-import { button, createId, formatErrorTitle, h, notice, setContent } from "./elements.js";
+import { button, createId, failureNotice, h, mutedParagraph, setContent } from "./elements.js";
 
 /** Show content in a dialog with a Close button. */
 export function showDialog(title, content) {
@@ -19,7 +19,7 @@ export function showDialog(title, content) {
 /**
  * Explain a change, and make it if the user confirms. `submit` receives the form's values, and returns a callback to
  * run after the dialog has closed. If it throws, the dialog stays open and shows the error. If the explanation is
- * still loading, the user cannot confirm until the promise `ready` has resolved.
+ * still loading, the user cannot confirm until the promise `ready` has settled.
  */
 export function showConfirmDialog({ title, explanation, fields, label, isDangerous, ready, submit }) {
     const problem = h("div", { role: "alert" });
@@ -31,7 +31,7 @@ export function showConfirmDialog({ title, explanation, fields, label, isDangero
         : h("button", { class: "primary", click: (event) => event.detail > 1 && event.preventDefault() }, label);
     if (ready) {
         confirmButton.disabled = true;
-        ready.then(() => confirmButton.removeAttribute("disabled"));
+        Promise.allSettled([ready]).then(() => confirmButton.removeAttribute("disabled"));
     }
     const description = h("div", { class: "explanation", id: createId() }, explanation);
     const form = h(
@@ -44,6 +44,7 @@ export function showConfirmDialog({ title, explanation, fields, label, isDangero
     );
     const dialog = openDialog(title, form);
     dialog.setAttribute("aria-describedby", description.id);
+    dialog.addEventListener("cancel", (event) => form.ariaBusy && event.preventDefault());
 
     function handleSubmit(event) {
         event.preventDefault();
@@ -52,17 +53,25 @@ export function showConfirmDialog({ title, explanation, fields, label, isDangero
 
     async function makeChange() {
         if (form.hasAttribute("aria-busy")) return;
-        form.setAttribute("aria-busy", "true");
+        setUnderWay(true);
+        setContent(problem, mutedParagraph("The change is under way, and can no longer be cancelled."));
         try {
             const afterClose = await submit(Object.fromEntries(new FormData(form)));
             dialog.close();
             afterClose();
         } catch (error) {
-            if (dialog.open) setContent(problem, notice("bad", formatErrorTitle(error), error.message));
-            else showDialog(title, notice("bad", formatErrorTitle(error), error.message)); // closing did not cancel the request
+            if (dialog.open) setContent(problem, failureNotice(error));
+            else showDialog(title, failureNotice(error)); // leaving the view did not cancel the request
         } finally {
-            form.removeAttribute("aria-busy");
+            setUnderWay(false);
         }
+    }
+
+    /** Closing the dialog would not stop a request that has been sent. */
+    function setUnderWay(isUnderWay) {
+        form.ariaBusy = isUnderWay ? "true" : null;
+        cancel.disabled = isUnderWay;
+        dialog.setAttribute("closedby", isUnderWay ? "none" : "closerequest");
     }
 }
 

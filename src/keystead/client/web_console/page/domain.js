@@ -8,6 +8,7 @@ import {
     code,
     definitionList,
     errorNotice,
+    fetchTime,
     h,
     heading,
     mutedParagraph,
@@ -17,12 +18,14 @@ import {
     setContent,
 } from "./elements.js";
 import { capitalize, formatCount, formatDuration, formatEnumName, formatNumber, formatRelativeTime } from "./format.js";
-import { call, sleep } from "./service.js";
+import { call, ServiceError, sleep } from "./service.js";
 import { table } from "./table.js";
 
 const BUSY_POLL_INTERVAL_MS = 3_000; // while an installation or rotation is in progress
-const IDLE_POLL_INTERVAL_MS = 30_000;
+const IDLE_POLL_INTERVAL_MS = 10_000;
+const OVERDUE_RESPONSE_MS = 5_000;
 const PERMANENT_ERROR_CODES = ["AccessDeniedException", "ConsoleStopped", "NoSession"];
+const OVERDUE_ERROR = new ServiceError("NoAnswer", "The state of the domain is unknown.");
 const HOST_STATUS_TONES = new Map([
     ["SERVING", "good"],
     ["NOT_SERVING", "warning"],
@@ -48,6 +51,11 @@ const COMPLETED_STEPS_BY_STAGE = new Map([
     ["RETIRED", 3],
     ["DROPPED", 4],
 ]);
+const NEXT_REQUEST_BY_STAGE = new Map([
+    ["PLANNED", "add-domain-key"],
+    ["RESEALED", "retire-domain-key"],
+    ["RETIRED", "drop-domain-key"],
+]);
 const INSTALLATION_STAGE_PHRASES = new Map([
     ["ACCEPTED", "is waiting for a promise from"],
     ["SPREADING", "is waiting to be installed by"],
@@ -59,7 +67,9 @@ export function renderDomainView({ signal, caller }) {
 
     async function poll() {
         for (;;) {
+            const overdue = setTimeout(() => setContent(content, errorNotice(OVERDUE_ERROR)), OVERDUE_RESPONSE_MS);
             const domain = await call("Keystead.DescribeDomain", {}, signal).catch((error) => error);
+            clearTimeout(overdue);
             setContent(content, domain instanceof Error ? renderError(domain) : renderDomain(domain));
             content.removeAttribute("aria-busy");
             if (PERMANENT_ERROR_CODES.includes(domain.code)) return;
@@ -117,6 +127,7 @@ function renderDomain(domain) {
         entry.AddedInVersion,
     ];
     return [
+        h("p", {}, fetchTime()),
         h(
             "dl",
             { class: "figures" },
@@ -127,6 +138,15 @@ function renderDomain(domain) {
         alerts.length
             ? alerts
             : notice("good", "All active members are reachable", "No domain change is being installed."),
+        h(
+            "p",
+            { class: "muted" },
+            "This page cannot know of requests that are still being signed, because only operators have those files. ",
+            code("keystead operator gather"),
+            " says which signatures a request lacks, and ",
+            code("keystead status"),
+            " checks the rest of the host.",
+        ),
         domain.Rotation &&
             card(
                 `Rotation ${domain.Rotation.Number}`,
@@ -190,13 +210,15 @@ function listSummaryFigures({ DomainId, DomainVersion, Hosts, Members, LastBacku
     ];
 }
 
-function describeRestorability({ IsRestorable, TestResult, TestedDate }) {
-    if (TestResult && IsRestorable) return `last ${TestResult.toLowerCase()} ${formatRelativeTime(TestedDate)}`;
+function describeRestorability({ IsRestorable, HasWayBack, TestResult, TestedDate }) {
+    if (IsRestorable === false || HasWayBack === false) return "cannot be restored";
     if (IsRestorable === undefined) return "its domain keys are unknown";
-    return IsRestorable ? "unencrypted, and never proved" : "cannot be restored";
+    return TestResult
+        ? `last ${TestResult.toLowerCase()} ${formatRelativeTime(TestedDate)}`
+        : "unencrypted, and never proved";
 }
 
-function* renderAlerts({ Versions, Members, Hosts, LastBackup, Warnings }) {
+function* renderAlerts({ Versions, Members, Hosts, Rotation, LastBackup, Warnings }) {
     for (const entry of Versions.filter((version) => version.Stage !== "INSTALLED")) {
         const awaited =
             entry.AwaitedMembers.length > 0 &&
@@ -231,15 +253,42 @@ function* renderAlerts({ Versions, Members, Hosts, LastBackup, Warnings }) {
             code("keystead status"),
             " on the affected host to see why.",
         );
-    if (LastBackup?.IsRestorable === false)
+    yield* renderRotationAlerts(Rotation);
+    yield* renderBackupAlerts(LastBackup);
+    for (const warning of Warnings) yield notice("warning", "Keys are at risk", `${capitalize(warning)}.`);
+}
+
+function* renderRotationAlerts(rotation) {
+    const request = NEXT_REQUEST_BY_STAGE.get(rotation?.Stage);
+    const status = code("keystead rotation status");
+    if (rotation?.IsPaused)
+        yield notice("warning", `Rotation ${rotation.Number} is paused`, "See ", status, " on the host.");
+    else if (request)
+        yield notice(
+            "warning",
+            `Rotation ${rotation.Number} is not finished`,
+            ["It cannot go on until the change ", code(request), " is signed. "],
+            [status, " on the host shows whether operators have to sign it now."],
+        );
+}
+
+function* renderBackupAlerts(backup) {
+    const advice = ["For the next step, run on the host: ", code("keystead status")];
+    if (!backup) yield notice("warning", "There is no backup", advice);
+    else if (backup.IsRestorable === false)
         yield notice(
             "bad",
             "The last backup cannot be restored",
-            "A domain key that it needs has been dropped. Have backups taken automatically with ",
-            code("keystead backup setup"),
-            ".",
+            "A domain key that it needs has been dropped. ",
+            advice,
         );
-    for (const warning of Warnings) yield notice("warning", "Keys are at risk", `${capitalize(warning)}.`);
+    else if (backup.HasWayBack === false)
+        yield notice(
+            "bad",
+            "The last backup cannot be restored by itself",
+            "It lacks the root secrets, and no recovery member or HSM can open it. ",
+            advice,
+        );
 }
 
 function renderMemberRow(member) {
@@ -289,7 +338,6 @@ function renderRotation(rotation) {
                     `, triggered by ${ROTATION_CAUSE_LABELS.get(rotation.Cause) ?? rotation.Cause}`,
                 ],
             ],
-            ["Next change request", renderNextRequest(rotation)],
             [
                 "Before the drop",
                 rotation.Obstacles.length > 0 &&
@@ -301,11 +349,4 @@ function renderRotation(rotation) {
             ],
         ),
     ];
-}
-
-function renderNextRequest({ Stage }) {
-    const name = { PLANNED: "add-domain-key", RESEALED: "retire-domain-key", RETIRED: "drop-domain-key" }[Stage];
-    return (
-        name && [code(name), ". ", code("keystead rotation status"), " shows whether operators have to sign it now."]
-    );
 }

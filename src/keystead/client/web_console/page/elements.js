@@ -79,7 +79,37 @@ export function errorNotice(error) {
     if (error.name === "AbortError") return undefined;
     if (error.code === "AccessDeniedException")
         return notice("warning", "You do not have permission to see this", error.message);
-    return h("div", { role: "alert" }, notice("bad", formatErrorTitle(error), error.message));
+    const retry = error.isTransient && [" ", button("Try again", reloadView, { class: "small" })];
+    return h("div", { role: "alert" }, failureNotice(error, retry));
+}
+
+/** Return what has failed, and the next step if the error's own message has none. */
+export function failureNotice(error, ...actions) {
+    const [title, ...advice] = explainError(error.code) ?? [formatErrorTitle(error)];
+    return notice("bad", title, error.message, advice.length > 0 && [" ", advice], actions);
+}
+
+function explainError(errorCode) {
+    const status = [code("keystead status"), " on the host names the cause."];
+    const newCredentials = ["Renew them, for example with ", code("keystead login"), ", and start the console again."];
+    switch (errorCode) {
+        case "NoAnswer":
+            return ["Keystead’s front end does not answer", status];
+        case "DependencyTimeoutException":
+            return ["The front end gets no answer from a security module, the database or another service", status];
+        case "KMSInternalException":
+            return ["Keystead could not complete the request", status];
+        case "ExpiredTokenException":
+            return ["The credentials of this console have expired", newCredentials];
+        case "UnrecognizedClientException":
+            return ["Keystead does not know the credentials of this console", newCredentials];
+        default:
+            return undefined;
+    }
+}
+
+export function reloadView() {
+    dispatchEvent(new HashChangeEvent("hashchange"));
 }
 
 export function formatErrorTitle(error) {
@@ -147,6 +177,11 @@ export function relativeTime(seconds) {
         { datetime: new Date(seconds * 1000).toISOString(), title: formatTime(seconds) },
         formatRelativeTime(seconds),
     );
+}
+
+/** Say when a view's data was fetched, because a page that stays open goes out of date. */
+export function fetchTime(seconds = Date.now() / 1000) {
+    return h("span", { class: "muted" }, `Fetched at ${formatTime(seconds)}`);
 }
 
 export function absoluteTime(seconds) {

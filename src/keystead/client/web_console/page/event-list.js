@@ -2,10 +2,10 @@
 
 import { showDialog } from "./dialog.js";
 import {
+    asyncContent,
     badge,
     breakableName,
     button,
-    code,
     errorNotice,
     formatErrorTitle,
     h,
@@ -15,100 +15,64 @@ import {
     notice,
     setContent,
 } from "./elements.js";
-import { formatCount, formatTime, getCallerName } from "./format.js";
+import { EventSearch } from "./event-search.js";
+import { formatCount, formatTime } from "./format.js";
 import { keyLink } from "./key-names.js";
-import { call, sleep } from "./service.js";
-import { sortableTable } from "./table.js";
+import { fetchReport, sleep } from "./service.js";
+import { sortedTable, sortItems } from "./table.js";
 
 const ROWS_PER_LOAD = 25;
 const MAX_PAGES_PER_LOAD = 10; // each page has up to 50 events; the user can request more
 const PAGE_INTERVAL_MS = 500; // matches the account's request quota
-const SHELL_WORD_PATTERN = /^\w[\w+=,.@:/-]*$/;
-const READING_OPERATION_PATTERN = /^(\w+\.)?(Check|Count|Describe|Get(?!KmipObject)|List|Lookup|Search)/;
 
-/** Return the events that match a filter, newest first. `request` is the LookupEvents request that covers them. */
-export function renderEventList(filter, request, signal) {
-    const [results, status, next] = [h("div", {}), h("span", { role: "status" }), h("span", {})];
-    const container = h("div", {}, results, h("div", { class: "card-foot" }, status, next));
-    const [columns, order] = [listColumns(filter), { column: "Time", isDescending: true }];
-    const matching = [];
-    let [rows, hasMore, nextToken, oldestTime] = [0, true, undefined, undefined];
-
-    async function fetchPages() {
-        for (let pages = 0; hasMore && matching.length < rows && pages < MAX_PAGES_PER_LOAD; pages++) {
-            if (pages) await sleep(PAGE_INTERVAL_MS, signal);
-            const page = await call("Keystead.LookupEvents", { ...request, NextToken: nextToken }, signal);
-            matching.push(...page.Events.map(parseEvent).filter((event) => matchesFilter(event, filter)));
-            nextToken = page.NextToken;
-            hasMore = Boolean(nextToken);
-            oldestTime = page.Events.at(-1)?.EventTime ?? oldestTime;
-        }
-    }
+/** Return the events that match a filter, newest first. `times` has the StartTime and EndTime of the lookups. */
+export function renderEventList(filter, times, signal) {
+    const [results, problem] = [h("div", {}), h("div", {})];
+    const [status, next] = [h("span", { role: "status" }), h("span", {})];
+    const container = h("div", {}, results, problem, h("div", { class: "card-foot" }, status, next));
+    const [columns, search] = [listColumns(filter.typed), new EventSearch(filter, times)];
+    let [rows, order] = [0, { column: "Time", isDescending: true }];
 
     async function loadMore() {
         if (container.hasAttribute("aria-busy")) return;
         container.setAttribute("aria-busy", "true");
+        setContent(problem);
         setContent(status, "Loading…");
-        rows = Math.min(rows, matching.length) + ROWS_PER_LOAD;
+        rows = Math.min(rows, search.events.length) + ROWS_PER_LOAD;
         try {
-            await fetchPages();
-            draw();
+            for (
+                let pages = 0;
+                !search.isComplete && search.events.length < rows && pages < MAX_PAGES_PER_LOAD;
+                pages++
+            ) {
+                if (pages) await sleep(PAGE_INTERVAL_MS, signal);
+                await search.loadPage(signal);
+            }
         } catch (error) {
-            setContent(status, errorNotice(error));
+            setContent(problem, errorNotice(error));
         }
+        if (Number.isFinite(search.searchedSince)) draw();
+        else setContent(status);
+        const hasMore = !search.isComplete || search.events.length > rows;
+        setContent(next, hasMore && button("Show older events", loadMore));
         container.removeAttribute("aria-busy");
     }
 
-    function draw() {
-        const shown = matching.slice(0, rows);
-        const isComplete = !hasMore && shown.length === matching.length;
-        const searched = hasMore && shown.length < rows && oldestTime ? ` since ${formatTime(oldestTime)}` : "";
-        const empty = mutedParagraph(`No matching events${searched}.`);
-        setContent(results, shown.length ? sortableTable("Events", columns, shown, order) : empty);
+    function draw(newOrder = order) {
+        order = newOrder;
+        const shown = search.events.slice(0, rows);
+        const isComplete = search.isComplete && shown.length === search.events.length;
+        const searched = !search.isComplete && shown.length < rows ? ` since ${formatTime(search.searchedSince)}` : "";
+        const emptyText = searched
+            ? `None${searched}. Older events have not been searched yet.`
+            : "No matching events.";
+        const list = sortedTable("Events", columns, sortItems(columns, shown, order), order, draw);
+        setContent(results, shown.length ? list : mutedParagraph(emptyText));
         setContent(status, `${isComplete ? "" : "The newest "}${formatCount(shown.length, "event")}${searched}`);
-        setContent(next, !isComplete && button("Show older events", loadMore));
     }
 
     loadMore();
     return container;
-}
-
-/** The service accepts only one lookup attribute, so the other filters are applied here. */
-function matchesFilter(event, { caller, kind, keyId, operation }) {
-    if (operation && event.name.replace(/^Keystead\.|Batch$/g, "") !== operation) return false;
-    if (caller && caller !== event.user && caller !== event.role) return false;
-    if (keyId && !event.keys.some((arn) => arn === keyId || arn.endsWith(`/${keyId}`))) return false;
-    if (kind === "changes") return event.isChange;
-    if (kind === "failures") return Boolean(event.error);
-    return kind === "all" || !READING_OPERATION_PATTERN.test(event.name);
-}
-
-function parseEvent({ AccessKeyId, EventName, EventTime, ReadOnly, Resources, Username, CloudTrailEvent }) {
-    const { userIdentity: identity, errorCode, requestParameters, recipientAccountId } = JSON.parse(CloudTrailEvent);
-    const role = identity.sessionContext?.sessionIssuer?.userName;
-    // Also show the token's subject: it is verified, whereas callers choose their own session names.
-    const [subject] = Object.values(identity.sessionContext?.webIdFederationData?.attributes ?? {});
-    const displayName = [role, Username].filter(Boolean).join("/") + (subject ? ` (${subject})` : "");
-    return {
-        name: EventName,
-        time: EventTime,
-        isChange: ReadOnly === "false",
-        keys: Resources.map((resource) => resource.ResourceName),
-        accessKey: AccessKeyId,
-        subject: describeChange(requestParameters ?? {}, recipientAccountId),
-        user: Username,
-        role,
-        principal: identity.arn,
-        caller: Username ? displayName : `account ${identity.accountId}`,
-        error: errorCode,
-        rawEvent: CloudTrailEvent,
-    };
-}
-
-/** Name the alias or the grantee. A grantee of another account keeps its ARN, as that account chooses its names. */
-function describeChange({ aliasName, granteePrincipal: grantee }, account) {
-    if (!grantee) return aliasName;
-    return `to ${(grantee.split(":")[4] === account && getCallerName(grantee)) || grantee}`;
 }
 
 function renderSecondLine(content) {
@@ -119,9 +83,9 @@ function renderAccessKey(accessKey) {
     return h("code", { class: "nowrap" }, link(["events"], { accessKey, kind: "all" }, accessKey));
 }
 
-function listColumns({ keyId: _, ...filter }) {
-    const renderCaller = ({ user, caller, accessKey }) => [
-        h("div", {}, user ? link(["events"], { ...filter, caller: user }, caller) : caller),
+function listColumns(filter) {
+    const renderCaller = ({ exactCaller, caller, accessKey }) => [
+        h("div", {}, exactCaller ? link(["events"], { ...filter, caller: exactCaller }, caller) : caller),
         accessKey && renderSecondLine(renderAccessKey(accessKey)),
     ];
     const renderOperation = ({ name, subject }) => [
@@ -158,17 +122,14 @@ function renderDetailsButton(event) {
     });
 }
 
-function renderDenialAdvice({ error, name, principal, keys }) {
+function renderDenialAdvice({ error, rawEvent }) {
     if (!error?.startsWith("AccessDenied")) return undefined;
-    // These operations need permissions with other names, and the event does not say which of them was denied.
-    const action = /^(Keystead\.|ReEncrypt|RetireGrant)/.test(name) ? undefined : `kms:${name}`;
-    const options = [formatOption("principal", principal), formatOption("action", action)];
-    if (keys.length) options.push(formatOption("key", keys.length === 1 ? keys[0] : undefined));
-    const command = code(`keystead policy explain ${options.join(" ")}`);
-    return notice("warning", "Access was denied", "Your administrator can see the reason on the host: ", command);
-}
-
-/** The command is pasted into a root shell, so a value that the shell would interpret becomes a placeholder. */
-function formatOption(name, value = "") {
-    return `--${name} ${SHELL_WORD_PATTERN.test(value) ? value : name.toUpperCase()}`;
+    const render = ({ commands, remark }) =>
+        notice(
+            "warning",
+            "Access was denied",
+            remark,
+            commands.map((command) => h("pre", {}, command)),
+        );
+    return asyncContent(fetchReport("denial", JSON.parse(rawEvent)).then(render));
 }

@@ -8,7 +8,9 @@ import {
     button,
     card,
     code,
+    createId,
     errorNotice,
+    fetchTime,
     field,
     h,
     heading,
@@ -16,11 +18,12 @@ import {
     link,
     mutedParagraph,
     notice,
+    options,
     select,
     setContent,
 } from "./elements.js";
 import { renderEventList } from "./event-list.js";
-import { expandKeyName, formatCount, formatNumber, formatTime, getCallerName, isAlias } from "./format.js";
+import { expandKeyName, formatCount, formatNumber, formatTime, isAlias, parseCaller } from "./format.js";
 import { keyLink } from "./key-names.js";
 import { call, fetchReport } from "./service.js";
 import { table } from "./table.js";
@@ -28,21 +31,15 @@ import { table } from "./table.js";
 const RANKING_SIZE = 5;
 const OTHER_ACCOUNT_PREFIX = "account:";
 const ACCESS_KEY_PATTERN = /^A[KS]IA[A-Z0-9]{16}$/;
-const TIME_RANGES = new Map([
-    ["6", "Last 6 hours"],
-    ["24", "Last 24 hours"],
-    ["168", "Last 7 days"],
-    ["yesterday", "Yesterday"],
-    ["720", "Last 30 days"],
-    ["all", "As long as events last"],
-]);
-const CHARTED_RANGES = ["6", "24", "168"];
+const DEFAULT_SINCE = "24h";
+const SUGGESTED_TIMES = ["1h", "24h", "today", "yesterday", "7d", "30d", "3650d"];
+const MAX_CHARTED_HOURS = 8 * 24;
 const OPERATION_NAMES = [
     ...["Decrypt", "Encrypt", "ReEncrypt", "ReKey", "GenerateDataKey", "GenerateDataKeyWithoutPlaintext"],
     ...["GenerateDataKeyPair", "GenerateDataKeyPairWithoutPlaintext", "Sign", "Verify", "GenerateMac", "VerifyMac"],
     ...["DeriveSharedSecret", "Encapsulate", "Decapsulate", "GetKmipObject"],
 ];
-const OPERATIONS = new Map([["", "Any"], ...OPERATION_NAMES.map((name) => [name, name])]);
+const FILTER_NAMES = ["key", "caller", "accessKey", "kind", "operation", "since", "until"];
 const REQUEST_KINDS = new Map([
     ["", "Uses and changes"],
     ["changes", "Changes"],
@@ -56,23 +53,18 @@ const COUNT_FILTERS_BY_KIND = new Map([
 ]);
 
 export function renderEventsView({ query, signal }) {
-    const hours = TIME_RANGES.has(query.get("hours")) ? query.get("hours") : "24";
-    const filter = {
-        key: query.get("key") ?? "",
-        caller: query.get("caller") ?? "",
-        accessKey: query.get("accessKey") ?? "",
-        kind: REQUEST_KINDS.has(query.get("kind")) ? query.get("kind") : "",
-        operation: OPERATIONS.has(query.get("operation")) ? query.get("operation") : "",
-        hours,
-    };
+    const filter = { ...Object.fromEntries(FILTER_NAMES.map((name) => [name, ""])), ...Object.fromEntries(query) };
     const results = h("div", {});
-    const timeRange = select("hours", TIME_RANGES, hours);
+    const suggestions = h("datalist", { id: createId() }, options(SUGGESTED_TIMES.map((time) => [time, time])));
+    const timeInput = (name, placeholder) => input(name, { value: filter[name], placeholder, list: suggestions.id });
+    const [since, until] = [timeInput("since", DEFAULT_SINCE), timeInput("until", "now")];
+    const operations = [...new Set(["", ...OPERATION_NAMES, filter.operation])].map((name) => [name, name || "Any"]);
     let lookupController = new AbortController();
 
     function lookUp(newFilter) {
         lookupController.abort();
         lookupController = new AbortController();
-        timeRange.disabled = Boolean(newFilter.accessKey);
+        since.placeholder = newFilter.accessKey ? "any time" : DEFAULT_SINCE;
         // The value may be the secret, which must reach neither the browser's history nor the service.
         if (newFilter.accessKey && !ACCESS_KEY_PATTERN.test(newFilter.accessKey)) {
             const advice = "Enter the 20 capital letters and digits that begin with AKIA or ASIA.";
@@ -86,17 +78,20 @@ export function renderEventsView({ query, signal }) {
     function submit(event) {
         event.preventDefault();
         const entries = [...new FormData(event.target)].map(([name, value]) => [name, value.trim()]);
-        lookUp({ ...Object.fromEntries(entries), hours: timeRange.value });
+        lookUp(Object.fromEntries(entries));
     }
 
     const filters = [
         field("Key", input("key", { value: filter.key, placeholder: "Name, ID or ARN" })),
-        field("Caller", input("caller", { value: filter.caller, placeholder: "User, role or session" })),
+        field("Caller", input("caller", { value: filter.caller, placeholder: "Name, user/NAME or ARN" })),
         field("Access key", input("accessKey", { value: filter.accessKey, placeholder: "AKIA… or ASIA…" })),
         field("Requests", select("kind", REQUEST_KINDS, filter.kind)),
-        field("Operation", select("operation", OPERATIONS, filter.operation)),
-        field("Time", timeRange),
+        field("Operation", select("operation", operations, filter.operation)),
+        field("Since", since),
+        field("Until", until),
         h("button", { class: "primary" }, "Look up"),
+        h("p", { class: "hint" }, "Times are in UTC, such as 2027-01-02 or 2027-01-02T14:30, or ages, such as 90min."),
+        suggestions,
     ];
     const change = ({ target }) => target.matches("select") && target.form.requestSubmit();
     lookUp(filter);
@@ -121,143 +116,121 @@ async function resolveKey(key, signal) {
     }
 }
 
-async function loadResults(typedFilter, signal) {
-    const filter = { ...typedFilter, caller: getCallerName(typedFilter.caller) || typedFilter.caller };
-    const { key, caller, kind, hours } = filter;
-    const { keyId, isUnknown } = key ? await resolveKey(key, signal) : { keyId: "" };
+async function loadResults(typed, signal) {
+    const unknown = Object.keys(typed).find((name) => !FILTER_NAMES.includes(name));
+    if (unknown || !REQUEST_KINDS.has(typed.kind)) {
+        const name = unknown ?? "kind";
+        return notice("warning", `The address has the unknown filter ${name}=${typed[name]}`, "Use the form instead.");
+    }
+    const { keyId, isUnknown } = typed.key ? await resolveKey(typed.key, signal) : { keyId: "" };
     if (isUnknown && !keyId)
-        return notice("warning", `No key has the name ${key}`, "For a deleted or shredded key, enter its ID.");
-    if (filter.accessKey) return loadEventsOfAccessKey({ ...filter, keyId }, signal);
-    if (filter.operation || !CHARTED_RANGES.includes(hours)) return loadPeriod({ ...filter, keyId }, signal);
-    const thisHour = new Date().setMinutes(0, 0, 0) / 1000;
-    const range = { StartTime: thisHour - (hours - 1) * SECONDS_PER_HOUR, EndTime: thisHour };
+        return notice("warning", `No key has the name ${typed.key}`, "For a deleted or shredded key, enter its ID.");
+    // Nobody knows when a credential leaked, so the default for an access key is any time.
+    const query = {
+        key: keyId,
+        since: typed.since || (typed.accessKey ? "1970-01-01" : DEFAULT_SINCE),
+        until: typed.until || undefined,
+        operations: typed.operation ? [typed.operation] : [],
+    };
+    const { start, end, operations } = await fetchReport("period", query, signal);
+    const { accessKey, kind } = typed;
+    const filter = { typed, keyId, caller: parseCaller(typed.caller), accessKey, kind, operations };
+    const times = { StartTime: start, EndTime: end ? end - 1 : undefined };
+    // The service counts neither by operation nor by access key, and only whole periods.
+    const hours = ((end ?? Date.now() / 1000) - start) / SECONDS_PER_HOUR;
+    const isCharted =
+        !accessKey && !operations.length && hours <= MAX_CHARTED_HOURS && (!end || Number.isInteger(hours));
+    const period = `From ${start ? formatTime(start) : "the first event"} until ${end ? formatTime(end) : "now"}`;
+    return h(
+        "div",
+        { class: "stack" },
+        h("p", { class: "row" }, h("span", {}, `${period}, in this computer’s time zone.`), fetchTime()),
+        isUnknown &&
+            notice("warning", `There is no key ${typed.key}`, "If it was deleted, its events are still listed."),
+        await (isCharted ? loadChart(filter, times, signal) : loadList(filter, times, query, signal)),
+    );
+}
+
+async function loadChart(filter, times, signal) {
+    const { keyId, caller, kind } = filter;
     const criteria = { ResourceName: keyId || undefined, Username: caller || undefined };
     const counts = await call(
         "Keystead.CountEvents",
-        { ...range, ...criteria, ...COUNT_FILTERS_BY_KIND.get(kind) },
+        { ...times, ...criteria, ...COUNT_FILTERS_BY_KIND.get(kind) },
         signal,
     ).catch((error) => error);
     if (counts.message?.includes("No event reader")) return renderNoReaderNotice();
     if (counts.code === "AccessDeniedException") throw counts;
-    // During an upgrade, the service cannot count events or find failures yet, but it can list events.
+    // Until an upgrade is finished, the service may be unable to count these events, but it can list them.
     const canCount = !(counts instanceof Error);
-    const LookupAttributes = chooseLookupAttribute({ ...filter, keyId }, canCount);
     const list = h("div", {});
     let listController = new AbortController();
 
     function showEvents(hour) {
         listController.abort();
         listController = new AbortController();
-        const times = hour
-            ? { StartTime: hour.startTime, EndTime: hour.startTime + SECONDS_PER_HOUR - 1 }
-            : { StartTime: range.StartTime };
-        const listSignal = AbortSignal.any([signal, listController.signal]);
-        const events = renderEventList({ ...filter, keyId }, { ...times, LookupAttributes }, listSignal);
+        const chosen = hour ? { StartTime: hour.startTime, EndTime: hour.startTime + SECONDS_PER_HOUR - 1 } : times;
+        const events = renderEventList(filter, chosen, AbortSignal.any([signal, listController.signal]));
         const back = hour && button("Show all hours", () => showEvents(), { class: "small" });
         setContent(list, card(hour ? `Events in the hour from ${formatHour(hour)}` : "Latest events", events, back));
         if (hour) back.focus();
     }
 
     showEvents();
-    return h(
-        "div",
-        { class: "stack" },
-        isUnknown && notice("warning", `There is no key ${key}`, "If it was deleted, its events are still listed."),
+    return [
         canCount && caller && !counts.Callers.length && renderUnknownCallerNotice(caller),
-        canCount ? renderCounts(counts, filter, showEvents) : errorNotice(counts),
+        canCount ? renderCounts(counts, filter.typed, showEvents) : errorNotice(counts),
         list,
-    );
+    ];
 }
 
-/** List a key's callers and the events, without a chart: the service cannot count an operation by the hour. */
-async function loadPeriod(filter, signal) {
-    const { start, end } = computePeriod(filter.hours);
-    const request = {
-        StartTime: start,
-        EndTime: end && end - 1,
-        LookupAttributes: chooseLookupAttribute(filter, true),
-    };
-    const gaps = await call("Keystead.LookupEvents", { ...request, MaxResults: 1 }, signal).catch((error) => error);
-    if (gaps.code === "UnsupportedOperationException") return renderNoReaderNotice();
+/** List the events without a chart. For a key, also list its callers as `keystead key who` does. */
+async function loadList(filter, times, query, signal) {
+    const { accessKey, keyId, typed } = filter;
+    const LookupAttributes = accessKey ? [{ AttributeKey: "AccessKeyId", AttributeValue: accessKey }] : undefined;
+    const request = { ...times, LookupAttributes, MaxResults: 1 };
+    const gaps = await call("Keystead.LookupEvents", request, signal).catch((error) => error);
+    if (gaps.message?.includes("No event reader")) return renderNoReaderNotice();
     if (gaps instanceof Error) throw gaps;
-    const title = filter.operation ? `All callers of ${filter.operation}` : "All who used this key";
-    return h(
-        "div",
-        { class: "stack" },
-        renderGapWarnings(gaps, start),
-        filter.keyId && card(title, asyncContent(loadCallers(filter, start, end, signal))),
-        card("Latest events", renderEventList(filter, request, signal)),
-    );
+    const title = typed.operation ? `All callers of ${typed.operation}` : "All who used this key";
+    return [
+        renderGapWarnings(gaps, times.StartTime),
+        accessKey
+            ? renderAccessKeyRemark(accessKey, gaps)
+            : keyId !== "" && card(title, asyncContent(loadCallers(query, signal))),
+        card(accessKey ? "Events of this access key" : "Latest events", renderEventList(filter, times, signal)),
+    ];
 }
 
-/** Return times in seconds. Yesterday is a day of the browser's time zone, like all times on the page. */
-function computePeriod(hours) {
-    if (hours === "all") return { start: 0 };
-    if (hours !== "yesterday") return { start: new Date().setMinutes(0, 0, 0) / 1000 - (hours - 1) * SECONDS_PER_HOUR };
-    return { start: new Date().setHours(-24, 0, 0, 0) / 1000, end: new Date().setHours(0, 0, 0, 0) / 1000 };
-}
-
-async function loadCallers({ keyId, operation }, start, end, signal) {
-    const toText = (seconds) => new Date(seconds * 1000).toISOString();
-    const query = {
-        key: keyId,
-        since: toText(start),
-        until: end && toText(end),
-        operations: operation ? [operation] : [],
-    };
+async function loadCallers(query, signal) {
     const { callers, gaps, other_uses: otherUses } = await fetchReport("callers", query, signal);
     const others = Object.keys(otherUses).join(", ");
     const rows = callers.map(({ name, succeeded, failed }) => [name, formatNumber(succeeded), formatNumber(failed)]);
     return [
         gaps.length > 0 && notice("warning", "Callers may be missing", gaps.join("; ")),
         rows.length ? table("Callers", ["Caller", "Succeeded", "Failed"], rows) : mutedParagraph("None were found."),
-        others && mutedParagraph(`The key was also used with ${others}.`),
+        others !== "" && mutedParagraph(`The key was also used with ${others}.`),
     ];
 }
 
-/** List all retained events, because nobody knows when a credential leaked. The service has no counts for them. */
-async function loadEventsOfAccessKey(filter, signal) {
-    const request = { LookupAttributes: [{ AttributeKey: "AccessKeyId", AttributeValue: filter.accessKey }] };
-    const gaps = await call("Keystead.LookupEvents", { ...request, MaxResults: 1 }, signal).catch((error) => error);
-    if (gaps.message?.includes("No event reader")) return renderNoReaderNotice();
-    if (gaps instanceof Error) throw gaps;
-    const since = gaps.CompleteSince ? formatTime(gaps.CompleteSince) : "the first event of this account";
+function renderAccessKeyRemark(accessKey, { CompleteSince }) {
+    const since = CompleteSince ? formatTime(CompleteSince) : "the start of this period";
     return h(
-        "div",
-        { class: "stack" },
-        renderGapWarnings(gaps, 0),
-        h(
-            "p",
-            {},
-            `Events can be found by access key since ${since}. `,
-            "Operators also see its sessions, its IAM requests and attempts after its deactivation: ",
-            code(`keystead audit show --access-key ${filter.accessKey}`),
-        ),
-        card("Events of this access key, at any time", renderEventList(filter, request, signal)),
+        "p",
+        {},
+        `Events can be found by access key since ${since}. `,
+        "Operators also see its sessions, its IAM requests and attempts after its deactivation: ",
+        code(`keystead audit show --access-key ${accessKey}`),
     );
 }
 
-/** Return the one attribute that the service accepts. Failures are usually rarest, so they narrow the list most. */
-function chooseLookupAttribute({ keyId, caller, kind }, canFindFailures) {
-    const candidates = [
-        ["HasError", kind === "failures" && canFindFailures && "true"],
-        ["ReadOnly", kind === "changes" && "false"],
-        ["ResourceName", keyId],
-        ["Username", caller],
-    ];
-    return candidates
-        .filter(([, value]) => value)
-        .slice(0, 1)
-        .map(([AttributeKey, AttributeValue]) => ({ AttributeKey, AttributeValue }));
-}
-
-function renderCounts(counts, filter, showEvents) {
+function renderCounts(counts, typed, showEvents) {
     const hours = counts.Periods.map(({ StartTime, Succeeded, Failed }) => ({
         startTime: StartTime,
         succeeded: Succeeded,
         failed: Failed,
         total: Succeeded + Failed,
-        isPartial: StartTime < (counts.CompleteSince ?? 0),
+        isPartial: isHourPartial(StartTime, counts),
     }));
     const sum = (name) => hours.reduce((total, hour) => total + hour[name], 0);
     const chart = [
@@ -277,7 +250,7 @@ function renderCounts(counts, filter, showEvents) {
     const renderCaller = (name) =>
         name.startsWith(OTHER_ACCOUNT_PREFIX)
             ? name.replace(":", " ")
-            : link(["events"], { ...filter, caller: name }, name);
+            : link(["events"], { ...typed, caller: name }, name);
     const keysRemark = counts.KeysCompleteSince && `since ${formatTime(counts.KeysCompleteSince)}`;
     return [
         renderGapWarnings(counts, hours[0].startTime),
@@ -290,6 +263,11 @@ function renderCounts(counts, filter, showEvents) {
             renderRanking("Top operations", counts.Operations, breakableName),
         ),
     ];
+}
+
+function isHourPartial(start, { CompleteSince = 0, ModulesAway }) {
+    const end = start + SECONDS_PER_HOUR;
+    return start < CompleteSince || ModulesAway.some(({ CompleteUntil = 0 }) => CompleteUntil < end);
 }
 
 function renderRanking(title, ranked, renderName, remark = undefined) {

@@ -71,9 +71,19 @@ export function expandKeyName(key) {
     return KEY_ID_PATTERN.test(key) || /^(arn:|alias\/)/.test(key) ? key : `alias/${key}`;
 }
 
-/** Return the name by which events are indexed, given an ARN, "user/NAME" or "ROLE/SESSION (SUBJECT)". */
-export function getCallerName(caller) {
-    return getResourceId(caller.replace(/ \(.*\)$/, ""));
+/**
+ * Turn an ARN or "ROLE/SESSION (SUBJECT)" into user/NAME, role/NAME or assumed-role/ROLE/SESSION. A bare name stays as
+ * it is, and means any user, role or session.
+ */
+export function parseCaller(text) {
+    const parts = text
+        .replace(/ \(.*\)$/, "")
+        .split(":")
+        .at(-1)
+        .split("/");
+    if (parts.length === 1) return parts[0] || text;
+    if (["user", "role"].includes(parts[0])) return `${parts[0]}/${parts.at(-1)}`;
+    return `assumed-role/${parts.slice(-2).join("/")}`;
 }
 
 /** Return the part after the last slash or colon of an ARN. */

@@ -1,7 +1,7 @@
 // Shows whom a key's policy and grants name. Identity policies can be read only on the host.
 
 import { getGrantee } from "./changes.js";
-import { asyncContent, badge, breakableName, code, errorNotice, h } from "./elements.js";
+import { asyncContent, badge, breakableName, code, errorNotice, h, notice } from "./elements.js";
 import { table } from "./table.js";
 
 const ACCOUNT_PATTERN = /^(?:arn:aws:iam::)?(\d{12})(?::root)?$/;
@@ -10,17 +10,15 @@ const IDENTITY_PATTERN = /^arn:aws:(?:iam|sts)::(\d{12}):(.+)$/;
 /** `policy` and `grants` are promises, either of which can be denied. */
 export function renderAccess(key, policy, grants) {
     return [
-        asyncContent(renderRules(key, policy, grants)),
-        h(
-            "div",
-            { class: "card-foot" },
-            h(
-                "span",
-                {},
-                "Where an account is named, its identity policies decide. To list each user and role, run on the host: ",
-                code(`keystead access who ${key.Arn}`),
-            ),
+        notice(
+            "warning",
+            "Identity policies are not shown",
+            "Where an account is named, they decide which of its users and roles have access, as after ",
+            code("keystead access grant"),
+            ". To list each of them, run on the host: ",
+            code(`keystead access who ${key.Arn}`),
         ),
+        asyncContent(renderRules(key, policy, grants)),
     ];
 }
 

@@ -1,4 +1,4 @@
-// The key list view. Searches run on the server; the page loads only the keys that it shows.
+// The key list view. Its search, order and number of rows are in the URL, so they outlast a visit to a key.
 
 import {
     buildViewUrl,
@@ -6,12 +6,14 @@ import {
     chip,
     code,
     errorNotice,
+    fetchTime,
     field,
     h,
     heading,
     input,
     link,
     mutedParagraph,
+    notice,
     relativeTime,
     select,
     setContent,
@@ -21,15 +23,17 @@ import {
     formatCount,
     formatEnumName,
     formatKeySpec,
-    getDisplayState,
+    formatNumber,
     KEY_STATE_TONES,
     KEY_USAGE_LABELS,
 } from "./format.js";
+import { KeySearch } from "./key-search.js";
 import { showCreateKeyDialog } from "./new-key.js";
-import { call, sleep } from "./service.js";
-import { sortableTable } from "./table.js";
+import { sleep } from "./service.js";
+import { sortedTable, sortItems } from "./table.js";
 
 const PAGE_SIZE = 50;
+const MAX_SORTED_KEYS = 5_000;
 const SEARCH_DEBOUNCE_MS = 200; // the search starts after this long without a keystroke
 const MAX_VISIBLE_TAGS = 3;
 const COLUMNS = [
@@ -45,6 +49,12 @@ const COLUMNS = [
     },
     { name: "Last used", isTime: true, sortBy: (key) => key.LastUsedDate ?? 0, render: renderLastUse },
 ];
+let lastListUrl = buildViewUrl(["keys"]);
+
+/** Return a link to the list as the user has left it. */
+export function keyListLink() {
+    return h("a", { href: lastListUrl }, "Keys");
+}
 
 export function renderKeysView({ query, signal, caller }) {
     const text = input("text", {
@@ -58,86 +68,122 @@ export function renderKeysView({ query, signal, caller }) {
         [["", "Any"], ...[...KEY_STATE_TONES.keys()].map((keyState) => [keyState, formatEnumName(keyState)])],
         query.get("state"),
     );
-    const [results, status, next] = [h("div", {}), h("span", { role: "status" }), h("span", {})];
-    const order = {};
-    let searchController = new AbortController();
+    const [results, problem] = [h("div", {}), h("div", {})];
+    const [status, fetched, next] = [h("span", { role: "status" }), h("span", {}), h("span", {})];
+    const sorted = COLUMNS.find((column) => column.sortBy && column.name === query.get("sort"));
+    let order = { column: sorted?.name, isDescending: query.get("order") === "descending" };
+    let rows = Math.max(Number.parseInt(query.get("rows"), 10) || 0, PAGE_SIZE);
+    let search = new KeySearch(text.value, state.value);
+    let loadController = new AbortController();
 
-    async function search(delay, previous = { keys: [], position: {} }) {
-        searchController.abort();
-        searchController = new AbortController();
-        const searchSignal = AbortSignal.any([signal, searchController.signal]);
+    /** Load as many keys as the rows and their order need. After a failure, the rows stay as they are. */
+    async function load(wantedRows = rows, delay = 0) {
+        loadController.abort();
+        loadController = new AbortController();
+        const loadSignal = AbortSignal.any([signal, loadController.signal]);
         results.setAttribute("aria-busy", "true");
+        setContent(problem);
         setContent(status, "Searching…");
         try {
-            await sleep(delay, searchSignal);
-            history.replaceState(null, "", buildViewUrl(["keys"], { text: text.value, state: state.value }));
-            const criteria = { text: text.value.trim().replace(/(^|\s)alias\//g, "$1"), state: state.value };
-            showResult(await fetchNextPage(criteria, previous, showKeys, searchSignal));
+            await sleep(delay, loadSignal);
+            saveUrl();
+            while (needsMoreKeys(search, order, wantedRows)) {
+                const isFirst = !search.keys.length;
+                await search.loadPage(loadSignal);
+                if (isFirst && search.keys.length && !order.column) drawRows();
+                setContent(status, `Searching… ${formatCount(search.keys.length, "key")} so far`);
+            }
+            rows = wantedRows;
+            saveUrl();
         } catch (error) {
-            if (searchSignal.aborted) return;
-            for (const element of [status, next]) setContent(element);
-            setContent(results, errorNotice(error));
+            if (loadSignal.aborted) return;
+            setContent(problem, errorNotice(error));
         }
+        draw();
         results.removeAttribute("aria-busy");
     }
 
-    function showKeys(keys) {
-        const emptyText =
-            text.value || state.value ? "No matching keys." : "This account has no keys in this region yet.";
-        setContent(results, keys.length ? sortableTable("Keys", COLUMNS, keys, order) : mutedParagraph(emptyText));
+    function saveUrl() {
+        lastListUrl = buildViewUrl(["keys"], {
+            text: text.value,
+            state: state.value,
+            sort: order.column,
+            order: order.isDescending && "descending",
+            rows: rows > PAGE_SIZE && rows,
+        });
+        history.replaceState(null, "", lastListUrl);
     }
 
-    function showResult(result) {
-        showKeys(result.keys);
-        setContent(status, `${result.position ? "The first " : ""}${formatCount(result.keys.length, "key")}`);
-        setContent(next, result.position && button("Show more", () => search(0, result)));
+    function sortBy(newOrder) {
+        order = newOrder;
+        load();
+    }
+
+    function drawRows() {
+        const shown = sortItems(COLUMNS, search.listBestFirst(), order).slice(0, rows);
+        const emptyText =
+            text.value || state.value ? "No matching keys." : "This account has no keys in this region yet.";
+        const empty = search.isComplete && mutedParagraph(emptyText);
+        setContent(results, shown.length ? sortedTable("Keys", COLUMNS, shown, order, sortBy) : empty);
+    }
+
+    function draw() {
+        const found = search.keys.length;
+        drawRows();
+        if (found) results.prepend(renderPartialOrderNotice(search, order) || "");
+        setContent(status, search.hasAnswered && describeRows(Math.min(rows, found), search));
+        setContent(fetched, search.hasAnswered && fetchTime(search.startTime));
+        const hasMore = found > rows || (found > 0 && !search.isComplete);
+        setContent(next, hasMore && button("Show more", () => load(rows + PAGE_SIZE)));
+    }
+
+    function searchAnew(delay) {
+        search = new KeySearch(text.value, state.value);
+        rows = PAGE_SIZE;
+        load(rows, delay);
     }
 
     const submit = (event) => {
         event.preventDefault();
-        search(0);
+        searchAnew(0);
     };
     const form = h(
         "form",
-        { class: "filters", role: "search", input: () => search(SEARCH_DEBOUNCE_MS), submit },
+        { class: "filters", role: "search", input: () => searchAnew(SEARCH_DEBOUNCE_MS), submit },
         field("Search", text),
         field("State", state),
     );
-    search(0);
+    load();
     return [
         heading(
             "Keys",
             `Account ${caller.Account} in ${caller.Region}`,
             button("Create key", () => showCreateKeyDialog(caller), { class: "primary" }),
         ),
-        h("div", { class: "card" }, form, results, h("div", { class: "card-foot" }, status, next)),
+        h("div", { class: "card" }, form, results, problem, h("div", { class: "card-foot" }, status, fetched, next)),
     ];
 }
 
-/**
- * Return the keys so far, and the position from which to continue, if any. Each request scans a limited number of keys,
- * so a page can take several. `onProgress` gets the keys so far.
- *
- * Searching descriptions is slow, so it is a second pass: matches in aliases and tags appear first, and at once.
- */
-async function fetchNextPage({ text, state }, previous, onProgress, signal) {
-    const criteria = { Text: text || undefined, KeyState: (state === "Suspended" ? "Disabled" : state) || undefined };
-    const keys = new Map(previous.keys.map((key) => [key.KeyId, key]));
-    let { position } = previous;
-    while (position && keys.size < previous.keys.length + PAGE_SIZE) {
-        const page = await call("Keystead.SearchKeys", { ...criteria, ...position, Limit: PAGE_SIZE }, signal);
-        const found = page.Keys.map(parseKey).filter((key) => !keys.has(key.KeyId) && (!state || key.state === state));
-        for (const key of found) keys.set(key.KeyId, key);
-        if (found.length) onProgress([...keys.values()]);
-        if (page.NextMarker) position = { ...position, Marker: page.NextMarker };
-        else position = text && !position.IncludeDescriptions ? { IncludeDescriptions: true } : undefined;
-    }
-    return { keys: [...keys.values()], position };
+/** The service returns keys by ID, so any other order needs all of them. */
+function needsMoreKeys(search, order, rows) {
+    const found = search.keys.length;
+    if (search.isComplete) return false;
+    if (found < rows || order.column === "Created") return true;
+    return found < MAX_SORTED_KEYS && (Boolean(order.column) || search.mayLackExactMatches);
 }
 
-function parseKey({ KeyMetadata, IsSuspended, IsRolledBack, ...details }) {
-    const state = IsRolledBack ? "RolledBack" : getDisplayState(KeyMetadata.KeyState, IsSuspended);
-    return { ...KeyMetadata, ...details, state };
+function describeRows(shown, { keys, isComplete }) {
+    if (!isComplete) return `The first ${formatCount(shown, "key")}`;
+    return `${shown < keys.length ? `The first ${formatNumber(shown)} of ` : ""}${formatCount(keys.length, "key")}`;
+}
+
+function renderPartialOrderNotice(search, order) {
+    if (order.column ? search.isComplete : !search.mayLackExactMatches) return undefined;
+    return notice(
+        "warning",
+        `This order covers only the first ${formatCount(search.keys.length, "key")}`,
+        "There are more, and newer ones come later. Narrow the search to include them.",
+    );
 }
 
 function getAlias(key) {

@@ -11,6 +11,7 @@ import { joinSession } from "./session.js";
 
 const LOGIN_LINK_PREFIX = "#link=";
 const OTHER_TABS_TIMEOUT_MS = 1_000;
+const RETRY_INTERVAL_MS = 3_000;
 const VIEWS = new Map([
     ["keys", renderKeysView],
     ["events", renderEventsView],
@@ -61,7 +62,7 @@ async function route(event) {
     main.setAttribute("aria-busy", "true");
     const content = await ensureSession()
         .then(() => renderView(signal))
-        .catch(renderUnavailable);
+        .catch((error) => renderUnavailable(error, signal));
     if (signal.aborted) return;
     setContent(main, content);
     main.removeAttribute("aria-busy");
@@ -78,7 +79,8 @@ function renderView(signal) {
     return render({ id, query: new URLSearchParams(query), signal, caller: currentCaller });
 }
 
-function renderUnavailable(error) {
+function renderUnavailable(error, signal) {
+    if (error.isTransient) setTimeout(() => signal.aborted || route(), RETRY_INTERVAL_MS);
     if (error.code !== "NoSession") return [heading("This page cannot be shown"), errorNotice(error)];
     const advice = mutedParagraph(
         "Each link works once. ",

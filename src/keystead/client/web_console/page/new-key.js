@@ -3,7 +3,7 @@
 import { showConfirmDialog } from "./dialog.js";
 import { announce, buildViewUrl, checkbox, field, h, input, options, select, setContent } from "./elements.js";
 import { formatKeySpec, KEY_USAGE_LABELS } from "./format.js";
-import { call, ServiceError } from "./service.js";
+import { createNamedKey } from "./service.js";
 
 const RSA_SPECS = ["RSA_2048", "RSA_3072", "RSA_4096"];
 const NIST_SPECS = ["ECC_NIST_P256", "ECC_NIST_P384", "ECC_NIST_P521"];
@@ -43,21 +43,13 @@ export function showCreateKeyDialog(caller) {
         );
     usage.addEventListener("change", updateSpecOptions);
     updateSpecOptions();
-    let createdKeyId; // stored, so that a retry after a rejected alias does not create a second key
 
-    async function submit(values) {
-        createdKeyId ??= (await call("CreateKey", buildCreateKeyRequest(values, caller.Account))).KeyMetadata.KeyId;
-        if (values.alias) {
-            await call("CreateAlias", { AliasName: formatAlias(values.alias), TargetKeyId: createdKeyId }).catch(
-                (error) => {
-                    const advice = `The key ${createdKeyId} was created, but its alias was not. Choose another alias, or none.`;
-                    throw new ServiceError(error.code, `${advice} ${error.message}`);
-                },
-            );
-        }
+    async function submit({ alias, description, usage, spec, tags, further }) {
+        const policy = further && buildExtendedPolicy(caller.Account);
+        const id = await createNamedKey({ name: alias, description, usage, spec, tags: splitLines(tags), policy });
         return () => {
             announce("The key is created.");
-            location.hash = buildViewUrl(["keys", createdKeyId]);
+            location.hash = buildViewUrl(["keys", id]);
         };
     }
 
@@ -69,9 +61,14 @@ export function showCreateKeyDialog(caller) {
             "Security modules generate the key, and it never leaves them in plaintext. Its policy lets this account decide who may use it. Its type cannot be changed later.",
         ),
         fields: [
-            field("Alias", input("alias", ALIAS_INPUT_ATTRIBUTES), `Optional. ${ALIAS_HINT}`),
+            field("Alias", input("alias", { ...ALIAS_INPUT_ATTRIBUTES, required: true }), ALIAS_HINT),
             field("Description", input("description", { maxlength: 8192 })),
             h("div", { class: "pair" }, field("Usage", usage), field("Type", spec)),
+            field(
+                "Tags",
+                h("textarea", { name: "tags", rows: 2, spellcheck: "false" }),
+                "One NAME=VALUE on each line.",
+            ),
             checkbox("Let the account also shred, suspend and reinstate it", { name: "further" }),
         ],
         label: "Create key",
@@ -79,13 +76,19 @@ export function showCreateKeyDialog(caller) {
     });
 }
 
-function buildCreateKeyRequest({ description, usage, spec, further }, account) {
+function splitLines(text) {
+    return text
+        .split("\n")
+        .map((line) => line.trim())
+        .filter(Boolean);
+}
+
+function buildExtendedPolicy(account) {
     const statement = {
         Effect: "Allow",
         Principal: { AWS: `arn:aws:iam::${account}:root` },
         Action: ["kms:*", ...EXTENSION_ACTIONS],
         Resource: "*",
     };
-    const policy = further && JSON.stringify({ Version: "2012-10-17", Statement: [statement] }, null, 2);
-    return { Description: description, KeyUsage: usage, KeySpec: spec, Policy: policy };
+    return JSON.stringify({ Version: "2012-10-17", Statement: [statement] }, null, 2);
 }

@@ -4,12 +4,18 @@ import { getToken, setToken } from "./session.js";
 
 const MAX_ATTEMPTS = 6;
 const RETRY_DELAY_MS = 500; // the lowest quota is two requests per second
+const TRANSIENT_ERROR_CODE_PATTERN = /^(NoAnswer|HTTP 5..|(DependencyTimeout|KMSInternal|Throttling)Exception)$/;
 
 /** An error response from Keystead or from the console process, with its protocol error code. */
 export class ServiceError extends Error {
     constructor(code, message) {
         super(message || code);
         this.code = code;
+    }
+
+    /** Whether the same request may succeed later. */
+    get isTransient() {
+        return TRANSIENT_ERROR_CODE_PATTERN.test(this.code);
     }
 }
 
@@ -35,9 +41,14 @@ export async function call(operation, parameters = {}, signal = undefined) {
     }
 }
 
-/** Return the report `callers` or `lockout`, which the console process computes from several requests. */
+/** Return a report, which the console process computes with the code of the commands. */
 export function fetchReport(name, query, signal = undefined) {
     return post(`/reports/${name}`, getToken(), query, signal);
+}
+
+/** Create a key with a name, as `keystead key create` does, and return its ID. */
+export async function createNamedKey(options) {
+    return (await post("/named-keys", getToken(), options)).id;
 }
 
 /** Return the entries of all pages of a listing. */

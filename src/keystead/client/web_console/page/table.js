@@ -1,6 +1,6 @@
 // Tables. In a narrow container, each row of a wide table becomes a block of labelled values.
 
-import { button, h, scrollRegion, setContent } from "./elements.js";
+import { button, h, scrollRegion } from "./elements.js";
 
 const COLLATOR = new Intl.Collator("en", { numeric: true });
 
@@ -14,35 +14,31 @@ export function table(name, columns, rows) {
 }
 
 /**
- * Return a table that the user can sort by each column that has `sortBy`, a function from an item to a number or text.
- * `order` holds the choice as `{ column, isDescending }`, so that it outlasts this table when more rows are loaded.
+ * Return a table whose items are in `order`, which is `{ column, isDescending }`. Each column that has `sortBy`, a
+ * function from an item to a number or text, has a button that passes a new order to `onSort`.
  */
-export function sortableTable(name, columns, items, order) {
-    const container = h("div", {});
-
-    function sortBy(column) {
-        order.isDescending = order.column === column.name ? !order.isDescending : Boolean(column.isTime);
-        order.column = column.name;
-        draw();
-    }
-
+export function sortedTable(name, columns, items, order, onSort) {
     function renderHeader(column) {
-        const direction = order.column === column.name && (order.isDescending ? "descending" : "ascending");
-        const label = column.sortBy ? button(column.name, () => sortBy(column)) : column.name;
-        return h("th", { scope: "col", "aria-sort": direction }, label);
+        const isSorted = order.column === column.name;
+        const isDescending = isSorted ? !order.isDescending : Boolean(column.isTime);
+        const sort = () => onSort({ column: column.name, isDescending });
+        const direction = isSorted && (order.isDescending ? "descending" : "ascending");
+        return h(
+            "th",
+            { scope: "col", "aria-sort": direction },
+            column.sortBy ? button(column.name, sort) : column.name,
+        );
     }
 
-    function draw() {
-        const getValue = columns.find((column) => column.name === order.column)?.sortBy;
-        const sign = order.isDescending ? -1 : 1;
-        const sorted = getValue ? [...items].sort((a, b) => sign * compare(getValue(a), getValue(b))) : items;
-        const rows = sorted.map((item) => columns.map((column) => column.render(item)));
-        const names = columns.map((column) => column.name);
-        setContent(container, renderTable(name, names, columns.map(renderHeader), rows));
-    }
+    const rows = items.map((item) => columns.map((column) => column.render(item)));
+    const names = columns.map((column) => column.name);
+    return renderTable(name, names, columns.map(renderHeader), rows);
+}
 
-    draw();
-    return container;
+export function sortItems(columns, items, order) {
+    const getValue = columns.find((column) => column.name === order.column)?.sortBy;
+    const sign = order.isDescending ? -1 : 1;
+    return getValue ? items.toSorted((a, b) => sign * compare(getValue(a), getValue(b))) : items;
 }
 
 function compare(first, second) {
