@@ -92,7 +92,13 @@ class Host:
     def start(self, *new_regions: str) -> None:
         self.changed_at = time.monotonic()
         self._log_size_at_start = len(self._read_whole_log())
-        self.service = self._launch(Service, new_regions)
+        try:
+            self.service = self._launch(Service, new_regions)
+        except AssertionError as refusal:
+            if "authenticates nobody" not in str(refusal):  # after a revert past principal replace-keys
+                raise
+            self.enter("keystead repository accept-loss --yes")
+            self.service = self._launch(Service, new_regions)
         self.kms = self.service.create_client()
         self._impatient_kms = self.service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
         if Feature.OBJECTS in self.site.features:

@@ -19,6 +19,7 @@ ASKING_COMMANDS = {
     "admin/backup/common/predecessors.py": ["backup setup"],
     "admin/domain/approval.py": ["host add", "host remove", "host admit", "shred finish"],
     "admin/domain/requests.py": ["domain request add-operator"],
+    "admin/iam/forgotten_users.py": ["repository accept-loss"],
     "admin/iam/issuers.py": ["principal issuer put"],
     "admin/iam/sealing_keys.py": ["principal reinstate"],
     "admin/iam/update_principal.py": ["principal put"],

@@ -15,7 +15,7 @@ import msgspec
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.common.finding import Finding, Severity
-from keystead.admin.iam.forgotten_users import give_up_forgotten_users, has_forgotten_users
+from keystead.admin.iam.forgotten_users import accept_loss_of_users, has_forgotten_users
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL, find_affected_keys
@@ -284,6 +284,9 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
 
     This starts a new epoch of the change journal, in which the hosts' older copies are ignored.
     """
+    # Users are a decision of their own, because lost changes of keys can still be recovered afterwards.
+    if has_forgotten_users(data):
+        return accept_loss_of_users(data, yes=yes, as_json=as_json)
     report = _run_on_database(data, partial(_read_report, data, as_json=as_json))
     report.coverage.report()
     question = (
@@ -291,9 +294,6 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
         "Keys that were disabled and grants that were revoked will work again. "
         "Deletions, shredding rules, expiries and suspensions that were undone will be back. Accept this?"
     )
-    shared = find_shared_services_directory(data)
-    if lacks_users := has_forgotten_users(shared):
-        question = f"Access keys that were revoked and users that were removed will work again. {question}"
     print_message(
         "warning: this also accepts any loss that no host has reported yet. Only running hosts report losses, "
         "so start them first to see every affected key"
@@ -301,8 +301,6 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
     require_yes(question, yes=yes)
     _record_acceptance(data, report)
     epoch = _run_on_database(data, _accept_losses)
-    if lacks_users:
-        give_up_forgotten_users(shared)
     if as_json:
         print_json({"epoch": epoch, "accepted": report})
     else:

@@ -112,16 +112,17 @@ def test_the_installations_root_user_cannot_be_removed() -> None:
         remove_identity(IDENTITIES, "root")
 
 
-def test_a_root_user_with_policies_cannot_be_removed_before_the_others() -> None:
-    """They would lose the limits of the service control policies."""
+def test_a_root_user_cannot_be_removed_before_the_others() -> None:
+    """They would keep their access, and lose the limits of the service control policies."""
     other = Identity("arn:aws:iam::210987654321:root", "210987654321", ("{}",))
     bob = Identity("arn:aws:iam::210987654321:user/bob", "AIDABOB")
     register = put_identity(put_identity(IDENTITIES, other), bob)
     assert index_account_policies(register) == {ROOT.account: (), other.account: ("{}",)}
-    with pytest.raises(ForbiddenError, match="apply to other principals"):
+    with pytest.raises(ForbiddenError, match="would keep their access"):
         remove_identity(register, other.arn)
     assert remove_identity(remove_identity(register, bob.arn), other.arn) == IDENTITIES
-    assert remove_identity(put_identity(register, replace(other, policies=())), other.arn) == (*IDENTITIES, bob)
+    with pytest.raises(ForbiddenError, match="would keep their access"):
+        remove_identity(put_identity(register, replace(other, policies=())), other.arn)
 
 
 INVALID_IDENTITIES: dict[str, Identity] = {
