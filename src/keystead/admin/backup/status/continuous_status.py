@@ -105,7 +105,7 @@ def _suggest_step_for_copy(data: Path) -> str:
         return "restore a backup instead of copying volumes (docs/how-to/kubernetes-restore.md)"
     return (
         f"in a test copy: {format_command('backup', 'continuous', '--off', data=data)}; "
-        f"after a move: {format_command('backup', 'continuous', '--to', 'TARGET', data=data)}; "
+        f"after a move: {format_setup_command(data)}; "
         f"if this is an older snapshot, restore a backup instead ({_CONTINUOUS_BACKUP_DOCS_PATH})"
     )
 
