@@ -238,7 +238,7 @@ def test_the_changelog_announces_the_breaking_changes_of_each_version() -> None:
     for release in (ROOT / "CHANGELOG.md").read_text().split("\n## [")[1:]:
         major, minor, _ = release.partition("]")[0].split(".")
         section = release.partition("### Breaking changes\n")[2].partition("\n### ")[0]
-        if section:
+        if section and "| What to do |" not in section:  # since 0.12, the changelog has the list itself
             assert f"breaking-changes.md#version-{major}{minor})" in section
             announced.append(f"{major}.{minor}")
     assert announced == listed

@@ -142,9 +142,8 @@ def list_times(text):
 
 
 def read_breaking_changes():
-    page = (REPOSITORY / "docs" / "reference" / "breaking-changes.md").read_text()
-    section = page.partition(f"\n## Version {__version__.rpartition('.')[0]}\n")[2].partition("\n## ")[0]
-    return section.splitlines()
+    release = (REPOSITORY / "CHANGELOG.md").read_text().partition(f"\n## [{__version__}]")[2].partition("\n## ")[0]
+    return release.partition("### Breaking changes")[2].splitlines()
 
 
 def is_listed(line, member, rows):
