@@ -177,11 +177,15 @@ def survey_target(source: ReplayOptions, identity: age.Identity, dialog: Dialog 
 
 def survey_surroundings(source: ReplayOptions, identity: age.Identity, dialog: Dialog) -> list[Stream]:
     """Return the streams of the target that a single file is in, if there is one."""
-    parent = Path(source.target).resolve().parent
-    target = parent.parent if full_files.STREAM_ID_PATTERN.fullmatch(parent.name) else parent
     with suppress(OSError):  # the operator has asked only for the file
-        return survey_target(ReplayOptions(str(target)), identity, dialog).streams
+        return survey_target(ReplayOptions(str(find_surrounding_target(source))), identity, dialog).streams
     return []
+
+
+def find_surrounding_target(source: ReplayOptions) -> Path:
+    """Return the directory that would be the target of a single file."""
+    parent = Path(source.target).resolve().parent
+    return parent.parent if full_files.STREAM_ID_PATTERN.fullmatch(parent.name) else parent
 
 
 def is_single_file(source: ReplayOptions) -> bool:

@@ -52,10 +52,14 @@ def read_ways_of_entry(
 
 def add_ways_to_entry(entry: BackupEntry, ways: Sequence[WayBack], state: DomainState) -> BackupEntry:
     """Return the entry of a new backup with what its retention must know of its ways back."""
-    member_ids = tuple(list_member_ids(way, state) for way in ways if way.members and has_dependable_way([way]))
     # The ways do not show the root secrets of pods, which prove their own parts.
     has_way_back = entry.proof is Proof.PROVED or has_dependable_way(ways)
-    return replace(entry, has_way_back=has_way_back, member_ids=member_ids)
+    return replace(entry, has_way_back=has_way_back, member_ids=list_openers(ways, state))
+
+
+def list_openers(ways: Sequence[WayBack], state: DomainState) -> tuple[tuple[str, ...], ...]:
+    """Return for each way through a recovery member or an HSM the IDs of the members of which any one is enough."""
+    return tuple(list_member_ids(way, state) for way in ways if way.members and has_dependable_way([way]))
 
 
 def describe_needed_secrets(ways: Sequence[WayBack]) -> str | None:

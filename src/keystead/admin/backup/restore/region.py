@@ -11,16 +11,18 @@ import msgspec
 from keystead.admin.backup.common import stored_objects, unreadable, ways
 from keystead.admin.backup.common.predecessors import record_predecessors
 from keystead.admin.backup.common.proof import ProofResult, describe_failed_test, prove_backup
-from keystead.admin.backup.common.survey import Stream, Survey, is_single_file
-from keystead.admin.backup.restore import contents, peers, summaries
+from keystead.admin.backup.common.survey import Stream, Survey, find_surrounding_target, is_single_file
+from keystead.admin.backup.restore import contents, earlier_backups, peers, summaries
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.report import RestoreReport
 from keystead.admin.backup.restore.revoked_access import remove_revoked_access
 from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Unpacker
+from keystead.backup.full.recovery_keys import compute_fingerprint
 from keystead.core.backup import histories, job_names
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.histories import HostHistory, HostSettings
 from keystead.core.backup.inventory import Inventory, RestoredKeys
+from keystead.core.backup.last_backups import ROOT_SECRETS, BackupSecrets
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
@@ -182,6 +184,7 @@ class RegionRestore:
         ways_back = ways.find_ways_of_manifest(state, manifest, self._prove(result).proof, dates)
         gaps = [*(f"the result lacks {name}" for name in missing), *unread, *_list_failures(result, proof, ways_back)]
         self._record_predecessors(result, list(closed))
+        self._record_earlier_backups(result, keys, ways_back)
         warnings = summaries.list_warnings(result.summary, ways_back)
         if stored_objects.is_own_storage(result.scratch.directory, self._options.source.s3):
             warnings.append(f"warning: {stored_objects.OWN_STORAGE_FINDING.format_line()}")
@@ -345,6 +348,20 @@ class RegionRestore:
         # Without these, the directories that other hosts have accounted for would be gaps once those hosts are gone.
         record_predecessors(result.scratch.directory, unreadable.merge_predecessors(self._streams))
         record_predecessors(result.scratch.directory, numbers)
+
+    def _record_earlier_backups(self, result: Candidate, keys: RestoredKeys, ways_back: Sequence[WayBack]) -> None:
+        proof, source = self._prove(result).proof, self._options.source
+        superseded = set(earlier_backups.find_superseded_streams(keys, self._evidence, self._unpacker))
+        openers: list[tuple[str, ...]] = [(ROOT_SECRETS,)] if proof is Proof.PROVED else []
+        openers += ways.list_openers(ways_back, result.summary.state)
+        recipients = (compute_fingerprint(self._unpacker.identity.recipient),)
+        earlier_backups.record_earlier_backups(
+            result.scratch.directory,
+            str(find_surrounding_target(source)) if is_single_file(source) else source.absolute_target,
+            self._compared,
+            () if proof is Proof.FAILED else superseded,
+            BackupSecrets("", 0, has_way_back=True, recipients=recipients, openers=tuple(openers)),
+        )
 
 
 def _rank_candidate(streams: Sequence[Stream], candidate: Candidate) -> tuple[int, ...]:
