@@ -25,4 +25,5 @@ def test_the_advised_command_needs_only_the_volume_of_the_pod(tmp_path, monkeypa
     advice = cluster_status._merge_services(request).broken_trails[pod.name]  # noqa: SLF001
     kubectl, _, command = advice.partition(" -- keystead ")
     assert "exec keystead-module-2 --container module" in kubectl
-    assert [run_cli(shlex.split(command + option)) for option in ("", " --acknowledge", "")] == [1, 0, 0]
+    # The volume has no documents of the domain, so the signers stay unchecked.
+    assert [run_cli(shlex.split(command + option)) for option in ("", " --acknowledge", "")] == [1, 0, 6]
