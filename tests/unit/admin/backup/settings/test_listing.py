@@ -9,7 +9,8 @@ def test_the_list_names_the_backups_of_a_replaced_host(site, host):
     restored = site.restore_host("restored")
     restored.set_up()
     site.run_command("backup", "list", "--data", restored.data)
-    assert f"{host.stream.name} (of another host; backups: 1)" in site.messages
+    (file,) = host.stream.glob("*.age")
+    assert f"{host.stream.name}/{file.name} (from before a restore; expires only after" in site.messages
 
 
 def test_the_list_names_the_backups_that_the_target_lacks(site, host):
