@@ -17,8 +17,10 @@ from typing import Any
 
 import pytest
 
+from keystead.admin.common.identity_store import open_identity_store
 from keystead.admin.provision.optional_identity import check_identity_service_listed
 from keystead.backup.state.copy_mark import describe_copy, is_hidden
+from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
@@ -129,7 +131,9 @@ def assert_make_up_works(released: ReleasedInstallation, service: Service) -> No
         (advice,) = [line.partition("run: ")[2] for line in service.lines if "to turn them on" in line]
         finish, request = map(shlex.split, advice.split(" && "))
         assert shutil.which(finish[0])
+        assert not open_identity_store(HostDisk(released.data / "authentication")).has_rotatable_keys
         run_successfully(*finish[1:], "--yes")
+        assert open_identity_store(HostDisk(released.data / "authentication")).has_rotatable_keys
         run_successfully(*request[1:])
         domain = tomllib.loads((released.data / "installation.toml").read_text())["domain"]
         assert check_identity_service_listed(released.data, domain)

@@ -13,6 +13,7 @@ from keystead.backup.full.create import require_installation
 from keystead.backup.full.scratch import SHARED_MEMORY_DIRECTORY, create_temporary_directory
 from keystead.host import service_names
 from keystead.host.advice import select_cluster
+from keystead.host.data_directory import GIT_IGNORE_FILE
 from keystead.host.terminal import CONFIRMATION_PROMPT
 
 
@@ -47,7 +48,9 @@ def run_command(pipe: Pipe, data: Path, request: CommandRequest, run_cli: Callab
             select_cluster(request.cluster.options),
         ):
             status = run_cli([_move_path(argument, request.paths, root) for argument in request.arguments])
-        files = {f"/{path.relative_to(root)}": path.read_bytes() for path in root.rglob("*") if path.is_file()}
+        # The operator's computer writes its own ignore file, and would refuse one from a pod.
+        paths = [path for path in root.rglob("*") if path.is_file() and path.name != GIT_IGNORE_FILE]
+        files = {f"/{path.relative_to(root)}": path.read_bytes() for path in paths}
     written = {name: content for name, content in files.items() if request.files.get(name) != content}
     # A profile names its certificate file by an absolute path.
     return Result(status, {name: content.replace(bytes(root), b"") for name, content in written.items()})

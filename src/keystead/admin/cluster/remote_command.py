@@ -14,6 +14,7 @@ from keystead.admin.domain.files import read_document
 from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError
 from keystead.host import service_names, terminal
+from keystead.host.directory_stamp import hide_from_git
 from keystead.host.output_file import create_output_file
 
 _PRIVATE_KEY_MARKERS: Final = (b"PRIVATE KEY", b"AGE-SECRET-KEY-")
@@ -141,6 +142,8 @@ def save_files(files: Mapping[str, bytes], output: Path | None) -> None:
         overwrite = path == output or (path.name.endswith(_CA_SUFFIX) and name.removesuffix(_CA_SUFFIX) in files)
         with create_output_file(path, overwrite=overwrite, advice="choose another file with --output") as file:
             file.write(content)
+        if path.parent == output and path.suffix == ".key":
+            hide_from_git(path.parent, path.name)
 
 
 def _require_expected_file(path: Path, output: Path | None) -> None:
