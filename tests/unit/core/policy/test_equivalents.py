@@ -112,6 +112,7 @@ def test_a_new_action_needs_an_equivalent_or_a_reason():
         "keystead:CreateKmipObjects",  # also needs kms:CreateKey
         "keystead:DescribeDomain",  # AWS has nothing like it
         "keystead:RewrapObject",  # S3 requests list their permissions in core.objects.access
+        "keystead:ShredAccountKey",  # only extends keystead:ShredKey, whose equivalents apply
     }
 
 
