@@ -330,14 +330,14 @@ _BACKUP_MISTAKES = {
     "a backup is deleted by a copy": Mistake(
         "backup/state/full_files.py", "self.origin.is_same_place(origin)", "True", _FULL_BACKUP_TESTS
     ),
-    "a job deletes the backups that a revert has made it forget": Mistake(
+    "an extra copy deletes the backups that a revert has made it forget": Mistake(
         "admin/backup/files/retention.py",
-        " if file.name not in self.withheld",
-        "",
-        "unit/admin/backup/files/test_job_records.py",
+        "files.records[name] for name in own if name in files.records}",
+        "files.records.get(name, BackupSecrets(name, 0, True)) for name in own}",
+        "unit/admin/backup/files/test_retention.py",
     ),
-    "a backup of a job is displaced by a failed one": make_disabled_condition(
-        "admin/backup/files/single.py", "entry.proof is Proof.FAILED", "unit/admin/backup/common/test_writer.py"
+    "an extra copy that failed is named like a backup": Mistake(
+        "admin/backup/files/single.py", 'name = f"failed-{name}"', "pass", "unit/admin/backup/common/test_writer.py"
     ),
 }
 
