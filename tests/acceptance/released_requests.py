@@ -105,7 +105,7 @@ def read_element(element: ET.Element) -> Any:
 def issue_token(issuer: Recorded, claims: Recorded) -> str:
     """Return a JSON Web Token that is signed with the recorded private key of an issuer."""
     now = int(time.time())
-    claims = dict(claims)
+    claims = {"email_verified": True, **claims} if "email" in claims else dict(claims)  # earlier releases needed none
     header = {"typ": claims.pop("typ", "JWT"), "alg": issuer["algorithm"], "kid": issuer["kid"]}
     defaults = {"iss": issuer["url"], "aud": issuer["audience"], "iat": now, "exp": now + TOKEN_LIFETIME_SECONDS}
     signed = b".".join(encode_segment(json.dumps(part).encode()) for part in (header, {**defaults, **claims}))

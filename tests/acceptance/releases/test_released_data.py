@@ -191,6 +191,8 @@ def test_a_released_continuous_backup_is_restored(released: ReleasedInstallation
         assert list(find_differences(released.then["changes"], report["changes"])) == []
     else:
         released.then |= released.then["in_between"]
+        revoked = {"error": "UnrecognizedClientException"}  # by a later segment, which the restore knows
+        released.then["calls"] = [call | revoked if call["by"] == "ben" else call for call in released.then["calls"]]
         run_successfully(*restore, "--until", released.then["time"])
     with run_service(released, data) as service:
         retry_until_success(lambda: assert_rotation_is_installed(released, service))
