@@ -69,7 +69,8 @@ def test_changes_under_a_lost_domain_key_are_refused_and_the_advised_restore_has
     with chdir(host.data):
         (problem,) = host.run(check_for_lost_changes(host.database, host.data))
     assert advised in problem.next_step
-    assert run_cli(shlex.split(advised.replace("BACKUP", str(host.folder / "base")))) == ExitStatus.DONE
+    # This host's backup has no root secrets, so the restore opens no key.
+    assert run_cli(shlex.split(advised.replace("BACKUP", str(host.folder / "base")))) == ExitStatus.WAITING
     assert list_keys(host.folder / "data-restored") == "abc"
 
 
