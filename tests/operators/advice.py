@@ -128,7 +128,7 @@ class Operator:
         self.expect(blob, REVOKED)
 
     def _fill_in_placeholders(self, command: str) -> str:
-        command = command.replace("--from DIRECTORY", "--from TARGET")
+        command = self._fill_in_secrets(command).replace("--from DIRECTORY", "--from TARGET")
         command = command.replace("--recovery-key FILE", "--recovery-key recovery.key")
         command = command.replace("TARGET", str(self.target)).replace("BACKUP", self.last_backup)
         return command.replace("recovery.key", self.recovery_key)
@@ -239,11 +239,12 @@ class Operator:
         }
         key = next((file for name, file in files.items() if name in due[0]["what"]), self.recovery_key)
         command = due[0]["next_step"].replace("--recovery-key FILE", f"--recovery-key {key}")
-        command = command.replace("--device FILE", f"--device {self.site.device_file}")
+        self.host.run(self._fill_in_secrets(command))
+
+    def _fill_in_secrets(self, command: str) -> str:
         medium = f"--medium {self.safe.recovery_member} --passphrase-file {PASSPHRASE_FILE}"
-        result = self.host.run(command.replace("--medium DIRECTORY", medium), check=False)
-        # A drill of one of several recovery keys needs no further secret, and then opens no key.
-        assert result.returncode == 0 or "opened no key" in result.stderr, result.stderr
+        command = command.replace("--medium DIRECTORY", medium)
+        return command.replace("--device FILE", f"--device {self.site.device_file}")
 
     def _is_satisfied_with(self, status: dict) -> bool:
         """Only in a history without features may a warning remain that names no command."""

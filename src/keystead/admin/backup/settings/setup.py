@@ -28,6 +28,7 @@ from keystead.admin.backup.settings import (
 )
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
+from keystead.admin.backup.status.drill_status import DRILL_OPTIONS, choose_simplest_way
 from keystead.admin.common.monitoring import find_monitoring_address, query_first_process
 from keystead.backup.full import create
 from keystead.backup.full import recovery_keys as keys_file
@@ -332,7 +333,7 @@ def change_recipients(
             chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
             is_finished = _change_regions(list(chosen), partial(_use_keys, chosen, key), key, builder)
         if is_finished and known.difference(*(keys.fingerprints for keys in chosen.values())):
-            drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
+            drill = _format_drill_command(data, new_key)
             what = (
                 "a removed key still opens the earlier backups, and its last backup is kept until a drill succeeds. "
                 f"Keep that key as long as {format_command('status', data=data)} names it"
@@ -466,6 +467,12 @@ def _require_settings(data: Path) -> BackupSettings:
     if settings is None:
         raise ForbiddenError("this host has no backup target", advice.format_setup_command(data))
     return settings
+
+
+def _format_drill_command(data: Path, recovery_key: Path | None) -> str:
+    report, _, _ = automatic_status.check_automatic_backups(data, None)
+    options = DRILL_OPTIONS.get(choose_simplest_way(() if report is None else report.ways_back), ())
+    return format_command("backup", "drill", "--recovery-key", recovery_key or "FILE", *options, data=data)
 
 
 def _require_running_coordinator(data: Path) -> None:

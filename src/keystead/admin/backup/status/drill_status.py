@@ -35,7 +35,8 @@ def find_due_drills(facts: DrillFacts, ways: Sequence[WayBack], data: Path, now:
         due = with_members
     for trial in due:
         what = f"no drill has opened the backups with {describe_secret(trial)}"
-        step = _format_drill_command(trial.kind, facts, data)
+        kind = choose_simplest_way(ways) if trial.kind is WayKind.BACKUP else trial.kind
+        step = _format_drill_command(kind, facts, data)
         if trial.tried is not None:
             what += f" since {format_time(trial.tried)}"
         elif is_in_doubt:
@@ -46,6 +47,11 @@ def find_due_drills(facts: DrillFacts, ways: Sequence[WayBack], data: Path, now:
             yield Finding("no-drill", Severity.WARNING, what, step)
         else:
             yield Finding("drill-overdue", Severity.WARNING, what, step)
+
+
+def choose_simplest_way(ways: Sequence[WayBack]) -> WayKind:
+    """Return the kind of secret with which a drill of a recovery key opens the keys."""
+    return ways[0].kind if ways else WayKind.BACKUP
 
 
 def find_kept_backups(facts: DrillFacts, state: DomainState, data: Path) -> Iterator[Finding]:
