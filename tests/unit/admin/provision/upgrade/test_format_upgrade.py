@@ -16,6 +16,7 @@ from keystead.admin.status.facts import query_coordinator
 from keystead.admin.status.service_warnings import find_upgrade_warnings
 from keystead.cli.app import run_cli
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
+from keystead.core.identities.issuers import Issuer
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.coordination import (
     REQUEST_CODEC,
@@ -39,7 +40,6 @@ from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.held_keys import create_region
 from tests.simulators.identity_trail import initialize_authentication
-from tests.unit.core.identities.test_web_tokens import make_cluster_issuer
 
 
 class FakeCoordinator(ChannelHandler):
@@ -247,10 +247,11 @@ def test_the_json_status_names_the_regions_that_it_omits(data, capsys):
 def test_the_status_names_the_issuers_whose_sign_ins_may_stop(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     initialize_authentication(data, AccountId("123456789012"))
     store = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
+    issuer = Issuer(name="by-id.example", url="https://id.example", audiences=("keystead",), keys=(), is_fetched=True)
     issuers = (
-        make_cluster_issuer("by-id.example"),
-        make_cluster_issuer("by-mail.example", subject="email"),
-        make_cluster_issuer("chosen.example", subject="email", accepts_unverified_email=True),
+        issuer,
+        replace(issuer, name="by-mail.example", subject="email"),
+        replace(issuer, name="chosen.example", subject="email", accepts_unverified_email=True),
     )
     store.save_new_version(replace(store.current, issuers=issuers))
     assert run_upgrade_command(data, "status") == ExitStatus.WAITING
