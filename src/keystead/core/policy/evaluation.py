@@ -17,6 +17,8 @@ exception to rule 2.
 
 from typing import Final, TypeAlias
 
+from msgspec.structs import replace
+
 from keystead.core.policy import decision
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, StatementSet, allows_action_by_exact_name
@@ -219,8 +221,8 @@ def _evaluate_erasure(
 ) -> decision.PolicyDecision | None:
     """Evaluate ShredKey for a caller with the job erase, which needs no statement in each key's policy.
 
-    It applies only where the key policy lets the account decide on PutKeyPolicy. Whoever gave the job could then have
-    given that action, and with it ShredKey.
+    The job stands in for a change of the key policy. So that policy must let the account decide on PutKeyPolicy, and no
+    policy may deny the caller that action.
     """
     is_eraser = request.principal.account == request.resource_account and any(
         allows_action_by_exact_name(statement.source, decision.ERASE_ACTION)
@@ -231,9 +233,12 @@ def _evaluate_erasure(
     )
     if not is_eraser:
         return None
-    statements = key_policy.get_statements_for_action("kms:PutKeyPolicy", budget)
-    _, reason = statements.allows.match(request, budget, _ACCOUNT)
-    if reason is None or statements.denies.match(request, budget, _ACCOUNT)[1] is not None:
+    erasing, changing = replace(request, action=decision.ERASE_ACTION), replace(request, action="kms:PutKeyPolicy")
+    if any(_find_explicit_deny(implied, (key_policy, *identity), budget) for implied in (erasing, changing)):
+        return None
+    _, reason = key_policy.get_statements_for_action(changing.action, budget).allows.match(changing, budget, _ACCOUNT)
+    within_limits = _apply_limiting_policies(_PERMISSION_LIMITING_POLICY_KINDS, erasing, identity, (), budget)
+    if reason is None or not isinstance(within_limits, decision.Allow):
         return None
     return _evaluate_identity_policies(request, identity, (reason,), budget)
 

@@ -35,18 +35,45 @@ def delegate(effect="Allow", action="kms:*", account=ACCOUNT):
         ([write("Allow", JOB)], [delegate(action="kms:Decrypt")], ACCOUNT, False),
         ([write("Allow", JOB)], [delegate(), delegate("Deny", "kms:PutKeyPolicy")], ACCOUNT, False),
         ([write("Allow", JOB)], [delegate(), delegate("Deny", SHRED_ACTION)], ACCOUNT, False),
+        ([write("Allow", JOB)], [delegate(), delegate("Deny", ERASE_ACTION)], ACCOUNT, False),
+        ([write("Allow", JOB), write("Deny", ERASE_ACTION)], [delegate()], ACCOUNT, False),
+        ([write("Allow", JOB), write("Deny", ERASE_ACTION)], [delegate(action=SHRED_ACTION)], ACCOUNT, True),
         ([write("Allow", JOB)], [delegate(account=OTHER_ACCOUNT)], OTHER_ACCOUNT, False),
     ],
 )
 def test_erasure_needs_its_exact_action_and_a_key_that_the_account_governs(identity, key_policy, account, is_allowed):
+    attached = (compile_statements(identity, PolicyKind.IDENTITY),)
+    assert may_shred(key_policy, attached, account) == is_allowed
+
+
+@pytest.mark.parametrize("kind", [PolicyKind.BOUNDARY, PolicyKind.SESSION, PolicyKind.ACCOUNT])
+@pytest.mark.parametrize(
+    ("limit", "is_allowed"),
+    [
+        ([write("Allow", "*")], True),
+        ([write("Allow", JOB)], True),
+        ([write("Allow", "kms:*")], False),
+        ([write("Allow", ERASE_ACTION)], False),
+        ([write("Allow", SHRED_ACTION)], False),
+        ([write("Allow", "*"), write("Deny", SHRED_ACTION)], False),
+        ([write("Allow", "*"), write("Deny", ERASE_ACTION)], False),
+        ([write("Allow", "*"), write("Deny", "kms:PutKeyPolicy")], False),
+    ],
+)
+def test_a_principal_that_gives_itself_the_job_stays_within_its_limits(kind, limit, is_allowed):
+    attached = (compile_statements([write("Allow", JOB)], PolicyKind.IDENTITY), compile_statements(limit, kind))
+    assert may_shred([delegate()], attached, ACCOUNT) == is_allowed
+
+
+def compile_statements(statements, kind):
+    return compile_policy(parse_policy(json.dumps({"Statement": statements}), kind))
+
+
+def may_shred(key_policy, attached, account):
     request = EvaluationRequest(
         principal=build_principal(f"arn:aws:iam::{account}:user/eraser"),
         action=SHRED_ACTION,
         resource=f"arn:aws:kms:us-east-1:{ACCOUNT}:key/1",
         resource_account=ACCOUNT,
     )
-    on_key, attached = (
-        compile_policy(parse_policy(json.dumps({"Statement": statements}), kind))
-        for statements, kind in ((key_policy, PolicyKind.KEY), (identity, PolicyKind.IDENTITY))
-    )
-    assert isinstance(evaluate(request, on_key, (attached,)), Allow) == is_allowed
+    return isinstance(evaluate(request, compile_statements(key_policy, PolicyKind.KEY), attached), Allow)
