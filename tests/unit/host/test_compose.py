@@ -69,7 +69,7 @@ def test_a_path_of_the_host_is_told_from_one_of_the_container(tmp_path, director
     assert is_mounted_under_own_name(Path(directory, "app.profile"), tmp_path) == is_shared
 
 
-@pytest.mark.parametrize(("directory", "prefix"), [("/srv/my kms", ""), ("/home/ann", "env '--chdir=/srv/my kms' ")])
+@pytest.mark.parametrize(("directory", "prefix"), [("/srv/my kms", ""), ("/srv/other", "env '--chdir=/srv/my kms' ")])
 def test_advice_for_compose_works_in_the_directory_of_the_operator(monkeypatch, directory, prefix):
     monkeypatch.setenv("KEYSTEAD_COMPOSE_DIRECTORY", "/srv/my kms")
     monkeypatch.setenv("PWD", directory)
