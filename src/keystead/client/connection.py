@@ -19,7 +19,6 @@ from keystead.client.state_advice import suggest_explanation, suggest_way_out
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
-from keystead.host.terminal import print_message
 
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
@@ -123,14 +122,15 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
 
 
 def read_profile(name: str | None) -> "AwsProfile":
-    """Return the AWS configuration, and warn if the shell overrides it; raises OperatorError."""
+    """Return the AWS configuration; raises OperatorError, also if the shell names two sets of credentials."""
     from keystead.client.profile import AwsProfile  # noqa: PLC0415 - see above
 
     profile = AwsProfile(name)
     if profile.overriding_variables:
-        print_message(
-            "warning: the access key in AWS_ACCESS_KEY_ID is used, and not that of the profile in AWS_PROFILE",
+        raise errors.UsageError(
+            "nothing was done, because AWS_ACCESS_KEY_ID and the profile in AWS_PROFILE have different credentials",
             f"to use the profile, run: unset {' '.join(profile.overriding_variables)}",
+            details=("to use the shell's access key, run: unset AWS_PROFILE AWS_DEFAULT_PROFILE",),
         )
     return profile
 

@@ -26,7 +26,7 @@ _COMMENT_PATTERN: Final = re.compile(r"^(?:\[[^]\n]*\])?[ \t]*([#;].*)", re.MULT
 
 
 def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) -> int:
-    """Check that the profile in a file works, and then install it; raises OperatorError."""
+    """Check that the profile in a file works, install it, and check it again; raises OperatorError."""
     profile = _read_profile(file, name)
     config = aws_files.locate_config_file().resolve()
     credentials = aws_files.locate_credentials_file().resolve()
@@ -53,13 +53,13 @@ def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) 
         print_json({"profile": profile.name, "principal": caller.arn, "endpoint": caller.endpoint, "problem": problem})
     result = f"the profile {profile.name} works: you are {caller.arn} at {caller.endpoint}"
     if problem:
-        result = f"warning: the profile {profile.name} is imported, but does not work in this shell: {problem}"
+        result = f"the profile {profile.name} is imported, but does not work in this shell: {problem}"
     print_message(
         result,
         f"use it with --profile {profile.name} or AWS_PROFILE={profile.name}, and delete the secret file {file}",
     )
     warn_of_overrides(profile)
-    return ExitStatus.DONE
+    return ExitStatus.WAITING if problem else ExitStatus.DONE
 
 
 def _try_installed_profile(name: str, expected: CallerIdentity) -> str:

@@ -94,6 +94,8 @@ def list_keys(
     if (days := wanted.overdue_days) is not None:
         unjudged += [_describe_unjudged_key(key) for key in keys if is_overdue(key, days, now) is None]
         keys.keep(lambda key: is_overdue(key, days, now))
+    elif output != "table":
+        unjudged += [_describe_unjudged_key(key) for key in keys if None in {key.last_rotation, key.next_rotation}]
     if output == "json":
         print_json(list(keys))
     elif output == "csv":
@@ -102,7 +104,7 @@ def list_keys(
     elif keys:
         _print_table(keys, wanted)
     _explain_list(keys, wanted, is_table=output == "table")
-    return Coverage("overdue keys" if wanted.unused_days is None else "unused keys", unread=unjudged).report()
+    return Coverage("these keys", unread=unjudged).report()
 
 
 def select_unused(found: Iterable[dict[str, Any]], since_ms: int, unjudged: list[Unread]) -> Iterator[dict[str, Any]]:
@@ -219,8 +221,6 @@ def _explain_list(keys: _Inventory, wanted: KeyFilter, *, is_table: bool) -> Non
     elif is_table and not keys and wanted.unused_days is None:
         no_keys = f"there are no keys yet; create one with {format_command('key', 'create', 'NAME')}"
         print_message("no key matches" if wanted.words else no_keys)
-    elif not is_table and (count := sum(None in {key.last_rotation, key.next_rotation} for key in keys)):
-        print_message(f"keys with unknown rotations: {count}", f"reading them needs {_ROTATION_NEEDS}")
     if wanted.unused_days is not None:
         period = "1 day" if wanted.unused_days == 1 else f"{wanted.unused_days} days"
         print_message(

@@ -92,10 +92,11 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
     if services.source is not None:
         changes = replace(changes, keys=_resolve_keys(services.destination, changes.keys))
     links: _RemainingLinks = {}
+    unfinished: list[Unread] = []
     for number, name in enumerate(names, 1):
         position = f"[{number}/{len(names)}] {name}"
         try:
-            outcome, arns = _reencrypt_file(services, name, changes, links)
+            outcome, arns = _reencrypt_file(services, name, changes, links, unfinished)
         except errors.OperatorError as error:
             terminal.print_message(f"{position} failed: {error.problem}", error.next_step)
             results.append(FileResult(name, error=error.problem))
@@ -106,16 +107,22 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
         else:
             terminal.print_message(f"{position} {outcome} with {', '.join(arns)}")
             results.append(FileResult(name, arns))
-    return _conclude(results, failures, links, as_json=as_json)
+    return _conclude(results, failures, links, unfinished, as_json=as_json)
 
 
 def _conclude(
-    results: Sequence[FileResult], failures: Sequence[errors.OperatorError], links: _RemainingLinks, *, as_json: bool
+    results: Sequence[FileResult],
+    failures: Sequence[errors.OperatorError],
+    links: _RemainingLinks,
+    unfinished: list[Unread],
+    *,
+    as_json: bool,
 ) -> int:
     failed = sum(bool(result.error) for result in results)
     problem = f"{failed} of {len(results)} files were not re-encrypted"
     advice = "keep their old keys, correct the errors, and try again"
-    unfinished = [Unread(problem, advice)] if failed else []
+    if failed:
+        unfinished.insert(0, Unread(problem, advice))
     linked = {}
     for (_, inode), (name, count) in links.items():
         if count:
@@ -189,7 +196,7 @@ def _resolve_keys(client: KmsClient, keys: Sequence[str]) -> list[str]:
 
 
 def _reencrypt_file(
-    services: _Services, name: str, changes: Changes, links: _RemainingLinks
+    services: _Services, name: str, changes: Changes, links: _RemainingLinks, unfinished: list[Unread]
 ) -> tuple[str, Sequence[str]]:
     """Replace one file, and return the outcome in words and the ARNs of its keys; raises OperatorError."""
     if name == streams.STANDARD_STREAM_ARGUMENT or streams.is_stream(name):
@@ -197,7 +204,7 @@ def _reencrypt_file(
     try:
         with streams.open_source(name) as source, explain_service_errors(services.destination):
             _reject_small_ciphertext(services, source, name, changes)
-            outcome = _replace_file(services, source, Path(name).resolve(), changes)
+            outcome = _replace_file(services, source, Path(name).resolve(), changes, unfinished)
         old = source.status
         if Path(name).stat().st_ino != old.st_ino:
             links[old.st_dev, old.st_ino] = (name, old.st_nlink - 1)
@@ -227,7 +234,7 @@ def _reject_small_ciphertext(services: _Services, source: streams.CountingSource
 
 
 def _replace_file(
-    services: _Services, source: streams.CountingSource, path: Path, changes: Changes
+    services: _Services, source: streams.CountingSource, path: Path, changes: Changes, unfinished: list[Unread]
 ) -> tuple[str, Sequence[str]]:
     client = services.destination
     mode = stat.S_IMODE(source.status.st_mode)
@@ -248,7 +255,7 @@ def _replace_file(
         plaintext = _open_at_source(services.source, source, changes)
     keys = messages.DataKeyProvider(client, changes.keys or _put_generator_first(client, header.keys, context), context)
     try:
-        with windows.keep_access_list(path), create_output_file(path, overwrite=True, advice="") as target:
+        with windows.keep_access_list(path, unfinished), create_output_file(path, overwrite=True, advice="") as target:
             _copy_permissions(source.descriptor, target.fileno(), changes.mode)
             files.write_with_progress(messages.encrypt_stream(plaintext, keys), source, target)
             source.close()  # Windows cannot replace an open file

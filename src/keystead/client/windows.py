@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from keystead.host.terminal import print_message
+from keystead.output.coverage import Unread
 
 _DACL_SECURITY_INFORMATION: Final = 4
 _MAX_SECURITY_DESCRIPTOR_BYTES: Final = 128 * 1024
@@ -30,8 +30,8 @@ def is_null_device(output: str) -> bool:
 
 
 @contextmanager
-def keep_access_list(path: Path) -> Iterator[None]:
-    """Give the file that replaces ``path`` within the block the same access control list, or print a warning."""
+def keep_access_list(path: Path, unfinished: list[Unread]) -> Iterator[None]:
+    """Give the file that replaces ``path`` within the block the same access control list, or add to ``unfinished``."""
     if sys.platform == "win32":
         library = ctypes.WinDLL("advapi32")
         descriptor = ctypes.create_string_buffer(_MAX_SECURITY_DESCRIPTOR_BYTES)
@@ -39,6 +39,6 @@ def keep_access_list(path: Path) -> Iterator[None]:
         is_read = library.GetFileSecurityW(*arguments, len(descriptor), ctypes.byref(ctypes.c_ulong()))
         yield
         if not (is_read and library.SetFileSecurityW(*arguments)):
-            print_message(f"warning: {path} now has the permissions of its folder", "check them with icacls")
+            unfinished.append(Unread(f"{path} now has the permissions of its folder", "check them with icacls"))
     else:
         yield

@@ -290,7 +290,7 @@ def test_what_would_override_a_profile_is_reported(host, run, user: str, monkeyp
     for name, value in (("AWS_CA_BUNDLE", "plain"), ("AWS_REGION", "eu-west-1")):
         with monkeypatch.context() as patch:
             patch.setenv(name, value)
-            assert "does not work in this shell" in run("access import file --force")
+            assert "does not work in this shell" in run("access import file --force", ExitStatus.WAITING)
     monkeypatch.setenv("AWS_CONFIG_FILE", "file")
     assert "into itself" in run("access import file --force", ExitStatus.USAGE)
 
@@ -318,7 +318,12 @@ def test_the_printed_line_leaves_a_root_shell_with_only_the_granted_job(host, ru
     Path(".aws/credentials").unlink()
     monkeypatch.setenv("AWS_CONFIG_FILE", f"{user}.profile")
     monkeypatch.setenv("AWS_PROFILE", user)
-    assert "not that of the profile" in run("decrypt message")
+    as_root, as_user = re.findall("run: unset (.*)", run("decrypt message", ExitStatus.USAGE))
+    for variables, status in ((as_root, ExitStatus.DONE), (as_user, ExitStatus.REFUSED)):
+        with monkeypatch.context() as patch:
+            for name in variables.split():
+                patch.delenv(name, raising=False)
+            run("decrypt message", status)
 
 
 def test_a_new_profile_has_the_region_of_the_users_keys(run, tmp_path: Path) -> None:

@@ -609,9 +609,9 @@ def test_rotations_that_may_not_be_read_are_unknown_and_leave_the_answer_open(sh
     denied = allowed | {"Effect": "Deny", "Action": "kms:ListKeyRotations"}
     policy = json.dumps({"Statement": [allowed, denied]})
     client.request("PutKeyPolicy", KeyId=get_metadata(client, name)["KeyId"], Policy=policy)
-    (key,) = shell.read_json("key", "list", name)
+    (key,) = json.loads(shell.run("key", "list", name, "--json", status=ExitStatus.WAITING))
     assert (key["last_rotation"], key["next_rotation"]) == (None, "")
-    (row,) = read_spreadsheet(shell, name)
+    (row,) = csv.DictReader(shell.run("key", "list", name, "--csv", status=ExitStatus.WAITING).splitlines())
     assert (row["last_rotation"], row["next_rotation"]) == ("(unknown)", "")
     assert "kms:ListKeyRotations" in shell.messages
     warning = shell.run("key", "list", name, "--overdue", "365", status=ExitStatus.WAITING)

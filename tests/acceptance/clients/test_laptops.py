@@ -79,7 +79,7 @@ def test_files_are_encrypted_and_decrypted_unchanged(laptop: Laptop, service: Se
     assert list(laptop.home.iterdir()) == [file]
 
 
-def test_windows_expands_wildcards_and_warns_about_a_lost_access_list(service: Service, tmp_path: Path) -> None:
+def test_windows_expands_wildcards_and_is_incomplete_with_a_lost_access_list(service: Service, tmp_path: Path) -> None:
     laptop = Laptop("win32", tmp_path)
     laptop.environment |= service.environment
     key = service.create_client().create_key()["KeyMetadata"]["KeyId"]
@@ -88,6 +88,7 @@ def test_windows_expands_wildcards_and_warns_about_a_lost_access_list(service: S
     assert "[1]a.enc is re-encrypted" in printed
     assert "[1]a.enc now has the permissions of its folder" in printed
     assert "cannot read *.none" in printed
+    assert b"icacls" in laptop.run("reencrypt [1]a.enc", status=ExitStatus.WAITING)
 
 
 def test_files_are_signed_and_verified(laptop: Laptop, service: Service, name: str) -> None:
@@ -121,7 +122,7 @@ def test_an_imported_profile_opens_the_console(laptop: Laptop, service: Service,
     def is_imported() -> bool:
         with laptop.start("access import profile") as process:
             process.communicate()
-        return process.returncode == ExitStatus.DONE
+        return process.returncode in {ExitStatus.DONE, ExitStatus.WAITING}  # botocore may not read it yet; see below
 
     wait_until(is_imported)  # the service learns of a new access key a moment later
     encoding = "cp1252" if laptop.environment["IMITATED_PLATFORM"] == "win32" else "utf-8"

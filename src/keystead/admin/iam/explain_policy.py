@@ -117,8 +117,10 @@ def explain_request(options: ExplainOptions, dialog: Dialog) -> Result:
     caller = _resolve_caller(options, dialog)
     key = _load_key(options, caller, dialog)
     caller = replace(caller, policies=(*caller.policies, *_read_attached_policies(options)))
+    for option, reason in _find_options_without_effect(options, caller):
+        raise UsageError(f"nothing was evaluated, because {option} has no effect: {reason}", f"omit {option}")
     values = _collect_conditions(options, caller, key)
-    unapplied = dict(_find_unapplied_options(options, caller, key))
+    unapplied = dict(_find_unapplied_options(options, key))
     unapplied.update(_find_unapplied_conditions(options, caller, key, values))
     return _build_result(_build_report(options, caller, key, values), key, unapplied)
 
@@ -128,17 +130,18 @@ def _build_result(report: AuthorizationReport, key: KeyFacts, unapplied: Mapping
     verdict = report.verdict
     if unapplied:
         verdict += f", but this does not fully reflect {', '.join(unapplied)}"
-    warnings = [*(f"{option}: {reason}" for option, reason in unapplied.items()), *report.warnings]
-    remarks = [*build_coverage(key).list_remarks(), *(Remark(f"warning: {warning}") for warning in warnings)]
+    reasons = [f"{option}: {reason}" for option, reason in unapplied.items()]
+    remarks = [*build_coverage(key).list_remarks(), *map(Remark, reasons)]
+    remarks += [Remark(f"warning: {warning}") for warning in report.warnings]
     if report.depends_on:
         advice = "--condition NAME=VALUE sets a condition key"
         remarks.append(Remark("the verdict depends on:", [*report.depends_on, advice]))
     status = ExitStatus.DONE if report.allowed else ExitStatus.REFUSED
     return Result(
-        report=replace(report, warnings=warnings),
+        report=replace(report, warnings=[*reasons, *report.warnings]),
         lines=[verdict, *report.reasons],
         remarks=remarks,
-        status=ExitStatus.WAITING if report.verdict == _UNDECIDED_VERDICT else status,
+        status=ExitStatus.WAITING if unapplied or report.verdict == _UNDECIDED_VERDICT else status,
     )
 
 
@@ -180,22 +183,29 @@ def _build_report(
     return AuthorizationReport(verdict == ALLOWED_VERDICT, verdict, reasons, unknown, warnings)
 
 
-def _find_unapplied_options(options: ExplainOptions, caller: Caller, key: KeyFacts) -> Iterator[tuple[str, str]]:
-    """Yield each option that has no effect, or that no real request could have, with the reason."""
+def _find_options_without_effect(options: ExplainOptions, caller: Caller) -> Iterator[tuple[str, str]]:
+    """Yield each option that is a mistake, with the reason."""
     principal = caller.principal
     role_name = principal.arn.partition(":assumed-role/")[2].partition("/")[0]
-    if options.is_key_named and not _has_key(options):
-        yield "--key", f"{options.action} is not about a key"
     if options.grants and not _has_key(options):
         yield "--grants", f"{options.action} is not about a key"
     if options.read_as and not (options.data and options.is_key_named and _has_key(options)):
-        yield "--read-as", "no key was read from the installation"
+        yield "--read-as", "no key is read from the installation"
+    if options.role and options.role.rpartition("/")[2] != role_name:
+        yield "--role", f"{options.principal} is not a session of {options.role}"
+    if options.identity_policies and not principal.direct:
+        yield "--identity-policy", "a root user has no identity policies, only those of --account-policy"
+
+
+def _find_unapplied_options(options: ExplainOptions, key: KeyFacts) -> Iterator[tuple[str, str]]:
+    """Yield each detail of the request that does not fit the action or the key, with the reason.
+
+    These are not refused, because the console copies them from an event, whose request may have needed several actions.
+    """
+    if options.is_key_named and not _has_key(options):
+        yield "--key", f"{options.action} is not about a key"
     if options.region and options.region != key.arn.split(":")[3]:
         yield "--region", f"the key is {key.arn}"
-    if options.role and options.role.rpartition("/")[2] != role_name:
-        yield "--role", f"it has no effect, because {options.principal} is not a session of {options.role}"
-    if options.identity_policies and not principal.direct:
-        yield "--identity-policy", "a root user has no identity policies; try --account-policy"
     if options.encryption_context and not options.action.startswith(_ACTIONS_WITH_CONTEXT):
         yield "--encryption-context", f"no real request for {options.action} has one, so the verdict may differ"
 

@@ -261,7 +261,6 @@ def test_a_policy_under_test_replaces_the_stored_one(files, capsys, option, who)
         ("--condition kms:ViaService=s3.us-east-1.amazonaws.com", "aws:ViaAWSService"),
         ("--condition aws:CurrentTime=2030-01-01T00:00:00Z", "aws:EpochTime"),
         ("--region eu-west-1", "aws:RequestedRegion"),
-        ("--read-as bob", "aws:SourceIp"),
         ("--encryption-context a=b --action kms:Sign", "aws:SourceIp"),
     ],
 )
@@ -269,15 +268,23 @@ def test_the_verdict_names_an_option_that_it_does_not_reflect(files, capsys, opt
     denial = DENY_SECRETS_STATEMENT | {"Condition": {"StringEquals": {tested: "other"}}}
     allowance = ALLOW_ACCOUNT_STATEMENT | {"Principal": {"AWS": USER}}
     (files / "key").write_text(json.dumps({"Statement": [allowance, denial]}))
-    assert _explain(files, *option.split()) == ExitStatus.DONE
+    assert _explain(files, *option.split()) == ExitStatus.WAITING
     printed = capsys.readouterr()
     name = option.partition("=")[0] if option.startswith("--condition") else option.split()[0]
     assert printed.out.splitlines()[0] == f"allowed, but this does not fully reflect {name}"
-    assert f"warning: {name}: " in printed.err
+    assert f"{name}: " in printed.err
+
+
+@pytest.mark.parametrize("option", ["--read-as", "--identity-policy"])
+def test_an_option_without_effect_is_refused(files, capsys, option):
+    assert _explain(files, option, str(files / "identity"), who="arn:aws:iam::111122223333:root") == ExitStatus.USAGE
+    printed = capsys.readouterr()
+    assert (printed.out, f"omit {option}" in printed.err) == ("", True)
 
 
 def test_options_that_are_applied_get_no_warning(files, capsys):
     options = ("--condition", "aws:username=alice", "--encryption-context", "level=free", "--region", "us-east-1")
+    options += ("--condition", "aws:SourceIp=192.0.2.1")  # as from the console, although no policy tests it
     assert _explain(files, "--identity-policy", str(files / "identity"), *options) == ExitStatus.DONE
     printed = capsys.readouterr()
     assert (printed.out.splitlines()[0], printed.err) == ("allowed", "")

@@ -17,6 +17,7 @@ from keystead.client.access.store import Change
 from keystead.client.connection import read_profile
 from keystead.core.access.keys import KeyFacts
 from keystead.core.protocols.aws_json.shapes import KeyMetadata
+from keystead.errors import UsageError
 from keystead.host.advice import select_cluster
 from keystead.host.directory_stamp import write_stamp
 from keystead.host.endpoint import Endpoint, write_endpoint_file
@@ -194,11 +195,12 @@ def test_comparing_the_profile_starts_no_sign_in(aws_profile, tmp_path):
 
 
 @pytest.mark.parametrize("credentials", ["role_arn = arn:aws:iam::111122223333:role/app", "credential_process = true"])
-def test_unsetting_what_overrides_the_profile_of_a_role_leads_to_its_installation(aws_profile, capsys, credentials):
+def test_unsetting_what_overrides_the_profile_of_a_role_leads_to_its_installation(aws_profile, credentials):
     leftovers = {"AWS_ACCESS_KEY_ID": "root", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_REGION": "us-east-1", **OWN_URL}
     aws_profile(f"[profile app]\n{ELSEWHERE}{credentials}\n", AWS_PROFILE="app", **leftovers)
-    read_profile(None)
-    assert set(capsys.readouterr().err.partition("run: unset ")[2].split()) >= leftovers.keys()
+    with pytest.raises(UsageError) as refusal:
+        read_profile(None)
+    assert set(refusal.value.next_step.partition("run: unset ")[2].split()) >= leftovers.keys()
 
 
 def test_a_change_in_a_cluster_names_its_namespace(access, data):
