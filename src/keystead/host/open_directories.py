@@ -57,14 +57,15 @@ def _open_without_following(name: Path | str, parent: int | None = None) -> Iter
         os.close(descriptor)
 
 
-def move_file_into_directory(directory: int, source: Path, name: str) -> None:
-    """Move one of this user's files into an open directory, even across file systems, replacing any existing file."""
+def move_file_into_directory(directory: int, source: Path, name: str, *, overwrite: bool = True) -> None:
+    """Move one of this user's files into an open directory, even across file systems; raises OSError."""
     try:
+        _require_name(directory, name, overwrite=overwrite)
         os.rename(source, name, dst_dir_fd=directory)
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-        _copy_into_directory(directory, source, name)
+        _copy_into_directory(directory, source, name, overwrite=overwrite)
         HostDisk(source.parent).remove(source.name)
 
 
@@ -91,10 +92,16 @@ def format_temporary_name(name: str) -> str:
     return f".keystead-{name}.new"
 
 
-def _copy_into_directory(directory: int, source: Path, name: str) -> None:
+def _require_name(directory: int, name: str, *, overwrite: bool) -> None:
+    # An empty placeholder would close the last gap before the renaming, but could outlive a power cut as a "backup".
+    if not overwrite and name in os.listdir(directory):
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), name)
+
+
+def _copy_into_directory(directory: int, source: Path, name: str, *, overwrite: bool) -> None:
     """Copy a file with its owner and permissions, completely or not at all."""
     status = source.stat()
-    with source.open("rb") as reading, _replace_file(directory, name) as writing:
+    with source.open("rb") as reading, _replace_file(directory, name, overwrite=overwrite) as writing:
         shutil.copyfileobj(reading, writing)
         # A private file needs none of these calls, and may be a backup for a share that refuses them.
         if (status.st_uid, stat.S_IMODE(status.st_mode)) != (os.geteuid(), 0o600):
@@ -104,7 +111,7 @@ def _copy_into_directory(directory: int, source: Path, name: str) -> None:
 
 
 @contextmanager
-def _replace_file(directory: int, name: str) -> Iterator[IO[bytes]]:
+def _replace_file(directory: int, name: str, *, overwrite: bool = True) -> Iterator[IO[bytes]]:
     """Yield a private temporary file, which gets the name if the block succeeds, and is removed otherwise."""
     temporary_name = format_temporary_name(name)
     with suppress(FileNotFoundError):
@@ -115,6 +122,7 @@ def _replace_file(directory: int, name: str) -> Iterator[IO[bytes]]:
             yield file
             file.flush()
             os.fsync(descriptor)
+        _require_name(directory, name, overwrite=overwrite)
         os.rename(temporary_name, name, src_dir_fd=directory, dst_dir_fd=directory)
     except BaseException:
         with suppress(OSError):  # the first error is the one to report

@@ -98,10 +98,14 @@ _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
 
 
 def store_backup(directory_fd: int, backup: Path, target: Path) -> None:
-    """Durably move a finished backup into the open directory of ``target``; raises OperatorError if that is full."""
+    """Durably move a finished backup into the open directory of ``target``; raises OperatorError."""
     try:
-        move_file_into_directory(directory_fd, backup, target.name)
+        move_file_into_directory(directory_fd, backup, target.name, overwrite=False)
         os.fsync(directory_fd)
+    except FileExistsError:
+        raise ForbiddenError(
+            f"{target} already exists", "another command has just written it; run this one again"
+        ) from None
     except OSError as error:
         if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
             raise

@@ -40,7 +40,7 @@ def test_an_interrupted_backup_leaves_no_copy(host, tmp_path, stop):
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT])
 def test_a_full_target_is_named_instead_of_the_temporary_directory(site, host, monkeypatch, code):
-    def refuse(*_):
+    def refuse(*_, **__):
         raise OSError(code, os.strerror(code))
 
     monkeypatch.setattr(create, "move_file_into_directory", refuse)

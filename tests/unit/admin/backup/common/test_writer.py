@@ -82,7 +82,7 @@ def test_a_lower_keep_frees_the_full_directory_of_a_job(site, monkeypatch):
     full = shutil.disk_usage(site.target)._replace(free=0)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: full)
 
-    def refuse(*_):
+    def refuse(*_, **__):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(create, "move_file_into_directory", refuse)
