@@ -154,6 +154,7 @@ To change quotas, use `keystead up --request-quota CreateKey=20`, once for each 
 `request_quotas = { CreateKey = 20.0, all = inf }` in the [configuration](configuration.md) of a front end. `all` sets
 every quota that is not named, and `inf` means no limit. The key store service enforces `CustomKeyStore` per key store,
 and reads that quota from its own configuration. Services read their quotas when they start.
+A restart of `keystead up` keeps each rate that it does not name, until you add `--no-request-quota`.
 
 In the Helm chart, use `--set cryptography.config.request_quotas.CreateKey=20`. The other quotas keep their rates. The
 quotas of AWS STS and AWS IAM belong under `authentication.config`, and those of KMIP under `kmip.config`.
@@ -224,7 +225,7 @@ These quotas apply to each account in each region, or to each key. A request tha
 A key counts against the quota in every state, until it is shredded or reaches its deletion date. To change the maximum
 number of keys, use `keystead up --most-keys 200000`, or `most_keys = 200000` in the [configuration](configuration.md)
 of a front end. An account that is already over the quota keeps its keys, but cannot create more. The other quotas are
-built into the security modules.
+built into the security modules. A restart of `keystead up` keeps the last `--most-keys`.
 
 """
 STATES_INTRODUCTION: Final = """# Key states

@@ -121,7 +121,9 @@ def test_modules_are_added_and_removed_by_a_quorum_of_two(cluster: Cluster) -> N
             waiting = cluster.attempt(f"{ADMIT} --yes --json")
             assert change in waiting.stdout, waiting.stderr
             file = json.loads(waiting.stdout)["request"]
-            cluster.type(f"keystead operator sign {file} --key ben", f"{ADMIT} --yes --signature {file}.sig", WAIT)
+            cluster.type(
+                f"keystead operator sign {file} --key ben --yes", f"{ADMIT} --yes --signature {file}.sig", WAIT
+            )
             assert ("module-3" in cluster.type(f"{KEYSTEAD} domain status")) == (count == 3)
     assert failed == []
 

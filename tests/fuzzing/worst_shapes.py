@@ -32,7 +32,7 @@ from keystead.core.protocols.aws_json.constraints import get_body_limit
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_query import decoding as forms
 from keystead.core.protocols.aws_query.iam_shapes import CreatePolicyRequest
-from keystead.host.small_files import MAX_FILE_BYTES
+from keystead.core.text import MAX_FILE_BYTES
 from keystead.primitives import age
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.handlers.deletions import parse_deletions

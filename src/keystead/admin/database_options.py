@@ -6,7 +6,6 @@ from urllib.parse import parse_qs
 from keystead.admin.domain import files
 from keystead.core.text import decode_text
 from keystead.errors import UsageError
-from keystead.host.terminal import print_message
 from keystead.persistence.engines.engine import is_well_formed_url
 from keystead.persistence.engines.postgresql_options import (
     accepts_any_server,
@@ -30,12 +29,17 @@ def check_database_url(url: str) -> None:
             "put it into ~/.pgpass or the environment variable PGPASSWORD",
         )
     build_connect_options(url)  # fails before the URL is saved anywhere
-    if warning := describe_ignored_address(url):
-        print_message(f"warning: {warning}")
+
+
+def refuse_ignored_address(url: str) -> None:
+    """Raise UsageError if a newly named database could be on two servers. A restart is never refused for that."""
+    if problem := describe_ignored_address(url):
+        raise UsageError(problem, "remove that setting, and write the server as the URL's host")
 
 
 def require_verified_server(url: str) -> None:
     """Raise UsageError if anyone could pose as a new database. One that is in use only fails ``status --check``."""
+    refuse_ignored_address(url)
     if accepts_any_server(url):
         raise UsageError(
             "with this sslmode, whoever intercepts the connection to the database gets the login",

@@ -40,7 +40,7 @@ OPTION_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
     "Address and TLS for clients": ("--host", "--port", "--tls-", "--no-tls", "--public-name"),
     "Database and other hosts": ("--database", "--own-database", "--name", "--address", "--fingerprint"),
     "Modules and hardware": ("--modules", "--device", "--cores", "--strict", "--key-stores", "--attestation-root"),
-    "Quotas": ("--request-quota", "--most-keys"),
+    "Quotas": ("--request-quota", "--no-request-quota", "--most-keys"),
     "Audit and monitoring": ("--audit-", "--no-audit-", "--events", "--metrics-port"),
     "Object storage": ("--storage", "--weed", "--object-store"),
     "Roles and identity providers": ("--identity", "--no-identity-", "--issuer-host"),
@@ -234,12 +234,13 @@ def accept_new_host(
     *,
     root: RootOption = Path("/"),
     fingerprint: FingerprintOption = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before it replaces a host of the same name.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Let this host connect to the services of a new host, as soon as a quorum has approved that host."""
     from keystead.admin.provision.setup.join_hosts import accept_join_request
 
-    raise typer.Exit(accept_join_request(root, application, fingerprint, as_json=as_json))
+    raise typer.Exit(accept_join_request(root, application, fingerprint, yes=yes, as_json=as_json))
 
 
 @app.command("grow")
@@ -412,6 +413,9 @@ def up(  # noqa: PLR0913, options of a command
             help="Requests per second for each account, such as CreateKey=20 or all=inf; may be repeated.",
         ),
     ] = None,
+    no_request_quota: Annotated[  # noqa: ARG001
+        bool, typer.Option("--no-request-quota", help="Do not keep the request quotas of the last start.")
+    ] = False,
     database: Annotated[
         list[str] | None,
         typer.Option(
@@ -489,7 +493,7 @@ def up(  # noqa: PLR0913, options of a command
 ) -> None:
     """Run all of Keystead on this host, with as many processes as its cores can use.
 
-    A restart keeps the last TLS certificate, --audit-archive and --identity-name. Repeat all other options.
+    A restart keeps the last TLS certificate, quotas, --audit-archive and --identity-name. Repeat all other options.
     """
     from keystead.admin.provision.up import UpOptions, run_all_services
 

@@ -56,12 +56,13 @@ def sign(  # noqa: PLR0913, options of a command
     data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Sign even if the change cannot be shown.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Show what a request changes, and sign it as ssh-keygen -Y sign -n keystead.change-request.v1 does.
 
     Showing it needs the domain's documents. If you name them, a request that does not fit them is not signed.
-    Otherwise it is signed with a warning.
+    If none are found, it asks first, except for the requests of a recovery.
     """
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.operators import Review, SigningKey, sign_request
@@ -71,7 +72,7 @@ def sign(  # noqa: PLR0913, options of a command
         return DomainDocumentLocation(data=directory, directory=domain_directory, domain=domain)
 
     is_named = is_data_option_typed(invocation) or domain_directory is not None or domain is not None
-    review = Review(locate_documents, is_required=is_named)
+    review = Review(locate_documents, is_required=is_named, may_skip=yes)
     raise typer.Exit(sign_request(request, SigningKey(key, agent), output, review, as_json=as_json))
 
 

@@ -32,13 +32,13 @@ from keystead.client.state_advice import suggest_explanation
 from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
 from keystead.core.keys import specs
-from keystead.core.text import decode_text, is_utf16
+from keystead.core.text import MAX_FILE_BYTES, decode_text, is_utf16
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.host.output_file import create_output_file, require_unused_path
 from keystead.host.questions import require_yes
-from keystead.host.small_files import MAX_FILE_BYTES, read_small_stream
+from keystead.host.small_files import read_small_stream
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import AccountId
 from keystead.primitives import owner_keys

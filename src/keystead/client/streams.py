@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from keystead import errors
+from keystead.core.text import MAX_FILE_BYTES
 from keystead.host.output_file import BINARY_FLAG, create_output_file, require_unchanged
-from keystead.host.small_files import MAX_FILE_BYTES, read_small_file
+from keystead.host.small_files import read_small_file
 
 STANDARD_STREAM_ARGUMENT: Final = "-"
 STDIN_DESCRIPTOR: Final = 0

@@ -4,9 +4,11 @@ Errors name the line, the column and the character.
 """
 
 import codecs
+import errno
+import io
 import re
 from itertools import accumulate
-from typing import Final
+from typing import BinaryIO, Final
 
 from keystead.errors import FormatError
 
@@ -19,6 +21,8 @@ _NON_ASCII_OR_CONTROL_PATTERN: Final = re.compile(r"[^\t\n\r -~]")
 _CONFUSABLE_UNICODE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Zs", "Zl", "Zp", "Pd", "Pi", "Pf"})
 """Unicode categories of characters that are invisible or resemble ASCII characters: control and format characters,
 spaces, dashes and typographic quotes."""
+MAX_FILE_BYTES: Final = 4 * 1024 * 1024
+"""More than ten times a system's bundle of certificate authorities."""
 MAX_NESTING: Final = 100
 _STRING_OR_COMMENT_PATTERN: Final = re.compile(
     r"""
@@ -31,6 +35,17 @@ _STRING_OR_COMMENT_PATTERN: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _DEEP_DOTTED_KEY_PATTERN: Final = re.compile(rf"(?:\.[\w \t-]*+){{{MAX_NESTING}}}")
+
+
+def read_limited(file: BinaryIO, name: str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
+    """Return the rest of a stream; raises OSError if it is too large or endless."""
+    content = io.BytesIO()
+    # In pieces, because a single read would allocate the whole limit.
+    while piece := file.read(io.DEFAULT_BUFFER_SIZE):
+        content.write(piece)
+        if content.tell() > max_bytes:
+            raise OSError(errno.EFBIG, f"the file is larger than {max_bytes >> 20} MiB", name)
+    return content.getvalue()
 
 
 def check_nesting(text: str) -> None:

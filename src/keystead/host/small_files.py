@@ -1,16 +1,12 @@
 """Reads the small files that people name, such as keys, certificates, signatures and profiles."""
 
 import errno
-import io
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO
 
 from keystead.core.key_text import normalize_key
-from keystead.core.text import check_nesting, to_utf8
+from keystead.core.text import MAX_FILE_BYTES, check_nesting, read_limited, to_utf8
 from keystead.errors import FormatError
-
-MAX_FILE_BYTES: Final = 4 * 1024 * 1024
-"""More than ten times a system's bundle of certificate authorities."""
 
 
 def read_small_file(path: Path | str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
@@ -21,17 +17,12 @@ def read_small_file(path: Path | str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
 
 def read_small_stream(file: BinaryIO, name: str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
     """Return the rest of a file; raises OSError, also if it is too large, endless, or too deeply nested JSON."""
-    content = io.BytesIO()
-    # In pieces, because a single read would allocate the whole limit.
-    while piece := file.read(io.DEFAULT_BUFFER_SIZE):
-        content.write(piece)
-        if content.tell() > max_bytes:
-            raise OSError(errno.EFBIG, f"the file is larger than {max_bytes >> 20} MiB", name)
+    content = read_limited(file, name, max_bytes)
     try:
-        check_nesting(_decode_json_text(content.getvalue()))
+        check_nesting(_decode_json_text(content))
     except FormatError as error:
         raise OSError(errno.EFBIG, str(error), name) from None
-    return content.getvalue()
+    return content
 
 
 def _decode_json_text(content: bytes) -> str:

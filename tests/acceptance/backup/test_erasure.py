@@ -505,7 +505,7 @@ def test_a_switched_installation_prunes_its_history_and_keeps_its_receipts(tmp_p
         host.follow_advice()
         (request,) = tmp_path.rglob("*-change-parameters.request")
         advised_key = host.messages.partition("the first operator's is ")[2].strip()
-        host.run(f"operator sign {request} --key {advised_key}")
+        host.run(f"operator sign {request} --key {advised_key} --yes")
         assert "first upgrade partner regions" in " ".join(host.run(f"operator show {request}").split())
         host.change("change-parameters --bounded-history --salted-branch-ids")
         assert host.operator.state.parameters.retirement_ms == 0

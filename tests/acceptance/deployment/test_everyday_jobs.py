@@ -32,7 +32,7 @@ def test_the_everyday_jobs_work_under_keystead_up(tmp_path: Path) -> None:
         shorten_retirement(operator)
     configuration = data / "run" / "coordinator.toml"
     configuration.write_text(f"rotation_settle = 1\n{configuration.read_text()}")
-    with running_bucket() as bucket, running_keystead(data, quotas=()):
+    with running_bucket() as bucket, running_keystead(data, quotas=("--no-request-quota",)):
         write_settings(tmp_path / "s3.toml", bucket)
         operator.run("backup setup --to s3://bucket/backups --s3-settings s3.toml --recovery-key recovery.key")
         run_everyday_jobs(operator)

@@ -144,7 +144,7 @@ def test_an_erasure_is_finished_with_keys_that_are_not_on_the_host(
     run(ExitStatus.REFUSED, "shred", "finish", "--key", "ben")
     run(ExitStatus.WAITING, "shred", "finish", "--yes")
     (request,) = folder.glob("*.request")
-    signed = run_json_command("operator", "sign", str(request), "--key", str(folder / "ben"))
+    signed = run_json_command("operator", "sign", "--yes", str(request), "--key", str(folder / "ben"))
     (receipt,) = run(0, "shred", "finish", "--yes", "--signature", signed["signature"])["receipts"]
     assert run_json_command("shred", "verify", str(folder / receipt["file"]), *data)["status"] == "SHRED_COMPLETE"
     assert run(0, "shred", "finish")["receipts"] == []
@@ -166,7 +166,7 @@ def add_with_a_second_signature(first: Host, second: Host) -> None:
     )
     compared = [f"--fingerprint={found}" for found in re.findall(r"SHA256:\S+", on_consoles)]
     request = first.root.parent / json.loads(waiting.stdout)["request"]
-    signed = run_json_command("operator", "sign", str(request), "--key", str(request.with_name("ben")))
+    signed = run_json_command("operator", "sign", "--yes", str(request), "--key", str(request.with_name("ben")))
     signature = f"--signature={signed['signature']}"
     admitted = run_as_operator(first, "add", "host-b", signature, *compared)
     assert admitted.returncode == ExitStatus.WAITING, admitted.stderr

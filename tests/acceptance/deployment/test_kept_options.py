@@ -2,6 +2,7 @@
 
 import shutil
 import tomllib
+from math import inf
 
 import pytest
 
@@ -60,3 +61,15 @@ def test_a_restart_keeps_a_generated_certificate_and_refuses_what_would_not_appl
     for option in ("--no-bounded-history", "--tls-name=other.example", "--audit-keep=1"):
         refused = run_keystead_command("up", "--data", str(data), "--port", "0", option)
         assert (refused.returncode, option.partition("=")[0] in refused.stderr) == (ExitStatus.USAGE, True)
+
+
+def test_a_restart_keeps_each_quota_that_it_does_not_name(tmp_path):
+    data = tmp_path / "data"
+    for options, expected in (
+        ("--most-keys=2 --request-quota=CreateKey=0.5 --request-quota=all=inf", (2, {"CreateKey": 0.5, "all": inf})),
+        ("--request-quota=all=7", (2, {"CreateKey": 0.5, "all": 7})),
+        ("--no-request-quota --most-keys=100000", (None, None)),
+    ):
+        with running_keystead(data, "--cores=1", *options.split(), quotas=()):
+            front_end = tomllib.loads((data / "run" / "cryptography.toml").read_text())
+        assert (front_end.get("most_keys"), front_end.get("request_quotas")) == expected

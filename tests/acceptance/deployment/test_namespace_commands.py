@@ -211,7 +211,7 @@ def test_a_change_is_signed_here_and_installed_there(namespace: Namespace, tmp_p
 def test_a_request_file_is_installed_with_its_signatures(namespace: Namespace, tmp_path: Path) -> None:
     key = namespace.data / "operator/operator_key"
     namespace.run("domain", "request", "--output", "new.request", "add-domain-key", cwd=tmp_path)
-    run_keystead_command("operator", "sign", str(tmp_path / "new.request"), "--key", str(key))
+    run_keystead_command("operator", "sign", "--yes", str(tmp_path / "new.request"), "--key", str(key))
     result = namespace.run("domain", "install", "new.request", "new.request.sig", cwd=tmp_path)
     assert "is installed at every member" in result.stdout, result.stderr
 

@@ -5,8 +5,10 @@ import string
 
 import pytest
 
-from keystead.admin.database_options import check_database_url
+from keystead.admin.database_options import check_database_url, refuse_ignored_address
+from keystead.cli.app import run_cli
 from keystead.errors import OperatorError, UsageError
+from keystead.host.exit_status import ExitStatus
 from keystead.persistence.engines import postgresql
 from keystead.persistence.engines.engine import format_display_name
 
@@ -42,3 +44,12 @@ def test_a_service_does_not_quote_a_malformed_url_of_its_configuration():
     with pytest.raises(OperatorError, match="cannot be read") as refusal:
         asyncio.run(postgresql.connect("postgresql://localhost:S3c#ret@127.0.0.1:1/keys"))
     assert "S3c" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("command", ["up --port 0 --database", "repository move"])
+def test_a_new_database_is_refused_if_hostaddr_names_another_server(command, tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("PGHOSTADDR", "127.0.0.2")
+    url = f"postgresql:///keys?host={tmp_path}"
+    assert run_cli([*command.split(), url, "--data", str(tmp_path / "data")]) == ExitStatus.USAGE
+    assert "not that on 127.0.0.2" in capsys.readouterr().err
+    refuse_ignored_address("postgresql://127.0.0.2/keys")  # as advised

@@ -20,10 +20,10 @@ from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.client.signatures import SignatureOptions, verify_offline
 from keystead.client.streams import read_file
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE
+from keystead.core.text import MAX_FILE_BYTES
 from keystead.errors import OperatorError
 from keystead.host.listener import ReloadableCertificate
 from keystead.host.pem_files import load_ca_bundle
-from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.primitives import age
 from keystead.primitives.openssh import OperatorKey, armor
 from tests.certificates import create_localhost_certificate

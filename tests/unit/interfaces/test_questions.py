@@ -18,6 +18,7 @@ SOURCE = Path(keystead.__file__).parent
 ASKING_COMMANDS = {
     "admin/backup/common/predecessors.py": ["backup setup"],
     "admin/domain/approval.py": ["host add", "host remove", "host admit", "shred finish"],
+    "admin/domain/operators.py": ["operator sign"],
     "admin/domain/requests.py": ["domain request add-operator"],
     "admin/iam/forgotten_users.py": ["repository accept-loss"],
     "admin/iam/issuers.py": ["principal issuer put"],
@@ -26,6 +27,7 @@ ASKING_COMMANDS = {
     "admin/provision/changes/emergency_mode.py": ["host emergency on"],
     "admin/provision/changes/take_over.py": ["take-over"],
     "admin/provision/changes/trust_commands.py": ["host trust switch"],
+    "admin/provision/setup/join_hosts.py": ["host accept"],
     "admin/recovery/following.py": ["recovery offer", "recovery attest", "recovery finish"],
     "admin/repository/clock.py": ["repository confirm-clock"],
     "admin/repository/lost_changes.py": ["repository recover", "repository accept-loss"],

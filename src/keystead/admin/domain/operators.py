@@ -15,6 +15,7 @@ from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedReques
 from keystead.core.domain.fingerprints import compute_document_fingerprint, list_fingerprints_to_compare
 from keystead.core.domain.state import DomainState, MemberRole
 from keystead.errors import OperatorError, UsageError
+from keystead.host.questions import require_yes
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.formatting import format_command
 from keystead.primitives.openssh import OperatorKey, read_signer_public_key
@@ -46,6 +47,8 @@ class Review(NamedTuple):
     """Raises OperatorError if the default directory cannot be trusted."""
     is_required: bool
     """Whether the user has named them. Without them, operators can still sign on an offline computer."""
+    may_skip: bool
+    """Whether the user has agreed in advance to sign without them."""
 
 
 def show_request(source: DomainDocumentLocation, request: Path, *, as_json: bool) -> int:
@@ -83,15 +86,18 @@ def sign_request(request: Path, key: SigningKey, output: Path | None, review: Re
     if as_json:
         signer = read_signer_public_key(SSHSIG_NAMESPACE, signature).to_line()
         print_json({"signature": str(target), "signer": signer, "changes": changes})
-    # A recovery has no module that could install the request. Only gather can tell whether one is going on.
-    may_recover = isinstance(decoded.change, RecoverDomain | change_request.ReplaceDomainAttributes)
-    words = ("operator", "gather") if may_recover else ("domain", "install")
+    words = ("operator", "gather") if _may_recover(decoded) else ("domain", "install")
     print_message(f"signed: {target}; next, with the signatures of a quorum: {format_command(*words, request, target)}")
     return ExitStatus.DONE
 
 
+def _may_recover(request: change_request.ChangeRequest) -> bool:
+    """A recovery has no module that could install the request. Only gather can tell whether one is going on."""
+    return isinstance(request.change, RecoverDomain | change_request.ReplaceDomainAttributes)
+
+
 def _review_request(request: change_request.ChangeRequest, review: Review) -> requests.DomainChangeRequestReport | None:
-    """Return what a request changes; None, after a warning, if the documents to verify that are not at hand."""
+    """Return what a request changes; None if the documents to verify that are not at hand."""
     try:
         domain = read_domain(review.locate_documents())
         return requests.build_request_report(domain.state, request, requests.preview_request(domain, request))
@@ -101,9 +107,13 @@ def _review_request(request: change_request.ChangeRequest, review: Review) -> re
         reason = error.problem if isinstance(error, OperatorError) else error
     # In a bounded history, the signature also confirms the state that the request names (L42).
     print_message(
-        f"warning: cannot show what this request changes: {reason}",
-        "before you pass the signature on, repeat this with --data, --namespace, or --domain-directory and --domain",
+        f"cannot show what this request changes: {reason}",
+        "to see it, repeat this with --data, --namespace, or --domain-directory and --domain",
     )
+    if not _may_recover(request):  # after a disaster, no copy of the documents may be at hand
+        require_yes(
+            "Sign the request without seeing what it changes?", yes=review.may_skip, outcome="nothing was signed"
+        )
     return None
 
 

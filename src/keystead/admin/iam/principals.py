@@ -35,12 +35,11 @@ from keystead.core.identities.web_trust import find_provider_problems
 from keystead.core.objects.policy_validation import describe_idle_s3_deny
 from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, PolicyKind, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
-from keystead.core.text import decode_text, describe_position, find_lookalike
+from keystead.core.text import MAX_FILE_BYTES, decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.advice import build_missing_installation_error, complete_commands
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.service_user import act_as_owner
-from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.credentials import ProcessCredentials, print_credentials
 from keystead.output.formatting import create_table, format_command, format_multiline_cell

@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from keystead.backup.state import copy_mark
+from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.errors import OperatorError, UsageError
 from keystead.host import service_names
 from keystead.host.advice import format_repetition
-from keystead.host.config import toml_io
+from keystead.host.config import request_quotas, toml_io
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.supervised_settings import read_last_options
 from keystead.host.data_directory import RUN_DIRECTORY
@@ -27,6 +28,8 @@ _OPTIONS_BY_SETTING: Final = {
     "audit_archives": "--audit-archive",
     "audit_keep": "--audit-keep",
     "identity_names": "--identity-name",
+    "request_quotas": "--request-quota",
+    "most_keys": "--most-keys",
 }
 
 
@@ -53,6 +56,22 @@ def read_kept_settings(data: Path, given: Collection[str], *, has_identity_servi
                 )
             try_print_message(f"as at the last start: {shlex.join(words)}; to turn that off, add {switch}")
             kept |= inherited
+    return kept
+
+
+def read_kept_quotas(data: Path, given: Collection[str], given_rates: Collection[str]) -> dict[str, Any]:
+    """Return the last start's quotas that this one does not set, and name them. Raising one resets no other."""
+    front_end = _read_configuration(data, service_names.FRONT_END_SERVICE)
+    last_rates = {} if "--no-request-quota" in given else front_end.get("request_quotas", {})
+    replaced = request_quotas.parse_options(given_rates)
+    kept: dict[str, Any] = {}
+    if rates := tuple(f"{name}={rate}" for name, rate in last_rates.items() if name not in replaced):
+        kept["request_quotas"] = rates
+    if "--most-keys" not in given and front_end.get("most_keys", MAX_KEYS_PER_ACCOUNT) != MAX_KEYS_PER_ACCOUNT:
+        kept["most_keys"] = front_end["most_keys"]
+    if kept:
+        reset = "; for the default rates, add --no-request-quota" if rates else ""
+        try_print_message(f"as at the last start: {shlex.join(list_words(kept))}{reset}")
     return kept
 
 

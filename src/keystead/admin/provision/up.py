@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.admin.common import clone_checks
-from keystead.admin.database_options import check_database_url
+from keystead.admin.database_options import check_database_url, refuse_ignored_address
 from keystead.admin.provision import kept_options
 from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
@@ -128,7 +128,9 @@ def run_all_services(options: UpOptions) -> int:
 def _complete_options(data: Path, options: UpOptions) -> UpOptions:
     """Add the options that are kept from the last start, and the trial image's TLS names; raises UsageError."""
     kept = kept_options.read_kept_settings(data, options.given, has_identity_service=options.identity_port is not None)
+    kept |= kept_options.read_kept_quotas(data, options.given, options.request_quotas)
     command_line = f"{options.command_line} {shlex.join(kept_options.list_words(kept))}".strip()
+    kept["request_quotas"] = (*kept.get("request_quotas", ()), *options.request_quotas)
     options = replace(options, **kept, command_line=command_line)
     if "--audit-keep" in options.given and not options.audit_archives:
         _refuse_unless_repeated(
@@ -416,6 +418,8 @@ def _choose_databases(directory: DataDirectory, regions: Sequence[str], options:
     used = [url for url in (*created.values(), *existing) if url is not None]
     if used and (None in created.values() or len(set(used)) < len(used)):
         raise UsageError("each region needs its own database", "give one --database for each --region")
+    for url in filter(None, created.values()):
+        refuse_ignored_address(url)
     return {region: url for region, url in created.items() if url is not None}
 
 

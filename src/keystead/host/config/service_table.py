@@ -17,7 +17,7 @@ from keystead.host.config import request_quotas
 from keystead.host.config import schema as config_schema
 from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
 from keystead.host.config.module_schema import ModuleConfiguration
-from keystead.host.config.setting_options import Option, Protection
+from keystead.host.config.setting_options import Option
 from keystead.host.cores import ALL_CORES
 
 TLS_CERTIFICATE_FILE: Final = "tls.pem"
@@ -57,17 +57,11 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Private key of the certificate, PEM."""
     public_name: Annotated[str, Option("--public-name", service_names.FRONT_END_SERVICE)] = ""
     """The name in the URLs for clients; if empty, one is taken from the certificate."""
-    request_quotas: Annotated[
-        tuple[str, ...],
-        Option("--request-quota", service_names.FRONT_END_SERVICE),
-        Protection(service_names.FRONT_END_SERVICE, "request_quotas", "the default quotas apply"),
-    ] = ()
+    request_quotas: Annotated[tuple[str, ...], Option("--request-quota", service_names.FRONT_END_SERVICE)] = ()
     """Request quotas, each written as ``NAME=RATE``."""
-    most_keys: Annotated[
-        int,
-        Option("--most-keys", service_names.FRONT_END_SERVICE, "most_keys"),
-        Protection(service_names.FRONT_END_SERVICE, "most_keys", "the default limit applies"),
-    ] = MAX_KEYS_PER_ACCOUNT
+    most_keys: Annotated[int, Option("--most-keys", service_names.FRONT_END_SERVICE, "most_keys")] = (
+        MAX_KEYS_PER_ACCOUNT
+    )
     """Maximum number of keys per account."""
     attestation_roots: tuple[Path, ...] = ()
     """PEM files with the root certificates of attestation documents."""

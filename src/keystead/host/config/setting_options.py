@@ -17,15 +17,6 @@ class Option(NamedTuple):
     """The field of the service's configuration, if the value is written there."""
 
 
-class Protection(NamedTuple):
-    """Marks a setting that ``keystead up`` must not lose without a warning."""
-
-    service: str
-    field: str
-    """A field of that service's configuration that has its default only without the option."""
-    consequence: str
-
-
 def collect_annotations(settings_type: type[msgspec.Struct], kind: type[Note]) -> dict[str, Note]:
     """Return the annotations of one kind, by the name of their setting."""
     found = {}

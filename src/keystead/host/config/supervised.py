@@ -15,7 +15,6 @@ from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import schema, service_table
 from keystead.host.config.module_schema import PartnerDomain, TrustedRegionsConfiguration
-from keystead.host.config.omitted_options import describe_omitted_options
 from keystead.host.config.operator_edits import preserve_edits
 from keystead.host.config.service_table import SINGLE_INSTANCE_SERVICES, Service
 from keystead.host.config.supervised_settings import (
@@ -268,6 +267,4 @@ def _apply_edits(generated: Configuration, path: Path) -> Configuration:
     except OperatorError as error:  # keys must be usable even so
         try_print_message(f"{error.problem}; the file was regenerated without your edits")
         return generated
-    for warning in describe_omitted_options(previous, generated):
-        try_print_message(warning)
     return preserve_edits(generated, previous)

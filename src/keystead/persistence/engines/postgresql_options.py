@@ -5,13 +5,14 @@ import os
 import re
 import ssl
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qsl, urlencode
 
 from keystead.core.database_urls import split_database_url
-from keystead.core.text import to_utf8
-from keystead.errors import OperatorError
+from keystead.core.text import read_limited, to_utf8
+from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.primitives.tls import create_client_context
 
 CONNECT_TIMEOUT_SECONDS: Final = 3.0
@@ -66,12 +67,20 @@ def build_connect_options(url: str) -> dict[str, Any]:
         else:  # asyncpg would load all authorities again for each connection
             arguments["ssl"] = create_client_context()
     if password_file := os.environ.get(PASSWORD_FILE_VARIABLE):
-        arguments["password"] = lambda: to_utf8(Path(password_file).read_bytes()).decode().rstrip("\r\n")
+        arguments["password"] = partial(_read_password, password_file)
     return arguments | {"dsn": parts._replace(query=urlencode(parameters)).geturl()}
 
 
+def _read_password(path: str) -> str:
+    try:
+        with Path(path).open("rb") as file:
+            return to_utf8(read_limited(file, path)).decode().rstrip("\r\n")
+    except OSError as error:
+        raise RepositoryUnavailable(f"cannot read the database password in {path}: {error.strerror}") from None
+
+
 def describe_ignored_address(url: str) -> str:
-    """Return a warning if libpq would connect to a remote ``hostaddr``, but asyncpg connects to this host."""
+    """Return the problem if libpq would connect to a remote ``hostaddr``, but asyncpg connects to this host."""
     parts = split_database_url(url)
     settings = dict(parse_qsl(parts.query))
     if "service" in settings:
@@ -80,10 +89,7 @@ def describe_ignored_address(url: str) -> str:
     address = _get_setting(settings, "hostaddr")
     if _is_remote(hosts) or not _is_remote(address):
         return ""
-    return (
-        f"Keystead ignores hostaddr and PGHOSTADDR, so it uses the database on this host, not that on {address}. "
-        "Remove the setting, and name the server that has your keys as the host"
-    )
+    return f"hostaddr and PGHOSTADDR are not supported: the URL means the database on this host, not that on {address}"
 
 
 def accepts_any_server(url: str) -> bool:

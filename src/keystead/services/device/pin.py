@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.core.ports import Disk
-from keystead.core.text import decode_text
+from keystead.core.text import decode_text, read_limited
 from keystead.errors import FormatError, OperatorError
 
 _REJECTED_PIN_FILE: Final = "refused-pin"
@@ -21,11 +21,14 @@ class PinFile:
     def read(self) -> str:
         """Return the PIN; raises OperatorError if it cannot be read or the device has rejected it."""
         try:
-            pin, _, _ = decode_text(self._path.read_bytes()).partition("\n")
+            with self._path.open("rb") as file:
+                pin, _, _ = decode_text(read_limited(file, str(self._path))).partition("\n")
             was_refused = self._disk.read(_REJECTED_PIN_FILE) == self._read_file_version()
-        except (OSError, FormatError):
+        except (OSError, FormatError) as error:
+            reason = error.strerror if isinstance(error, OSError) else "it is not text"  # the error may quote the PIN
             raise OperatorError(
-                f"cannot read the PIN in {self._path}", "name a file in pin_file that the device service may read"
+                f"cannot read the PIN in {self._path}: {reason}",
+                "name a file in pin_file that the device service may read",
             ) from None
         if was_refused:
             raise OperatorError(

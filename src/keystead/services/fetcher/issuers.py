@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.core.text import to_utf8
+from keystead.core.text import read_limited, to_utf8
 from keystead.errors import PeerUnavailable
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient, describe_proxy
 
@@ -106,7 +106,8 @@ def normalize_host(host: str) -> str:
 def _read_bearer_token(path: str) -> str:
     """Read a token file on every request, because Kubernetes replaces projected tokens; raises PeerUnavailable."""
     try:
-        token = to_utf8(Path(path).read_bytes()).strip()
+        with Path(path).open("rb") as file:
+            token = to_utf8(read_limited(file, path)).strip()
     except OSError as error:
         raise PeerUnavailable(f"cannot read the bearer token in {path}: {error.strerror}") from None
     # http.client would put an invalid header into its error message, and so into the log.

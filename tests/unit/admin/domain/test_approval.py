@@ -71,7 +71,9 @@ def sign_apart(documents: DomainDirectory, change: AddOperator) -> Approval:
     """Return ada's options once ben has signed the request that her first attempt wrote."""
     with pytest.raises(SignaturesMissingError) as missing:
         Approval(keys=(Path("ada"),)).approve(documents, change)
-    assert run_cli(["operator", "sign", str(missing.value.request), "--key", "ben", "--output", "ben.sig"]) == 0
+    assert (
+        run_cli(["operator", "sign", "--yes", str(missing.value.request), "--key", "ben", "--output", "ben.sig"]) == 0
+    )
     return Approval(keys=(Path("ada"),), signatures=(Path("ben.sig"),))
 
 

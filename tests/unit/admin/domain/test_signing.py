@@ -22,6 +22,7 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
+from tests.questions import find_repetition
 from tests.simulators.parties import Parties, Person, make_quorum_rule
 
 PASSPHRASE = "an example"
@@ -94,8 +95,8 @@ def test_signatures_made_in_different_ways_count_toward_one_quorum(
     """A key file, ssh-agent and ssh-keygen sign the same bytes, and all signatures are accepted."""
     folder = request_file.parent
     by_file, by_agent, by_keygen = folder / "a.sig", folder / "b.sig", folder / "one.request.sig"
-    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada", "-o", by_file) == 0
-    assert run_keystead("operator", "sign", request_file, "--agent", keys / "ben.pub", "-o", by_agent) == 0
+    assert run_keystead("operator", "sign", "--yes", request_file, "--key", keys / "ada", "-o", by_file) == 0
+    assert run_keystead("operator", "sign", "--yes", request_file, "--agent", keys / "ben.pub", "-o", by_agent) == 0
     run_ssh_keygen("-Y", "sign", "-n", SSHSIG_NAMESPACE, "-f", str(keys / "cy"), str(request_file))
     for number, pair in enumerate(((by_file, by_agent), (by_agent, by_keygen), (by_file, by_keygen))):
         target = folder / f"{number}.approved"
@@ -108,7 +109,7 @@ def test_an_incomplete_quorum_is_reported_with_the_operators_who_can_still_sign(
 ) -> None:
     """Two signatures of one operator count once."""
     signature = request_file.parent / "a.sig"
-    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada", "-o", signature) == 0
+    assert run_keystead("operator", "sign", "--yes", request_file, "--key", keys / "ada", "-o", signature) == 0
     assert (
         run_keystead("operator", "gather", request_file, signature, signature, *copied_domain_options)
         == ExitStatus.WAITING
@@ -142,13 +143,13 @@ def test_programs_can_track_a_request_through_json_output(
     )
     written = json.loads(capsys.readouterr().out)
     assert (written["request"], written["changes"]["kind"]) == ("one.request", "add-domain-key")
-    signed = answered("operator", "sign", "one.request", "--key", keys / "ada", "-o", "a.sig")
+    signed = answered("operator", "sign", "--yes", "one.request", "--key", keys / "ada", "-o", "a.sig")
     key = (keys / "ada.pub").read_text().split()[1]
     assert signed == {"signature": "a.sig", "signer": f"ssh-ed25519 {key}", "changes": None}
     waiting = answered("operator", "gather", "one.request", "a.sig", *copied_domain_options)
     assert (waiting["quorum"], waiting["signed_by"], waiting["approved"]) == (False, ["ada"], None)
     assert not (tmp_path / "one.request.approved").exists()
-    answered("operator", "sign", "one.request", "--key", keys / "ben", "-o", "b.sig")
+    answered("operator", "sign", "--yes", "one.request", "--key", keys / "ben", "-o", "b.sig")
     done = answered("operator", "gather", "one.request", "a.sig", "b.sig", *copied_domain_options)
     assert (done["quorum"], done["approved"]) == (True, "one.request.approved")
 
@@ -159,7 +160,7 @@ def test_signatures_by_unknown_keys_are_rejected(
     """As in a module, a signature with another key invalidates the request."""
     run_ssh_keygen("-t", "ed25519", "-N", "", "-f", str(tmp_path / "stranger"))
     signature = tmp_path / "s.sig"
-    assert run_keystead("operator", "sign", request_file, "--key", tmp_path / "stranger", "-o", signature) == 0
+    assert run_keystead("operator", "sign", "--yes", request_file, "--key", tmp_path / "stranger", "-o", signature) == 0
     assert run_keystead("operator", "gather", request_file, signature, *copied_domain_options) == ExitStatus.REFUSED
     assert not request_file.with_name("one.request.approved").exists()
 
@@ -179,9 +180,9 @@ def test_a_key_with_a_passphrase_signs_through_ssh_keygen(
     monkeypatch.setenv("SSH_ASKPASS", str(asking))
     monkeypatch.setenv("SSH_ASKPASS_REQUIRE", "force")
     monkeypatch.setenv("EXAMPLE_PASSPHRASE", "another")
-    assert run_keystead("operator", "sign", request_file, "--key", key) == ExitStatus.UNREACHABLE
+    assert run_keystead("operator", "sign", "--yes", request_file, "--key", key) == ExitStatus.UNREACHABLE
     monkeypatch.setenv("EXAMPLE_PASSPHRASE", PASSPHRASE)
-    assert run_keystead("operator", "sign", request_file, "--key", key) == 0
+    assert run_keystead("operator", "sign", "--yes", request_file, "--key", key) == 0
     (signature,) = files.read_signatures([request_file.with_name("one.request.sig")])
     signed = OperatorKey.load((keys / "ada").read_bytes()).sign(SSHSIG_NAMESPACE, request_file.read_bytes())
     assert signature.signature == signed
@@ -224,11 +225,13 @@ def test_signing_shows_what_show_does(request_file, keys, copied_domain_options,
 
 
 @pytest.mark.parametrize("has_strangers_directory", [False, True])
-def test_signing_without_documents_says_that_it_shows_nothing(request_file, keys, capsys, has_strangers_directory):
+def test_signing_without_documents_needs_consent(request_file, keys, capsys, has_strangers_directory):
     if has_strangers_directory:
         Path("keystead-data/domain").mkdir(parents=True)
     capsys.readouterr()
-    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada") == 0
+    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada") == ExitStatus.REFUSED
+    assert not request_file.with_name("one.request.sig").exists()
+    assert run_keystead(*find_repetition(capsys.readouterr().err)) == 0
     printed = capsys.readouterr()
     assert "cannot show what this request changes" in printed.err
     assert ("someone else's" in printed.err) == has_strangers_directory
@@ -270,9 +273,9 @@ def test_lowering_a_quorum_threshold_prints_a_warning(
 
 def test_a_missing_or_unusable_signing_key_is_reported(request_file: Path, keys: Path) -> None:
     """One key signs: a public key or a missing file is refused."""
-    assert run_keystead("operator", "sign", request_file) == ExitStatus.USAGE
-    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada.pub") == ExitStatus.REFUSED
-    assert run_keystead("operator", "sign", request_file, "--key", keys / "nobody") == ExitStatus.NOT_FOUND
+    assert run_keystead("operator", "sign", "--yes", request_file) == ExitStatus.USAGE
+    assert run_keystead("operator", "sign", "--yes", request_file, "--key", keys / "ada.pub") == ExitStatus.REFUSED
+    assert run_keystead("operator", "sign", "--yes", request_file, "--key", keys / "nobody") == ExitStatus.NOT_FOUND
 
 
 @pytest.mark.parametrize(("file", "status"), [("ben.pub", ExitStatus.UNREACHABLE), ("ben", ExitStatus.REFUSED)])
@@ -281,7 +284,7 @@ def test_signing_with_an_agent_fails_without_a_usable_agent(
 ) -> None:
     """Without an agent, the private key beside the public one is not used. A private key file is refused."""
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
-    assert run_keystead("operator", "sign", request_file, "--agent", keys / file) == status
+    assert run_keystead("operator", "sign", "--yes", request_file, "--agent", keys / file) == status
     assert not request_file.with_name("one.request.sig").exists()
 
 

@@ -61,7 +61,7 @@ class RequestHandler:
 
     def sign(self, name: str, *how: object) -> int:
         """Sign a request."""
-        return run_keystead_command("operator", "sign", self.get_request_path(name), *how)
+        return run_keystead_command("operator", "sign", "--yes", self.get_request_path(name), *how)
 
     def sign_with_device(self, name: str) -> int:
         """Sign a request with the device."""

@@ -180,19 +180,6 @@ def test_a_module_with_a_device_has_a_device_service(tmp_path: Path, monkeypatch
     assert configured.device == load(tmp_path / "run" / "device-3.toml", DeviceConfiguration).listen
 
 
-def test_a_start_names_each_protecting_option_that_it_omits(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    for plan in (MINIMAL_PLAN, PLAN_WITH_EVERY_OPTION, PLAN_WITH_EVERY_OPTION):
-        write_all(plan)
-    assert not capfd.readouterr().err
-    write_all(MINIMAL_PLAN)
-    warnings = capfd.readouterr().err
-    for option in ("--most-keys", "--request-quota"):
-        assert warnings.count(option) == 1
-
-
 def test_a_restored_directory_gets_the_shared_edits_and_the_others_are_named(tmp_path, monkeypatch, capsys):
     original, restored = tmp_path / "original", tmp_path / "restored"
     for directory in (original, restored):

@@ -180,9 +180,8 @@ def test_a_broken_service_file_is_not_quoted(connect, write_service):
     assert "hunter2" not in f"{refusal.value} {refusal.value.next_step}"
 
 
-@pytest.mark.parametrize(("host", "is_local"), [("127.0.0.1", True), ("localhost", False)])
-def test_a_remote_hostaddr_gets_a_warning_if_the_local_server_is_used(connect, monkeypatch, capsys, host, is_local):
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_a_remote_hostaddr_does_not_stop_a_running_installation(connect, monkeypatch, host):
     monkeypatch.setenv("PGHOSTADDR", "127.0.0.2")
     assert connect("", host)
     check_database_url(f"postgresql://{host}/keys")
-    assert ("not that on 127.0.0.2" in capsys.readouterr().err) == is_local

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from keystead.core.text import MAX_FILE_BYTES
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.engines.postgresql_options import PASSWORD_FILE_VARIABLE
@@ -24,6 +25,9 @@ def test_open_connections_serve_until_the_file_has_the_new_password(tmp_path, mo
 
             server.query("SELECT pg_terminate_backend(pid, 9000) FROM pg_stat_activity WHERE usename = 'service'")
             with pytest.raises(RepositoryUnavailable, match="InvalidPassword"):
+                await database.fetch("SELECT 1")
+            file.write_bytes(b"x" * (MAX_FILE_BYTES + 1))
+            with pytest.raises(RepositoryUnavailable, match="larger than 4 MiB"):
                 await database.fetch("SELECT 1")
             file.write_text(r"n:e\w ")
             await database.fetch("SELECT 1")

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from keystead.bootstrap import fetcher
+from keystead.core.text import MAX_FILE_BYTES
 from keystead.errors import FormatError, OperatorError, PeerUnavailable
 from keystead.services.fetcher.issuers import IssuerClient
 from keystead.services.fetcher.server import JwksDownloadServer
@@ -150,6 +151,9 @@ def test_a_bearer_token_is_read_for_each_request_and_never_shown(
     host, file = f"localhost:{provider.port}", tmp_path / "token"
     client = create_client(certificate, {host: str(file)}, host)
     with pytest.raises(PeerUnavailable, match="cannot read the bearer token"):
+        client.fetch_key_set(provider.url)
+    file.write_bytes(b"x" * (MAX_FILE_BYTES + 1))
+    with pytest.raises(PeerUnavailable, match="larger than 4 MiB"):
         client.fetch_key_set(provider.url)
     file.write_text("hunter2\nhunter2")
     with pytest.raises(PeerUnavailable, match="on one line") as error:

@@ -16,7 +16,7 @@ from keystead.admin.backup.pods import objects, surviving_volumes
 from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.common import kubernetes
-from keystead.admin.database_options import build_pgpass_content, check_database_url
+from keystead.admin.database_options import build_pgpass_content, check_database_url, refuse_ignored_address
 from keystead.backup.full.create import require_installation
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.backup.full.scratch import create_scratch
@@ -150,6 +150,7 @@ def _list_next_commands(
 def _check_destination(destination: Destination, *, is_restored: bool) -> str | None:
     """Return a surviving claim if only the database is to be filled."""
     check_database_url(destination.database)
+    refuse_ignored_address(destination.database)
     claim = surviving_volumes.find_surviving_claim(destination.cluster)
     if claim is not None and is_restored:  # as after a recovery, whose modules are not those on the volumes
         raise surviving_volumes.build_volume_error(destination.cluster, claim)

@@ -14,7 +14,7 @@ import msgspec
 
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.restore.database_differences import compare_with_backup
-from keystead.admin.database_options import build_pgpass_content, check_database_url
+from keystead.admin.database_options import build_pgpass_content, check_database_url, refuse_ignored_address
 from keystead.admin.domain.files import read_document
 from keystead.backup.full.create import require_installation
 from keystead.backup.full.scratch import create_temporary_directory
@@ -44,6 +44,7 @@ class Survivor(msgspec.Struct, frozen=True):
         """Raise UsageError for an unusable URL."""
         for url in self.urls:
             check_database_url(url)
+            refuse_ignored_address(url)
 
 
 def check_databases(regions: Sequence[Path], survivor: Survivor | None, builder: ResultBuilder) -> dict[Path, str]:

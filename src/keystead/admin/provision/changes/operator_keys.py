@@ -10,11 +10,11 @@ from keystead.core.domain.state import DomainState, Operator, derive_operator_id
 from keystead.core.key_text import (
     normalize_key,
 )
+from keystead.core.text import MAX_FILE_BYTES
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, Refusal
 from keystead.host import safe_paths, service_names
 from keystead.host.advice import format_command
 from keystead.host.setup_record import read_setup_record
-from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.system import fsync_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorKey

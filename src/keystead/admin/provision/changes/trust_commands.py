@@ -21,6 +21,7 @@ from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.client.streams import describe_source, read_file
 from keystead.core.key_text import normalize_key
+from keystead.core.text import MAX_FILE_BYTES
 from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host import certificate_store
 from keystead.host.advice import format_command
@@ -29,7 +30,6 @@ from keystead.host.config import production
 from keystead.host.config.other_hosts import read_other_hosts
 from keystead.host.questions import require_yes
 from keystead.host.service_names import FRONT_END_SERVICE
-from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.primitives.certificates import describe_invalid_period

@@ -42,6 +42,7 @@ from keystead.host.config.other_hosts import PeerHost, PeerHostAddresses
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation
+from keystead.host.questions import require_yes
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -293,7 +294,9 @@ def _suggest_join_options(root: Path, invitation: Invitation) -> Iterator[str]:
         yield from ("--database-password-file", "FILE")
 
 
-def accept_join_request(root: Path, application: Path, expected_fingerprint: str | None, *, as_json: bool) -> int:
+def accept_join_request(
+    root: Path, application: Path, expected_fingerprint: str | None, *, yes: bool = False, as_json: bool
+) -> int:
     """Record the address of a new host, so that this host's services can use its services."""
     applicant, change = read_join_request(application)
     fingerprint = compute_host_fingerprint(change)
@@ -305,11 +308,15 @@ def accept_join_request(root: Path, application: Path, expected_fingerprint: str
         )
     service_config.parse_tcp_address(applicant.host.address)
     known = _read_other_hosts(root)
-    hosts = [*(entry for entry in known if entry.name != applicant.host.name), applicant.host]
-    _write_file_listing_other_hosts(root, hosts)
     for entry in known:
         if entry.name == applicant.host.name and entry.address != applicant.host.address:
-            print_message(f"warning: this replaces the host {entry.name} at {entry.address}, which has the same name")
+            require_yes(
+                f"Is the host at {applicant.host.address} to replace {entry.name} at {entry.address}?",
+                yes=yes,
+                otherwise="if both are to run, set the new host up again with another --name",
+            )
+    hosts = [*(entry for entry in known if entry.name != applicant.host.name), applicant.host]
+    _write_file_listing_other_hosts(root, hosts)
     if as_json:
         print_json(
             {"hosts": [entry.name for entry in hosts], "fingerprint": fingerprint, "address": applicant.host.address}

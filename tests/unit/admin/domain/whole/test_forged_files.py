@@ -67,7 +67,7 @@ def test_a_signature_of_another_request_is_not_gathered(data, tmp_path):
     for name in ("one", "other"):
         assert run_cli(["domain", "request", "--data", str(data), "--output", f"{name}.request", "add-domain-key"]) == 0
     before = set(tmp_path.iterdir())
-    assert run_cli(["operator", "sign", str(tmp_path / "other.request"), "--key", str(tmp_path / "ada")]) == 0
+    assert run_cli(["operator", "sign", "--yes", str(tmp_path / "other.request"), "--key", str(tmp_path / "ada")]) == 0
     signatures = list(set(tmp_path.iterdir()) - before)
     with pytest.raises(ForbiddenError, match="the modules will reject this request"):
         gather_signatures(DomainDocumentLocation(data=data), tmp_path / "one.request", signatures, None, as_json=False)

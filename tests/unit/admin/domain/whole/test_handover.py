@@ -53,7 +53,7 @@ def test_a_change_of_rules_names_both_quorums(capsys):
 
 def test_an_installation_without_the_new_quorum_names_the_missing_signers(capsys):
     run_cli([*NEW_RULES])
-    run_cli(["operator", "sign", "request", "--key", str(FIRST_KEY)])
+    run_cli(["operator", "sign", "--yes", "request", "--key", str(FIRST_KEY)])
     capsys.readouterr()
     assert run_cli(["domain", "install", "request", "request.sig"]) == ExitStatus.REFUSED
     refusal = capsys.readouterr().err

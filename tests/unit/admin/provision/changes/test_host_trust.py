@@ -12,9 +12,9 @@ from keystead.admin.provision.changes.host_trust import inherit_certificates
 from keystead.admin.provision.changes.trust_commands import add_certificates
 from keystead.backup.state.continuous_files import BackupPolicy, read_policy, write_policy
 from keystead.cli.app import run_cli
+from keystead.core.text import MAX_FILE_BYTES
 from keystead.errors import ForbiddenError
 from keystead.host.certificate_store import read_certificates, read_chains, read_trust
-from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.terminal import ExitStatus
 from tests.questions import answer_questions
 from tests.unit.admin.provision.changes.tls_hosts import ALL, TlsHost

@@ -14,12 +14,14 @@ from keystead.core.domain.fingerprints import compute_host_fingerprint
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import compute_module_fingerprint
 from keystead.errors import ForbiddenError
+from keystead.host.config import production
 from keystead.host.config.other_hosts import PeerHost
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
+from tests.questions import find_repetition
 from tests.simulators.parties import Parties, make_domain_member, make_person, make_quorum_rule
 from tests.simulators.simulated_host import SeededRandomness
 from tests.unit.admin.provision.host_files import make_host
@@ -80,7 +82,7 @@ def test_keys_replaced_in_transit_are_detected(
     (shown,) = json.loads(capsys.readouterr().out)["changes"]["compare"]
     assert shown["fingerprint"] == printed
     assert (
-        run_cli(["operator", "sign", str(data.parent / "one.request"), "--key", str(data.parent / "ada")])
+        run_cli(["operator", "sign", "--yes", str(data.parent / "one.request"), "--key", str(data.parent / "ada")])
         == ExitStatus.DONE
     )
     assert printed in capsys.readouterr().err
@@ -152,20 +154,27 @@ def test_a_join_request_with_another_fingerprint_is_not_accepted(join_request_fi
         join_hosts.accept_join_request(tmp_path, join_request_file, "0000", as_json=False)
 
 
-def test_accepting_a_host_with_a_known_name_names_the_one_that_it_replaces(
+def test_accepting_a_host_with_a_known_name_replaces_the_other_only_if_confirmed(
     join_request_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("password").write_text("of the database\n")
     root = make_host("host-a")
     domain = DataDirectory(root / "var/lib/keystead").read_installation().domain
-    for address in ("192.0.2.2:7700", "192.0.2.3:7700"):
-        assert "replaces" not in capsys.readouterr().err
+
+    def accept(address: str) -> int:
         file = edit_join_request(
             join_request_file, domain=domain, host={"name": "host-b", "address": address, "modules": ["module-1"]}
         )
-        join_hosts.accept_join_request(root, file, None, as_json=False)
-    assert "this replaces the host host-b at 192.0.2.2:7700" in capsys.readouterr().err
+        return run_cli(["host", "accept", str(file), "--root", str(root)])
+
+    assert accept("192.0.2.2:7700") == accept("192.0.2.2:7700") == ExitStatus.DONE
+    hosts = root / production.HOSTS_FILE.relative_to("/")
+    before = hosts.read_text()
+    assert accept("192.0.2.3:7700") == ExitStatus.REFUSED
+    assert hosts.read_text() == before
+    assert run_cli(find_repetition(capsys.readouterr().err)) == ExitStatus.DONE
+    assert hosts.read_text() == before.replace("192.0.2.2", "192.0.2.3") != before
 
 
 def test_every_invitation_that_is_written_can_be_read(tmp_path: Path, monkeypatch) -> None:
