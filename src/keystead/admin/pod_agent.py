@@ -71,6 +71,7 @@ def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[
 def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> None:
     from keystead.admin.backup.pods import drill, keys, recipients
     from keystead.admin.backup.restore.drill import record_drill
+    from keystead.admin.backup.settings import replaced_keys
     from keystead.output.printing import TerminalDialog, print_result
 
     match request["type"]:
@@ -81,6 +82,11 @@ def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> No
             pipe.send([keys.read_pin(volume)])
         case "WaitRequest":
             pipe.send(recipients.wait_for_writer(data, convert(request, recipients.WaitRequest)))
+        case "ReplacedKeysRequest":
+            pipe.send(replaced_keys.list_predecessors_of(data, request["current"]))
+        case "KeyChangeRecord":
+            replaced_keys.record_change(data, removed=request["removed"], trusted=request["trusted"])
+            pipe.send(message=True)
         case "DrillRequest":
             command_data = pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY)
             drill.send_expectation(pipe, data, command_data, convert(request, drill.DrillRequest), TerminalDialog())

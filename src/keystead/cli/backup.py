@@ -332,7 +332,10 @@ def _change_recipients(
     from keystead.admin.backup.settings import setup
 
     if cluster := _get_cluster():
-        _finish(recipients.change_recipients(cluster, new_key, removed, _DIALOG, as_json=as_json), as_json=as_json)
+        result = recipients.change_recipients(
+            cluster, new_key, removed, _DIALOG, is_confirmed=is_confirmed, as_json=as_json
+        )
+        _finish(result, as_json=as_json)
     _finish(setup.change_recipients(data, new_key, removed, _DIALOG, is_confirmed=is_confirmed), as_json=as_json)
 
 

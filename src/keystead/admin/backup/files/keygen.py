@@ -18,8 +18,10 @@ def write_keys_file(
     """Write the file with which extra copies are encrypted for these recovery keys; raises OperatorError."""
     if os.path.lexists(output) or output.resolve() in {file.resolve() for file in recovery_files}:
         raise ForbiddenError(f"{output} is already in use", "choose another file with --output")
-    if not is_new_key_wanted:
-        for file in recovery_files:
+    for file in recovery_files:
+        if file.is_file():  # a pipe can be read only once
+            recovery_key_guard.refuse_key_replaced_on_this_host(file)
+        elif not is_new_key_wanted:
             recovery_key_guard.refuse_missing_file_on_this_host(file, dialog)
     keys = recovery_keys.WriterKeys()
     for file in recovery_files:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.pods import keys, objects
+from keystead.admin.backup.settings import recovery_key_guard
 from keystead.admin.backup.settings.setup import SetupOptions
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message
@@ -29,6 +30,7 @@ from keystead.host.advice import format_command
 from keystead.host.config import pods
 from keystead.host.exit_status import ExitStatus
 from keystead.output.result import Dialog, Remark, Result
+from keystead.primitives import age
 
 _ROLES_WITH_PINS: Final = (service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE)
 _SECRET_TIMEOUT_SECONDS: Final = 150
@@ -49,6 +51,19 @@ class WaitRequest(Message, frozen=True):
     """Whether the writer must also have stopped reporting an unfinished change."""
 
 
+class ReplacedKeysRequest(Message, frozen=True):
+    """Asks for the fingerprints of the recovery keys that these have replaced."""
+
+    current: Sequence[str]
+
+
+class KeyChangeRecord(Message, frozen=True):
+    """Records in the database which recovery keys an operator has removed, and which ones the backups are for."""
+
+    removed: Sequence[str]
+    trusted: Sequence[str]
+
+
 def set_up_backups(cluster: Cluster, options: SetupOptions, dialog: Dialog, *, as_json: bool) -> Result:
     """Pin the recipients on every volume, and take a backup; raises OperatorError."""
     if options.target or options.s3_settings or options.keep or options.keep_days is not None:
@@ -65,7 +80,10 @@ def set_up_backups(cluster: Cluster, options: SetupOptions, dialog: Dialog, *, a
                 f"there is no file {file}, but this installation already has a recovery key",
                 "give --recovery-key the key from your safe place, or add --new-recovery-key if you want another one",
             )
-        chosen = recovery_keys.add_recipient(chosen, objects.load_recovery_key(file, dialog))
+        identity = objects.load_recovery_key(file, dialog)
+        if not options.is_new_key_wanted:
+            _refuse_replaced_key(cluster, identity, chosen, dialog, override="add --new-recovery-key")
+        chosen = recovery_keys.add_recipient(chosen, identity)
     elif chosen != secret.keys:
         raise ForbiddenError(
             f"the Secret {keys.SECRET_NAME} differs from what the modules have pinned",
@@ -77,7 +95,13 @@ def set_up_backups(cluster: Cluster, options: SetupOptions, dialog: Dialog, *, a
 
 
 def change_recipients(
-    cluster: Cluster, new_key: Path | None, removed: list[str] | None, dialog: Dialog, *, as_json: bool
+    cluster: Cluster,
+    new_key: Path | None,
+    removed: list[str] | None,
+    dialog: Dialog,
+    *,
+    is_confirmed: bool = False,
+    as_json: bool,
 ) -> Result:
     """Add a recovery key, remove recipients (all others for None), or both; raises OperatorError."""
     secret, pins = _read_secret(cluster), _read_all_pins(cluster)
@@ -86,11 +110,26 @@ def change_recipients(
     if unknown and not secret.is_changing:  # the unfinished command may have removed it
         raise NotFoundError(f"there is no recipient {min(unknown)}", f"choose one of {', '.join(known)}")
     leaving = known if removed is None else removed
-    chosen = _select_pinned_keys(secret, pins)
-    chosen = replace(chosen, recipients=tuple(entry for entry in chosen.recipients if entry.fingerprint not in leaving))
+    pinned = _select_pinned_keys(secret, pins)
+    chosen = replace(pinned, recipients=tuple(entry for entry in pinned.recipients if entry.fingerprint not in leaving))
     if new_key is not None:
-        chosen = recovery_keys.add_recipient(chosen, objects.load_recovery_key(new_key, dialog))
+        identity = objects.load_recovery_key(new_key, dialog)
+        if not is_confirmed:
+            _refuse_replaced_key(cluster, identity, pinned, dialog, override="add --yes")
+        chosen = recovery_keys.add_recipient(chosen, identity)
     return _use_keys(cluster, secret, chosen, list(pins), dialog, as_json=as_json)
+
+
+def _refuse_replaced_key(
+    cluster: Cluster, identity: age.Identity, pinned: WriterKeys, dialog: Dialog, *, override: str
+) -> None:
+    fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
+    coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
+    with cluster.connect(coordinator.name, service_names.COORDINATOR_SERVICE) as pipe:
+        replaced = pipe.call(ReplacedKeysRequest(pinned.fingerprints), set[str])
+    if fingerprint in replaced:
+        sign = recovery_key_guard.describe_removal(fingerprint)
+        recovery_key_guard.confirm_replaced_key(sign, set(pinned.fingerprints) - replaced, dialog, override=override)
 
 
 def pin_new_volumes(cluster: Cluster, dialog: Dialog) -> None:
@@ -125,6 +164,10 @@ def _use_keys(
     secret = dataclasses.replace(former.replace_keys(chosen), is_changing=is_changing)
     # New pins with the old Secret would stop the backups.
     cluster.apply([objects.build_writer_secret(secret)], "--dry-run=server")
+    # First, because a command that is repeated after an interruption may no longer see what was removed.
+    removed = sorted(set(former.keys.fingerprints) - set(chosen.fingerprints))
+    with cluster.connect(coordinator.name, service_names.COORDINATOR_SERVICE) as pipe:
+        pipe.call(KeyChangeRecord(removed, chosen.fingerprints), bool)
     if is_changing:
         cluster.apply([objects.build_writer_secret(dataclasses.replace(former, is_changing=True))])
     try:
@@ -139,8 +182,8 @@ def _use_keys(
         raise
     dialog.report_progress(f"pinned {', '.join(chosen.fingerprints)} on {len(names)} volumes; waiting for a backup")
     with ResultBuilder(dialog) as builder:
-        for removed in set(former.keys.fingerprints) - set(chosen.fingerprints):
-            warning = f"{removed} is no longer a recipient, but still opens the backups that were made for it"
+        for fingerprint in removed:
+            warning = f"{fingerprint} is no longer a recipient, but still opens the backups that were made for it"
             builder.add_remarks([Remark(warning)])
         builder.add(_finish_with_backup(cluster, coordinator.name, secret, as_json=as_json))
     return builder.result

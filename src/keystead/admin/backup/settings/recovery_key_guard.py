@@ -4,6 +4,7 @@ The database and the target are only reasons to refuse. No recipient is ever tak
 """
 
 import os
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -81,9 +82,15 @@ def refuse_replaced_key(
     """
     fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
     sign = _find_sign_of_replacement(data, identity, target, dialog)
-    if sign is None or dialog.confirm(f"{sign}. Should whoever has that key be able to open the new backups?"):
+    if sign is not None:
+        confirm_replaced_key(sign, list_known_fingerprints(data) - {fingerprint}, dialog, override=override)
+
+
+def confirm_replaced_key(sign: str, other_keys: Collection[str], dialog: Dialog, *, override: str) -> None:
+    """Raise ForbiddenError unless the operator trusts a recovery key in spite of ``sign``."""
+    if dialog.confirm(f"{sign}. Should whoever has that key be able to open the new backups?"):
         return
-    current = " or ".join(sorted(list_known_fingerprints(data) - {fingerprint})) or "the newest recovery key"
+    current = " or ".join(sorted(other_keys)) or "the newest recovery key"
     raise ForbiddenError(
         f"{sign}, so it may have been replaced",
         f"give --recovery-key the file of {current}. To trust this key again, {override}",
@@ -99,8 +106,31 @@ def _find_sign_of_replacement(data: Path, identity: age.Identity, target: Replay
             if any(find_signs_of_replaced_key(_try_to_survey(source, identity, dialog), domain)):
                 return f"the recovery key {fingerprint} opens earlier backups in {source.target}, but not the newest"
     if fingerprint in replaced_keys.read_recorded_keys(data):
-        return f"an operator has removed the recovery key {fingerprint} from the backups"
+        return describe_removal(fingerprint)
     return None
+
+
+def describe_removal(fingerprint: str) -> str:
+    """Return the sign of a replacement that an installation has a record of."""
+    return f"an operator has removed the recovery key {fingerprint} from the backups"
+
+
+def refuse_key_replaced_on_this_host(file: Path) -> None:
+    """Raise ForbiddenError if an installation that this user can read has replaced the recovery key in a file."""
+    fingerprint = recovery_keys.compute_fingerprint(recovery_keys.read_recovery_key(file).recipient)
+    for data in (STATE_DIRECTORY, Path(os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY)):
+        if fingerprint in _try_to_list_replaced_keys(data):
+            raise ForbiddenError(
+                f"nothing was written, because {data} has replaced the recovery key {fingerprint} in {file}",
+                "give --recovery-key the current key, or a new file and --new-recovery-key",
+            )
+
+
+def _try_to_list_replaced_keys(data: Path) -> set[str]:
+    with suppress(OSError, OperatorError):  # the command needs no access to an installation
+        require_installation(data)
+        return replaced_keys.list_replaced_keys(data)
+    return set()
 
 
 def _list_sources(data: Path, target: ReplayOptions) -> list[ReplayOptions]:

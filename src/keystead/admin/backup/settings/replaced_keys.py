@@ -34,13 +34,18 @@ def read_recorded_keys(data: Path) -> set[str]:
 def list_replaced_keys(data: Path) -> set[str]:
     """Return the recorded fingerprints, and those whose removal a revert or version 0.11 has left unrecorded."""
     own = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints
-    catalog = continuous_files.read_catalog(data)
-    used = set(own).union(*(entry.recipients for entry in (catalog.entries if catalog else ())))
     settings = continuous_files.read_state_file(data, SETTINGS_FILE, BackupSettings)
     is_copy = continuous_files.read_foreign_origin(data) is not None  # which must not read the original's target
     newer = None if is_copy else notices.find_newer_notice(data, settings)
     current = own if newer is None or not newer.choices.recipients else newer.choices.recipients
-    return read_recorded_keys(data).union(used.difference(current) if current else ())
+    return list_predecessors_of(data, current).union(set(own).difference(current))
+
+
+def list_predecessors_of(data: Path, current: Collection[str]) -> set[str]:
+    """Return the recorded fingerprints, and those of the kept backups that are not among the ``current`` ones."""
+    catalog = continuous_files.read_catalog(data)
+    used = {key for entry in catalog.entries for key in entry.recipients} if catalog and current else set()
+    return read_recorded_keys(data).union(used.difference(current))
 
 
 def _use_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:

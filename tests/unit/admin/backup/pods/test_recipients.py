@@ -1,6 +1,7 @@
 """A new volume gets only the recipients that the modules have pinned."""
 
 import dataclasses
+import shlex
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from keystead.admin.backup.pods.recipients import pin_new_volumes
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.host.terminal import ExitStatus
 from keystead.output.printing import TerminalDialog, print_result
+from keystead.output.result import Result
 from tests.simulators.backup_host import site
 from tests.simulators.backup_pods import pods
 
@@ -98,3 +100,27 @@ def test_an_interrupted_change_is_the_writers_problem_until_it_is_repeated(pods,
             == status
         )
         assert bool(read_problem()) == (status != ExitStatus.DONE)
+
+
+@pytest.mark.parametrize("command", ["setup", "recipient add", "recipient replace"])
+def test_a_replaced_key_comes_back_only_with_a_confirmation(pods, site, monkeypatch, command):
+    monkeypatch.setattr(recipients, "_finish_with_backup", lambda *_, **__: Result())  # there is no kubelet
+    old = pods.secret.keys.recipients[0].public_key
+    backup = ("--namespace", "kms", "backup")
+    site.run_command(*backup, "recipient", "replace", "--recovery-key", "new.key")
+
+    again = (*backup, *command.split(), "--recovery-key", "recovery.key")
+    site.run_command(*again, status=ExitStatus.REFUSED)
+    assert old not in keys.read_pin(pods.host.data / "module-1").recipients
+
+    site.run_command(*again, *shlex.split(site.messages.rpartition("To trust this key again, add ")[2]))
+    assert old in keys.read_pin(pods.host.data / "module-1").recipients
+    site.run_command(*again)
+
+
+def test_a_key_that_an_earlier_version_has_replaced_is_known_from_the_kept_backups(pods, site):
+    pods.start()
+    pods.put_secret(pods.secret.replace_keys(site.create_writer_keys("new.key")))
+    pods.pin(*pods.services)
+    site.run_command(*SETUP, "--recovery-key", "recovery.key", status=ExitStatus.REFUSED)
+    assert "has removed the recovery key" in site.messages

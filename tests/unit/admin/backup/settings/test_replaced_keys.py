@@ -72,3 +72,11 @@ def test_a_key_whose_backups_are_gone_becomes_a_recipient_only_with_a_confirmati
 def test_a_key_that_the_automatic_backups_never_had_is_accepted(site, replaced):
     site.run_command("backup", "keygen", "--recovery-key", "other.key", "--output", "other.keys")
     copy(replaced, "--encrypt-with", "other.keys")
+
+
+def test_keygen_refuses_a_replaced_key_and_takes_the_current_one(site, replaced, monkeypatch):
+    monkeypatch.setenv("KEYSTEAD_DATA", str(replaced.data))
+    keygen = ("backup", "keygen", "--output", "again.keys", "--recovery-key")
+    site.run_command(*keygen, "recovery.key", status=ExitStatus.REFUSED)
+    assert not Path("again.keys").exists()
+    site.run_command(*keygen, "new.key")
