@@ -1,7 +1,10 @@
 """Checks where ``backup --to`` is to write, before anything is copied."""
 
+import fcntl
 import re
-from contextlib import suppress
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -9,11 +12,14 @@ from keystead.admin.backup.settings.continuous import require_target_directory
 from keystead.backup.full import recovery_keys
 from keystead.errors import NotFoundError, OperatorError, UsageError
 from keystead.host import volumes
+from keystead.host.open_directories import open_directory
 from keystead.host.output_file import require_unused_path
+from keystead.output.result import Dialog
 
 _REMOTE_NAME_PATTERN: Final = re.compile(r"[^/]*:")
 """A URL, or a file on another host as scp and rsync name it."""
 _MAX_RECOVERY_KEY_BYTES: Final = 16 * 1024
+_MAX_WAIT_SECONDS: Final = 600
 
 
 class Destination(NamedTuple):
@@ -44,6 +50,31 @@ def parse_destination(to: str, data: Path) -> Destination:
     require_unused_path(path, "choose another file with --to")
     require_target_directory(path.parent, data)
     return Destination(path.parent, path.name)
+
+
+@contextmanager
+def wait_for_turn(directory: Path, dialog: Dialog) -> Iterator[None]:
+    """Keep other commands from writing to a directory, because they would choose the same name in the same second.
+
+    The wait has a limit, so that a command that hangs does not end all later copies.
+    """
+    with open_directory(directory) as descriptor:
+        for waited in range(_MAX_WAIT_SECONDS):
+            if not _is_locked_by_another(descriptor):
+                break
+            if not waited:
+                dialog.report_progress(f"waiting for another command that writes to {directory}")
+            time.sleep(1)
+        yield
+
+
+def _is_locked_by_another(descriptor: int) -> bool:
+    """Take the lock if it is free."""
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:  # a share without locks still gets its copy
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 def refuse_recovery_key_inside(directory: Path, keys: recovery_keys.WriterKeys) -> None:

@@ -15,7 +15,12 @@ from keystead.admin.backup.common.omissions import describe_missing_settings
 from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.files import retention
-from keystead.admin.backup.files.destination import Destination, parse_destination, refuse_recovery_key_inside
+from keystead.admin.backup.files.destination import (
+    Destination,
+    parse_destination,
+    refuse_recovery_key_inside,
+    wait_for_turn,
+)
 from keystead.admin.backup.settings import replaced_keys, setup
 from keystead.admin.backup.status import automatic_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
@@ -69,7 +74,7 @@ def write_extra_copy(
         files = retention.read_backup_files(region.resolve(), destination.directory, keep)
         return _copy_region(files, destination.file_name, own_keys, builder)
 
-    with ResultBuilder(dialog) as builder:
+    with wait_for_turn(destination.directory, dialog), ResultBuilder(dialog) as builder:
         first = copy_region(data, builder)
         builder.add(Result(report=first))
         others = regions.apply_to_regions(included, copy_region, builder)

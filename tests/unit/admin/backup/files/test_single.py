@@ -3,6 +3,7 @@
 import errno
 import re
 import shlex
+import subprocess
 from pathlib import Path
 from tempfile import gettempdir
 from unittest.mock import Mock
@@ -10,11 +11,14 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.backup.files import destination
 from keystead.backup.full import create, recovery_keys
 from keystead.host import volumes
 from keystead.host.exit_status import ExitStatus
+from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.rotations import SqlRotationRepository
 from keystead.primitives import age
+from tests.forking.programs import get_keystead_command
 from tests.simulators import backup_host
 from tests.unit.host.ownership import give_to_another_user
 
@@ -191,3 +195,25 @@ def test_a_full_temporary_directory_is_named(site, host, monkeypatch):
     monkeypatch.setattr(create, "copy_repository", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
     copy(host, "copy.age", status=ExitStatus.FAILED)
     assert f"free some space in {gettempdir()}, or set TMPDIR" in site.messages
+
+
+def test_a_copy_waits_for_another_in_the_same_directory_and_both_are_kept(site, host):
+    directory = site.folder / "copies"
+    directory.mkdir()
+    words = [*get_keystead_command(), "backup", "--to", directory, "--keep", "2", "--data", host.data]
+    with destination.wait_for_turn(directory, TerminalDialog()):
+        commands = [subprocess.Popen(words, stderr=subprocess.PIPE, text=True) for _ in range(2)]
+        first_lines = [command.stderr.readline() for command in commands]
+    messages = [command.communicate()[1] for command in commands]
+    assert all("waiting for another command" in line for line in first_lines)
+    assert [command.returncode for command in commands] == [0, 0], messages
+    assert len(list(directory.iterdir())) == 2
+
+    copy(host, directory, "--keep", 1)  # which deletes only recorded files
+    assert len(list(directory.iterdir())) == 1
+
+
+def test_a_command_that_hangs_does_not_end_later_copies(site, host, monkeypatch):
+    monkeypatch.setattr(destination, "_MAX_WAIT_SECONDS", 1)
+    with destination.wait_for_turn(site.target, TerminalDialog()):
+        assert copy(host, site.target)["proof"] == "proved"
