@@ -1,17 +1,21 @@
 """The findings of the coordinator's last comparison of its records with the backup target."""
 
+import os
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from keystead.admin.backup.common.bucket_advice import describe_retention_failure
+from keystead.admin.backup.settings.notices import call_in_time
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import (
     read_catalog,
     read_failure_reason,
     read_other_backups,
+    read_own_notices,
     read_policy,
     read_state_file,
     read_target_report,
@@ -21,6 +25,7 @@ from keystead.backup.state.full_files import TargetReport, select_backup_names
 from keystead.backup.target.targets import format_segment_name
 from keystead.core.backup.comparison import Relation, Verdict
 from keystead.core.backup.drills import Drill
+from keystead.errors import PeerUnavailable
 from keystead.host.advice import format_command
 from keystead.host.system import HostClock
 from keystead.output.result import Remark
@@ -124,7 +129,9 @@ def find_target_findings(data: Path) -> Iterator[Finding]:
 
 
 def find_unlisted_copies(data: Path) -> Iterator[Remark]:
-    """Yield why the target of automatic backups may hold keys in files that no list of them shows; raises OSError."""
+    """Yield why a target of automatic backups may hold keys in files that no list of them shows; raises OSError."""
+    if former := list(_list_former_places(data)):
+        yield Remark("backups in a previous target never expire, and can bring back shredded keys:", former)
     if read_policy(data) is None:
         return
     catalog, report = read_catalog(data), read_target_report(data)
@@ -135,6 +142,22 @@ def find_unlisted_copies(data: Path) -> Iterator[Remark]:
         yield Remark(f"warning: the coordinator has not compared this list with the target lately; see {status}")
     elif doubts := list_doubts(report):
         yield Remark(f"warning: {report.target} may have further backups:", doubts)
+
+
+def _list_former_places(data: Path) -> Iterator[str]:
+    """Yield this host's directories in the targets that it has left, unless their backups are known to be gone."""
+    own = read_own_notices(data)
+    for place in own.places:
+        if own.choices is None or place.target == own.places[-1].target:
+            continue
+        directory = f"{place.target}/{place.stream_id}"
+        if "://" in place.target:
+            yield f"{directory}, unless you have deleted it"
+            continue
+        with suppress(OSError, PeerUnavailable):
+            has_backups = bool(select_backup_names(call_in_time(os.listdir, directory)))
+            if has_backups and os.path.realpath(place.target) != os.path.realpath(own.choices.target):
+                yield directory
 
 
 def list_doubts(report: TargetReport) -> list[str]:

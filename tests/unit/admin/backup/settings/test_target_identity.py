@@ -129,3 +129,15 @@ def test_a_setup_refuses_a_mount_point_in_fstab_without_its_share(site, host, mo
     monkeypatch.setattr(volumes, "find_missing_volume", lambda path, *_: share if path == share else None)
     site.run_command("backup", "setup", "--to", share, "--data", host.data, status=ExitStatus.NOT_FOUND)
     assert list(share.iterdir()) == []
+
+
+def test_the_list_names_the_backups_in_a_previous_target_until_they_are_deleted(site, host):
+    previous = host.stream
+    Path("second").mkdir()
+    site.run_command("backup", "setup", "--to", "second", "--data", host.data)
+    site.run_command("backup", "list", "--data", host.data)
+    assert str(previous) in site.messages
+
+    shutil.rmtree(previous)
+    site.run_command("backup", "list", "--data", host.data)
+    assert "previous target" not in site.messages
