@@ -260,7 +260,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The last backup that was {{ $labels.result }} is {{ $value | humanizeDuration }} old.
-          next_step: Follow "keystead status", or read the log of the backup job (docs/how-to/back-up-and-restore.md).
+          next_step: Follow "keystead status" (docs/how-to/back-up-and-restore.md).
           runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadBackupDrillDue

@@ -58,8 +58,7 @@ def test_the_alert_gives_the_age_of_the_last_proof(tmp_path: Path) -> None:
         "exp_labels": {"severity": "critical", "result": "proved"},
         "exp_annotations": {
             "summary": "The last backup that was proved is 2d 23h 59m 59s old.",
-            "next_step": 'Follow "keystead status", or read the log of the backup job '
-            "(docs/how-to/back-up-and-restore.md).",
+            "next_step": 'Follow "keystead status" (docs/how-to/back-up-and-restore.md).',
             "runbook": "docs/how-to/troubleshooting.md#backups-and-maintenance",
         },
     }

@@ -229,7 +229,7 @@ def show_host_status(
     ] = None,
     backup_keys: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="The file of a backup job, which dates its recovery keys for --exposed-at."),
+        typer.Option(metavar="FILE", help="A file of backup keygen, which dates its recovery keys for --exposed-at."),
     ] = None,
     as_json: JsonOption = False,
 ) -> None:

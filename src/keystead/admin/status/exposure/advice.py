@@ -54,7 +54,7 @@ def _advise_recovery_key(secret: Secret, survey: Survey) -> Advice:
     new_key = ("--recovery-key", "new.key")
     if secret.id in survey.job_recipients - survey.automatic_recipients:  # if both use it, the jobs come second
         keygen = format_command("backup", "keygen", *new_key, "--new-recovery-key", "--output", "FILE")
-        return Advice("write a new file, run the job with it, and add --backup-keys FILE here", [keygen])
+        return Advice("write a new file, take an extra copy with it, and add --backup-keys FILE here", [keygen])
     return Advice(
         "replace it on each host, and keep the old key for as long as its backups",
         [format_command("backup", "recipient", "replace", *new_key), format_command("backup", "drill", *new_key)],

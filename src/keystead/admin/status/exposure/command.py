@@ -41,8 +41,8 @@ _HEADINGS: Final = {
 _PERMANENT: Final = "the key versions of that time, which decrypt all that was encrypted under them"
 _UNSEEN: Final = (
     "the credentials of databases, backup targets, archives, object stores, HSMs, key stores and identity providers",
-    "the keys with which hosts and jobs write backups, which step 3 replaces",
-    f"the recovery keys of backup jobs that have not run for {MAX_JOB_INTERVAL_DAYS} days",
+    "the keys with which hosts write backups and extra copies, which step 3 replaces",
+    f"the recovery keys of extra copies that have not been written for {MAX_JOB_INTERVAL_DAYS} days",
     "the files of other hosts, and regions that run elsewhere: repeat this command there",
     "the keys of the archiver and of the key store service, and KMIP's RSA and client certificates",
     "the trust files that clients have, and whether a certificate of your own has a new key",
@@ -106,7 +106,7 @@ def check_exposure(
 def _run_on_cluster(cluster: Cluster, options: list[str], backup_keys: Path | None) -> int:
     """Run in the pod that has the identity store. It gets the recipients without the keys that authenticate backups."""
     if backup_keys is not None:
-        raise errors.UsageError("--backup-keys is not for a cluster", "name the job's new key with --not-exposed")
+        raise errors.UsageError("--backup-keys is not for a cluster", "name the new recovery key with --not-exposed")
     files = cluster.read_object("secret", SECRET_NAME)
     try:
         writer = decode_state_file(SECRET_NAME, files.get(SECRET_FILE, b""), WriterSecret) if files else WriterSecret()

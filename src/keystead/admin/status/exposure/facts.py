@@ -189,7 +189,7 @@ def _list_other_jobs(newest_files: Iterable[BackupSecrets], judged_keys: set[str
         keys = sorted(set(file.recipients) - judged_keys)
         if keys and HostClock().now() - file.taken < MAX_JOB_INTERVAL_DAYS * DAY_MS:
             yield Unread(
-                f"the backup job that wrote {file.file} may run again, for the recovery key {', '.join(keys)}",
+                f"another extra copy like {file.file} may be written, for the recovery key {', '.join(keys)}",
                 "if it is still scheduled, run it with the new key, or name its key with --not-exposed",
             )
 
