@@ -14,6 +14,7 @@ import msgspec
 from keystead.admin.backup.common import predecessors
 from keystead.admin.backup.common.replay_options import open_target_of_other_host
 from keystead.admin.backup.common.result_builder import report_remarks
+from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.backup.settings import continuous, continuous_units, notices, recovery_key_guard, setup
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
@@ -152,7 +153,7 @@ def _prepare_target(
         return f"{error.problem}; {error.next_step}"
     coordinator = data / COORDINATOR_SERVICE
     try:
-        children = set(notices.call_in_time(target.list_children))
+        children = set(call_in_time(target.list_children))
         # Backups into an empty mount point would burn with the host.
         if settings.s3 is None and children.isdisjoint(known_streams):
             return "it lacks the installation's backups, so the share may not be mounted"

@@ -3,17 +3,14 @@
 See ``spec/continuous-backup.md``, section 6.
 """
 
-import asyncio
-from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
-from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice
+from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.backup.full import recovery_keys
-from keystead.backup.shipping.shipper import run_in_thread
 from keystead.backup.state import continuous_files, state_files
 from keystead.backup.state.state_files import BackupSettings, S3Settings
 from keystead.backup.target.locations import open_target
@@ -36,10 +33,6 @@ from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.sealing import NONCE_BYTES
-
-T = TypeVar("T")
-
-READ_TIMEOUT_SECONDS: Final = 10.0
 
 
 def build_choices(target: str, keys: recovery_keys.WriterKeys, policy: BackupPolicy | None) -> BackupChoices:
@@ -68,15 +61,6 @@ def _read_notice(settings: BackupSettings) -> Notice | None:
 
 def _read_in_time(directory: BackupTarget, place: Place) -> Notice | None:
     return call_in_time(read_latest_notice, directory, place.notice_key)
-
-
-def call_in_time(read: Callable[..., T], *arguments: object) -> T:
-    """Read from a target; raises OSError or PeerUnavailable, also if the file system hangs."""
-    try:
-        reading = run_in_thread(read, *arguments)
-        return asyncio.run(asyncio.wait_for(reading, READ_TIMEOUT_SECONDS))
-    except TimeoutError:
-        raise PeerUnavailable(f"no answer within {READ_TIMEOUT_SECONDS:.0f} seconds") from None
 
 
 def require_current_settings(data: Path) -> None:

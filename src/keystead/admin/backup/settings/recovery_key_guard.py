@@ -11,9 +11,9 @@ from typing import Final
 
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import Survey, survey_target
+from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.backup.common.unreadable import find_signs_of_replaced_key
 from keystead.admin.backup.settings import replaced_keys
-from keystead.admin.backup.settings.notices import call_in_time
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.create import require_installation
 from keystead.backup.state.continuous_files import read_own_notices, read_state_file

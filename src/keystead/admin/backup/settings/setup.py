@@ -17,6 +17,7 @@ from keystead.admin.backup.common import advice, regions, unfinished_change, way
 from keystead.admin.backup.common.omissions import describe_omissions
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
+from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.backup.common.writer import includes_root_secrets
 from keystead.admin.backup.settings import (
     continuous,
@@ -361,7 +362,7 @@ def _list_recipient_words(new_key: Path | None, removed: list[str] | None) -> li
 def _require_reachable_target(data: Path) -> None:
     settings = _require_settings(data)
     try:
-        notices.call_in_time(open_stream(settings, settings.place.stream_id).list_names, full_files.NAME_PREFIX)
+        call_in_time(open_stream(settings, settings.place.stream_id).list_names, full_files.NAME_PREFIX)
     except (OSError, PeerUnavailable) as error:
         kind = NotFoundError if isinstance(error, FileNotFoundError) else UnreachableError
         raise kind(

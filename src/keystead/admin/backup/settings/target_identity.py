@@ -8,7 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.backup.settings.notices import act_as_writer, call_in_time
+from keystead.admin.backup.common.time_limit import call_in_time
+from keystead.admin.backup.settings.notices import act_as_writer
 from keystead.backup.state.continuous_files import read_own_notices
 from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.locations import open_stream

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.backup.common.bucket_advice import describe_retention_failure
-from keystead.admin.backup.settings.notices import call_in_time
+from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import (

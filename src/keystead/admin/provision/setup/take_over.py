@@ -10,7 +10,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.admin.backup.settings import inheritance, notices
+from keystead.admin.backup.common.time_limit import call_in_time
+from keystead.admin.backup.settings import inheritance
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.setup import archive_directories, inherit, production_host
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
@@ -198,7 +199,7 @@ def _check_directories(destinations: Sequence[str], root: Path) -> None:
 def _check_directory(directory: Path) -> None:
     """Raise UnreachableError for a share that hangs or is missing. A new directory would burn with the host."""
     try:
-        status = notices.call_in_time(directory.stat)
+        status = call_in_time(directory.stat)
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(f"cannot use {directory}: {error}", "mount or create it") from None
     if status.st_uid == 0 and status.st_dev == Path("/").stat().st_dev:
