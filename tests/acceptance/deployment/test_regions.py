@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,6 +14,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
+from keystead.host.exit_status import ExitStatus
 from tests.acceptance.deployment.region_names import FAR, LATER, NEAR
 from tests.acceptance.service import (
     SHREDDABLE_POLICY,
@@ -92,6 +94,23 @@ def test_each_region_is_administered_separately(tmp_path: Path) -> None:
         assert [one["name"] for one in read_status_json(data)["modules"]] == ["module-1", "module-2"]
         assert far.create_key()["KeyMetadata"]["Enabled"]
         assert near.decrypt(CiphertextBlob=blob)["Plaintext"] == b"near"
+
+
+def test_the_removal_of_an_operator_is_unfinished_while_another_region_lists_its_key(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / "ben"], check=True)
+    with running_keystead(data, "--region", NEAR, "--region", FAR):
+        requests = [
+            ("domain", "request", "--data", str(region), "--sign-with", str(region / "operator" / "operator_key"))
+            for region in (data / "regions" / FAR, data)
+        ]
+        adding = ("add-operator", "ben", str(tmp_path / "ben.pub"), "--permission", "govern")
+        fingerprint = re.findall(r"--fingerprint (\S+)", run_keystead_command(*requests[0], *adding).stderr)[0]
+        for request in requests:
+            assert run_keystead_command(*request, "--fingerprint", fingerprint, *adding).returncode == 0
+        first, last = (run_keystead_command(*request, "remove-operator", "ben") for request in requests)
+    assert (first.returncode, last.returncode) == (ExitStatus.WAITING, ExitStatus.DONE)
+    assert f"{NEAR} still lists it" in first.stderr
 
 
 @pytest.mark.soak

@@ -185,8 +185,9 @@ def _list_other_removals(revocation: Revocation) -> list[str]:
     others = set(access_jobs.list_other_policies(before))
     documents = {f"policy {name}": text for name, text in before.inline_policies.items() if name in others}
     documents |= {"the trust policy": before.trust} if before.trust else {}
+    allowing = {name: text for name, text in documents.items() if keep_denials(text) != text}
     return [
-        *(f"the Allows of {name}: {text}" for name, text in documents.items() if keep_denials(text) != text),
+        *(f"the Allows of {name}: {json.dumps(json.loads(text))}" for name, text in allowing.items()),
         *(f"the Allows of {arn}" for arn in before.managed if arn not in after.managed),
         *(f"KMIP certificate {certificate.fingerprint.hex()}" for certificate in before.certificates),
     ]

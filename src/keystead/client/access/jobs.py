@@ -20,6 +20,7 @@ from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import (
     ACCOUNT_JOBS,
     ALL_KEYS,
+    CREATE_JOB,
     ERASE_JOB,
     PREFIX_JOBS,
     ContextPairs,
@@ -122,17 +123,18 @@ def _refuse_pointless_limits(
 
 
 def _refuse_erasing_by_creator(changed: Identity, granted: access_jobs.Access, keys: Iterable[str]) -> None:
-    """Raise ForbiddenError if the principal would get the job erase, and the Deny of the job create would defeat it."""
-    if access_jobs.GUARD_POLICY_NAME in changed.policy_names and any(ERASE_JOB in jobs for jobs in granted.values()):
-        words = [
-            "grant",
-            f"{changed.arn}-eraser",
-            *(word for key in keys if key.endswith("*") for word in ("--key", key)),
-        ]
-        raise errors.ForbiddenError(
-            "nothing was granted, because a principal with the job create, now or earlier, may not shred keys",
-            f"give the job erase to a separate one: {format_command('access', *words, '--job', ERASE_JOB)}",
-        )
+    """Raise ForbiddenError if the principal would have the job erase, and the Deny of the job create defeat it."""
+    is_eraser = any(ERASE_JOB in jobs for jobs in access_jobs.read_access(changed).values())
+    if not is_eraser or access_jobs.GUARD_POLICY_NAME not in changed.policy_names:
+        return
+    prefixes = [word for key in keys if key.endswith("*") for word in ("--key", key)]
+    for job, suffix in ((ERASE_JOB, "eraser"), (CREATE_JOB, "creator")):
+        if any(job in jobs for jobs in granted.values()):
+            command = format_command("access", "grant", f"{changed.arn}-{suffix}", *prefixes, "--job", job)
+            raise errors.ForbiddenError(
+                "nothing was granted, because a principal with the job create, now or earlier, may not shred keys",
+                f"give the job {job} to a separate one: {command}",
+            )
 
 
 def _add_jobs(granted: access_jobs.Access, identity: Identity) -> Identity:
