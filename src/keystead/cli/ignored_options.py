@@ -114,14 +114,17 @@ def refuse_ignored_options(root: Any, arguments: Sequence[str]) -> None:  # noqa
 
 
 def _is_repeated_by_restart(level: Level, option: str) -> bool:
-    """Return whether the last ``keystead up`` had an option that now does nothing. Earlier versions accepted it."""
-    if level.path != ("up",) or option not in NEEDED_OPTIONS["up"]:
+    """Return whether a mistake leaves an option of ``keystead up`` as at the last start, which accepted it."""
+    if level.path != ("up",):
         return False
     from keystead.host.config.supervised_settings import read_last_options
 
     data = level.values.get("data") or os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY
-    last = {word.partition("=")[0] for word in read_last_options(Path(str(data)))}
-    return option in last and last.isdisjoint(NEEDED_OPTIONS["up"][option])
+    last = read_last_options(Path(str(data)))
+    if any(word.partition("=")[0] in NEEDED_OPTIONS["up"].get(option, ()) for word in last):
+        return False  # the option had an effect then
+    (value,) = (level.values[typed.name] for typed in set(level.typed) if typed.opts[0] == option)
+    return all(f"{option}={item}" in last for item in (value if isinstance(value, list) else [value]))
 
 
 def _find_mistakes(root: Any, levels: Sequence[Level]) -> Iterator[Mistake]:  # noqa: ANN401

@@ -91,11 +91,23 @@ def test_two_namespaces_are_refused(capsys):
     assert "--namespace was given twice" in capsys.readouterr().err
 
 
-def test_a_restart_may_repeat_an_idle_option_that_an_earlier_version_accepted(tmp_path: Path):
+@pytest.mark.parametrize(
+    ("last", "line", "is_accepted"),
+    [
+        ("--storage-port=1", "--storage-port 1", True),
+        ("--storage-port=1", "--identity-port 1", False),
+        ("--storage --storage-port=1", "--storage-port 1", False),
+        ("--host=::", "--host=0.0.0.0 --host ::", True),
+        ("--host=::", "--host :: --host=0.0.0.0", False),
+        ("--issuer-host=", "--issuer-host ''", True),
+        ("--issuer-host=a", "--issuer-host a --issuer-host ''", False),
+        ("--no-tls", "--no-tls --tls-name a", False),
+    ],
+)
+def test_a_restart_may_repeat_a_mistake_that_an_earlier_version_accepted(tmp_path: Path, last, line, is_accepted):
     (tmp_path / "run").mkdir()
-    (tmp_path / "run" / "options").write_text("--storage-port=1")
-    assert not find_problem("up", "--data", str(tmp_path), "--storage-port", "1")
-    assert find_problem("up", "--data", str(tmp_path), "--identity-port", "1")
+    (tmp_path / "run" / "options").write_text(last)
+    assert (not find_problem("up", "--data", str(tmp_path), *shlex.split(line))) == is_accepted
 
 
 def test_the_tables_name_existing_options() -> None:
