@@ -325,9 +325,16 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
         raise ForbiddenError(
             f"the removal is refused, because afterwards {risks[0].what}",
             f"first add a module that keeps its root secret in a file or an HSM: {format_command('module', 'add')}; "
-            "if what you remove is destroyed, write the request with --lost",
+            f"{_advise_declaring_loss(domain.state, request.change)}",
         )
     return preview
+
+
+def _advise_declaring_loss(state: DomainState, change: change_request.DomainChange) -> str:
+    if not isinstance(change, change_request.RemoveMember):
+        return "if the host is destroyed, write the request with --lost"
+    name = next(member.name for member in state.members if member.id == change.member)
+    return f"if {name} is destroyed, run: {format_command('domain', 'request', 'remove-module', name, '--lost')}"
 
 
 def list_operators_in_rules(state: DomainState) -> set[bytes]:

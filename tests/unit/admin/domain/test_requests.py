@@ -9,6 +9,7 @@ from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import QuorumRules, RequestKind, RuleForRequestKind
 from keystead.host.system import HostDisk
 from keystead.persistence.domain.domain_directory import publish_genesis_document
+from tests.questions import find_repetition
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
 
 ADA, BEN = make_person("ada"), make_person("ben")
@@ -90,3 +91,12 @@ def test_the_first_operators_key_is_suggested_only_if_its_signature_counts(tmp_p
 def test_help_names_the_guide_for_the_remaining_steps(capsys, command, page) -> None:
     assert run_cli([*command.split(), "--help"]) == 0
     assert page in capsys.readouterr().out
+
+
+def test_a_refused_removal_names_the_command_for_a_destroyed_module(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.chdir(tmp_path)
+    parties = Parties([ADA, BEN], ("module-1", "module-2"), RULES)
+    publish_genesis_document(HostDisk(tmp_path / "domain", public=True), parties.genesis)
+    command = ("domain", "request", "--domain-directory", "domain", "--domain", parties.state.domain.hex())
+    assert run_cli([*command, "remove-module", "module-1"]) != 0
+    assert run_cli(find_repetition(capsys.readouterr().err)) == 0
