@@ -2,7 +2,7 @@
 
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
@@ -13,6 +13,7 @@ _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _MAX_CLOCK_SKEW_MS: Final = 300_000
 _COMMA_BEFORE_PAIR: Final = r",(?=[^,=]+=)"
 """The AWS CLI separates pairs like this. Here a backslash must say that the comma is part of one value."""
+_AWS_CLI_TAG_PATTERN: Final = re.compile("(?:Tag)?Key=([^,=]+),(?:Tag)?Value=([^,]*)")
 
 
 def parse_pairs(values: Iterable[str] | None, option: str) -> list[tuple[str, str]]:
@@ -23,13 +24,21 @@ def parse_pairs(values: Iterable[str] | None, option: str) -> list[tuple[str, st
         if not name or not sign:
             raise UsageError(f"{text!r} is not a valid value for {option}", "write NAME=VALUE")
         if len(parts := re.split(rf"(?<!\\){_COMMA_BEFORE_PAIR}", value)) > 1:
-            separate = shlex.join((f"{name}={parts[0]}", *parts[1:]))
+            separate = _format_separate_pairs([f"{name}={parts[0]}", *map(str.lstrip, parts[1:])], option)
             raise UsageError(
                 f"{text!r} in {option} looks like several pairs",
-                f"give each pair separately ({separate}), or for one value, write {format_pair(name, value)}",
+                f"write {separate}; or for one value, write {format_pair(name, value)}",
             )
         pairs.append((name, re.sub(rf"\\{_COMMA_BEFORE_PAIR}", ",", value)))
     return pairs
+
+
+def _format_separate_pairs(pairs: Sequence[str], option: str) -> str:
+    """Return the arguments that mean what the AWS CLI reads from these pairs, quoted for a shell."""
+    if tag := _AWS_CLI_TAG_PATTERN.fullmatch(",".join(pairs)):
+        pairs = [f"{tag[1]}={tag[2]}"]
+    prefix = [option] if option.startswith("-") else []  # some commands take their pairs without an option
+    return shlex.join(word for pair in pairs for word in (*prefix, pair))
 
 
 def format_pair(name: str, value: str) -> str:

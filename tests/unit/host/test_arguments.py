@@ -44,6 +44,21 @@ def test_pairs_as_the_aws_cli_joins_them_are_refused_and_the_advice_gives_one_va
     assert parse_pairs(advised, "--context") == [("team", value)]
 
 
+@pytest.mark.parametrize(
+    ("text", "option", "advised"),
+    [
+        ("team=sales, level=top secret", "--context", "--context team=sales --context 'level=top secret'"),
+        ("team=sales,level=secret", "the tags", "team=sales level=secret"),
+        ("TagKey=team,TagValue=sales", "--tag", "--tag team=sales"),
+        ("Key=team,Value=sales", "the tags", "team=sales"),
+    ],
+)
+def test_the_advice_for_joined_pairs_means_what_they_mean_to_the_aws_cli(text, option, advised):
+    with pytest.raises(UsageError) as refusal:
+        parse_pairs([text], option)
+    assert refusal.value.next_step.startswith(f"write {advised};")
+
+
 @pytest.mark.parametrize("value", ["a,b", "a=b,c", r"a\,b", r"a\,b=c"])
 def test_every_value_can_be_written(value):
     assert parse_pairs(shlex.split(format_pair("team", value)), "--context") == [("team", value)]
