@@ -145,6 +145,8 @@ def reencrypt(  # noqa: PLR0913 - one for each option
         given_up_keys=give_up_key or (),
         source_keys=source_key or (),
     )
+    if both := sorted(changes.context.keys() & changes.removed_context):
+        raise UsageError(f"{both[0]} would be both added to the context and removed", "omit one of the two")
     raise typer.Exit(reencrypt_files(connection, expand_wildcards(files), changes, as_json=as_json))
 
 

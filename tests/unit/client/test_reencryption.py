@@ -163,3 +163,8 @@ def test_a_link_does_not_lead_out_of_the_directory(file):
     with pytest.raises(OperatorError, match="1 of 1 files"):
         move(directory, 0o660)
     assert file.read_bytes() == before
+
+
+def test_a_context_name_is_not_both_added_and_removed(capsys):
+    assert run_cli(["reencrypt", "file", "--context", "a=1", "--remove-context", "a"]) == ExitStatus.USAGE
+    assert "a would be both added to the context and removed" in capsys.readouterr().err
