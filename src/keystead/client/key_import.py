@@ -103,8 +103,9 @@ def rotate_to_material(
 
 def _require_random_material(file: Path, material: bytes, *, yes: bool) -> None:
     """Ask before importing an obvious placeholder, such as zeros; raises ForbiddenError."""
-    if len(set(material)) < _MIN_DISTINCT_BYTES:
-        question = f"The key in {file} repeats a few bytes, so anyone can guess it. Import it anyway?"
+    is_counting = bytes(range(256)).find(material) in {0, 1}  # as in published test vectors
+    if is_counting or len(set(material)) < _MIN_DISTINCT_BYTES:
+        question = f"The key in {file} follows a simple pattern, so anyone can guess it. Import it anyway?"
         require_yes(question, yes=yes, outcome="nothing was imported", otherwise="a key needs random bytes")
 
 

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import (
     pkcs12,
 )
 
-from keystead.client.key_import import _parse_file, parse_material
+from keystead.client.key_import import _parse_file, _require_random_material, parse_material
 from keystead.errors import ForbiddenError, FormatError
 from keystead.primitives.owner_keys import describe_pkcs12_key
 from tests.certificates import create_localhost_certificate
@@ -146,3 +146,10 @@ def test_a_piped_passphrase_is_read_as_windows_saves_it(monkeypatch, encoding):
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO("grün".encode("cp1252")), "utf-8"))
     with pytest.raises(ForbiddenError, match="passphrase on standard input"):
         _parse_file(Path("key"), content, None, None)
+
+
+@pytest.mark.parametrize("material", [bytes(32), bytes(range(32)), bytes(range(1, 65))])
+def test_a_placeholder_is_imported_only_after_a_yes(material):
+    with pytest.raises(ForbiddenError, match="anyone can guess it"):
+        _require_random_material(Path("key"), material, yes=False)
+    _require_random_material(Path("key"), material, yes=True)
