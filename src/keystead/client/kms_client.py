@@ -126,6 +126,9 @@ class KmsClient:
             fields = {}
         if status == HTTPStatus.OK and {"Arn", "Account"} <= fields.keys():
             return CallerIdentity(fields["Arn"], fields["Account"], self.region, self.endpoint)
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            problem = f"{self.endpoint} responded with HTTP status {status}"
+            raise UnreachableError(problem, _suggest_retry("GetCallerIdentity"))
         if "Code" not in fields:
             raise self._build_wrong_endpoint_error()
         message = f"the service rejected the request: {fields['Code']}: {fields.get('Message', '')}"

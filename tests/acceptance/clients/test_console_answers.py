@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 from playwright.sync_api import expect
 
 from keystead.host.terminal import ExitStatus
-from tests.acceptance.browser import find_accessibility_violations, wait_until_idle
+from tests.acceptance.browser import find_accessibility_violations, run_console, wait_until_idle
 from tests.acceptance.clients.console_pages import (
     company_keys,
     console_server,
@@ -33,7 +33,7 @@ from tests.acceptance.released import call_operation
 from tests.acceptance.service import call_extension_operation, run_keystead_command
 
 pytestmark = [
-    pytest.mark.real_processes("module-2"),
+    pytest.mark.real_processes("module-2", "authentication"),
     pytest.mark.slow,
     pytest.mark.xdist_group("console answers"),
     pytest.mark.timeout(300),
@@ -181,6 +181,25 @@ def test_a_user_is_told_from_a_session_with_the_same_name(page, service, kms, tm
         expect(get_total(page)).to_contain_text(f"{len(shown)} event")
 
 
+def test_a_caller_of_another_account_is_not_taken_for_a_namesake(page):
+    for caller in ("arn:aws:iam::111111111111:root", "account 111111111111"):
+        open_view(page, f"#/events?caller={caller}")
+        expect(page.locator(".notice")).to_contain_text("Callers of another account cannot be selected")
+        expect(get_events(page)).to_have_count(0)
+
+
+def test_a_new_lookup_shows_the_names_that_keys_have_now(page, kms):
+    key = create_key(kms)
+    kms.create_alias(AliasName="alias/before", TargetKeyId=key)
+    open_view(page, f"#/events?key={key}")
+    name = get_events(page).locator("[data-column=Key]").first
+    expect(name).to_have_text("before")
+    kms.delete_alias(AliasName="alias/before")
+    kms.create_alias(AliasName="alias/after", TargetKeyId=key)
+    page.get_by_role("button", name="Look up").click()
+    expect(name).to_have_text("after")
+
+
 def test_a_frozen_module_makes_the_hour_incomplete_and_doubles_no_request(page, service, kms):
     key, module = create_key(kms), service.find_process("module-2")
     module.send_signal(signal.SIGSTOP)
@@ -221,6 +240,43 @@ def test_the_commands_for_a_denial_repeat_its_checks(page, service, kms):
         assert [command.returncode for command in ended] == statuses
         assert "NoSecrets" in ended[-1].stdout
         page.keyboard.press("Escape")
+
+
+def test_a_denial_behind_another_error_of_a_batch_is_explained(page, service, kms):
+    condition = {"StringEquals": {"kms:EncryptionContext:level": "secret"}}
+    key = create_key(kms, ALLOW | {"Effect": "Deny", "Action": "kms:Decrypt", "Condition": condition})
+    blob = b64encode(kms.encrypt(KeyId=key, Plaintext=b"x")["CiphertextBlob"]).decode()
+    items = [{"CiphertextBlob": blob, "EncryptionContext": {"level": level}} for level in ("wrong", "secret")]
+    call_extension_operation(service.endpoint, service.environment, "DecryptBatch", {"KeyId": key, "Items": items})
+    open_view(page, f"#/events?key={key}&kind=failures")
+    expect(get_events(page)).to_contain_text("Invalid ciphertext (items 1); access denied (items 2)")
+    page.get_by_role("button", name="Details of").click()
+    wait_until_idle(page)
+    assert [run_shown_command(service, command).returncode for command in page.locator(".notice pre").all()] == [0, 3]
+
+
+def test_a_denial_says_what_its_command_cannot_repeat(page, service, kms):
+    condition = {"StringEquals": {"kms:RequestAlias": "alias/old"}}
+    key = create_key(kms, ALLOW | {"Effect": "Deny", "Action": "kms:Encrypt", "Condition": condition})
+    kms.create_alias(AliasName="alias/old", TargetKeyId=key)
+    with pytest.raises(ClientError, match="AccessDenied"):
+        kms.encrypt(KeyId="alias/old", Plaintext=b"x")
+    open_view(page, f"#/events?key={key}&kind=failures")
+    page.get_by_role("button", name="Details of Encrypt").click()
+    expect(page.get_by_role("dialog")).to_contain_text("put that name after --key")
+    words = ["old" if key in word else word for word in page.locator(".notice pre").inner_text().split()[1:]]
+    assert run_keystead_command(*words, f"--data={service.data}").returncode == ExitStatus.REFUSED
+
+    data = f"--data={service.data}"
+    assert run_keystead_command("access", "grant", "role/maker", "--key=tenant/*", "--job=create", data).returncode == 0
+    session = json.loads(run_keystead_command("principal", "session", "role/maker", "--name=a", "--json", data).stdout)
+    credentials = [session[member] for member in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
+    with pytest.raises(HTTPError) as denied:
+        call_operation(service.endpoint, credentials, "us-east-1", "CreateKey", Tags=[{"TagKey": "a", "TagValue": ""}])
+    denied.value.close()
+    open_view(page, "#/events?caller=role/maker")
+    page.get_by_role("button", name="Details of CreateKey").click()
+    expect(page.get_by_role("dialog")).to_contain_text("lacked kms:TagResource")
 
 
 def test_a_taken_name_creates_no_key_and_the_next_attempt_uses_the_form(page, kms, company_keys):
@@ -331,6 +387,50 @@ def test_failures_name_their_next_step_and_a_reloaded_tab_recovers(page):
     expect(page.get_by_role("heading", name="This page cannot be shown")).to_be_visible()
     page.unroute("**/caller")
     expect(page.get_by_role("heading", name="Keys")).to_be_visible()
+
+
+def test_a_view_that_gets_no_answer_replaces_the_previous_one(page, kms):
+    key, held = create_key(kms), []
+    page.route("**/DescribeKey", lambda route: held.append(route))  # noqa: PLW0108 - Playwright marks its handlers
+    page.evaluate("(view) => { location.hash = view }", f"#/keys/{key}")
+    expect(page.get_by_role("heading", level=1)).to_have_text("Waiting for an answer")
+    expect(page.get_by_text("keystead status")).to_be_visible()
+    held[0].continue_()
+    expect(page.get_by_role("heading", level=1)).to_have_text(key)
+
+
+def test_a_tab_that_is_reloaded_while_callers_cannot_be_authenticated_recovers(page, service):
+    authentication = service.find_process("authentication")
+    authentication.send_signal(signal.SIGSTOP)
+    try:
+        page.reload()
+        expect(page.get_by_role("alert")).to_contain_text("keystead status")
+    finally:
+        authentication.send_signal(signal.SIGCONT)
+    expect(page.get_by_text("Fetched at")).to_be_visible()
+
+
+def test_a_tab_that_is_reloaded_without_valid_credentials_says_how_to_renew_them(tabs, service, tmp_path):
+    data = f"--data={service.data}"
+    assert run_keystead_command("principal", "put", "user/leaver", data).returncode == 0
+    session = json.loads(run_keystead_command("principal", "session", "user/leaver", "--json", data).stdout)
+    variables = {
+        "AWS_ACCESS_KEY_ID": session["AccessKeyId"],
+        "AWS_SECRET_ACCESS_KEY": session["SecretAccessKey"],
+        "AWS_SESSION_TOKEN": session["SessionToken"],
+    }
+    with run_console(service.environment | variables, tmp_path) as console:
+        page = tabs(console.get_sign_in_link())
+        wait_until_idle(page)
+        assert run_keystead_command("access", "revoke", "leaver", data).returncode == 0
+
+        def is_refused():
+            page.reload()
+            wait_until_idle(page)
+            return page.get_by_role("heading", name="This page cannot be shown").is_visible()
+
+        wait_until(is_refused)
+        expect(page.get_by_role("alert")).to_contain_text("keystead login")
 
 
 def test_the_domain_is_green_only_while_it_is_known_to_be_well(page):

@@ -29,6 +29,7 @@ class _Parameters(msgspec.Struct, frozen=True, rename="camel"):
     encryption_contexts: Sequence[Mapping[str, str]] = ()
     source_encryption_context: Mapping[str, str] = {}
     destination_encryption_context: Mapping[str, str] = {}
+    tags: Sequence[object] = ()
 
 
 class DeniedEvent(msgspec.Struct, frozen=True, rename="camel"):
@@ -72,7 +73,18 @@ def explain_denial(event: DeniedEvent) -> Explanation:
         remark += f" The request needed {len(commands)} checks, and one refusal is enough."
     if len(commands) > _MAX_COMMANDS:
         remark += f" These are the first {_MAX_COMMANDS}."
-    return Explanation(remark, commands[:_MAX_COMMANDS])
+    return Explanation(" ".join([remark, *_list_blind_spots(event)]), commands[:_MAX_COMMANDS])
+
+
+def _list_blind_spots(event: DeniedEvent) -> Iterator[str]:
+    """Yield the reasons for which the commands may print "allowed" although no policy has changed."""
+    if event.event_name == "CreateKey" and event.request_parameters.tags:
+        yield 'If it prints "allowed", the caller lacked kms:TagResource on all keys, which a new key with tags needs.'
+    if event.resources and OPERATIONS[event.event_name].effect == "use":
+        yield (
+            "Events do not record whether the caller used a name of the key. "
+            "If a policy tests kms:RequestAlias, put that name after --key."
+        )
 
 
 def _list_checks(event: DeniedEvent) -> Iterator[_Check]:

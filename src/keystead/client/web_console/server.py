@@ -14,12 +14,12 @@ from typing import Any, Final
 
 import msgspec
 
-from keystead.client.kms_client import KmsClient
+from keystead.client.kms_client import CallerIdentity, KmsClient
 from keystead.client.login.http_requests import HttpResponse
 from keystead.client.web_console.reports import build_report, create_key
 from keystead.client.web_console.sessions import NO_SESSION_ERROR_CODE, SessionStore
 from keystead.core.protocols.aws_json import extension
-from keystead.errors import OperatorError, ServiceError, UnreachableError
+from keystead.errors import ForbiddenError, OperatorError, ServiceError, UnreachableError
 from keystead.host.terminal import try_print_message
 
 ALLOWED_OPERATIONS: Final = frozenset(
@@ -192,7 +192,7 @@ class _RequestHandler(BaseHTTPRequestHandler):
         self.server.sessions.require_session(secret)
         self.server.strangers.pop(self.request, None)
         if self.path == "/caller":
-            return HttpResponse(HTTPStatus.OK, msgspec.json.encode(self.server.service.get_caller_identity()))
+            return HttpResponse(HTTPStatus.OK, msgspec.json.encode(self._identify_caller()))
         prefix, _, operation = self.path.rpartition("/")
         if self.path == "/named-keys":
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(create_key(self.server.service, body)))
@@ -201,6 +201,12 @@ class _RequestHandler(BaseHTTPRequestHandler):
         if prefix != "/operations" or operation not in ALLOWED_OPERATIONS:
             raise ServiceError("Forbidden", "The console does not allow this operation.")
         return self.server.service.call(operation, body)
+
+    def _identify_caller(self) -> CallerIdentity:
+        try:
+            return self.server.service.get_caller_identity()
+        except ForbiddenError as error:
+            raise ServiceError("CredentialsRefused", f"{error.problem.rstrip('.')}.") from None
 
     def _require_header(self, header: str, value: str) -> None:
         if self.headers.get_all(header) != [value]:

@@ -102,7 +102,8 @@ function explainError(errorCode) {
         case "ExpiredTokenException":
             return ["The credentials of this console have expired", newCredentials];
         case "UnrecognizedClientException":
-            return ["Keystead does not know the credentials of this console", newCredentials];
+        case "CredentialsRefused":
+            return ["Keystead does not accept the credentials of this console", newCredentials];
         default:
             return undefined;
     }
@@ -113,7 +114,7 @@ export function reloadView() {
 }
 
 export function formatErrorTitle(error) {
-    return formatEnumName(String(error.code ?? "UnexpectedResponse").replace(/^KMS|Exception$/g, ""));
+    return formatEnumName(String(error.code ?? "UnexpectedResponse").replace(/^KMS|Exception\b/g, ""));
 }
 
 export function notice(tone, title, ...content) {

@@ -123,7 +123,7 @@ function renderDetailsButton(event) {
 }
 
 function renderDenialAdvice({ error, rawEvent }) {
-    if (!error?.startsWith("AccessDenied")) return undefined;
+    if (!error?.includes("AccessDenied")) return undefined; // a batch lists the errors of all its items
     const render = ({ commands, remark }) =>
         notice(
             "warning",

@@ -24,12 +24,13 @@ import {
 } from "./elements.js";
 import { renderEventList } from "./event-list.js";
 import { expandKeyName, formatCount, formatNumber, formatTime, isAlias, parseCaller } from "./format.js";
-import { keyLink } from "./key-names.js";
+import { clearAliasCache, keyLink } from "./key-names.js";
 import { call, fetchReport } from "./service.js";
 import { table } from "./table.js";
 
 const RANKING_SIZE = 5;
 const OTHER_ACCOUNT_PREFIX = "account:";
+const CALLER_ACCOUNT_PATTERN = /^(?:arn:[^:]*:[^:]*::|account[: ])(\d{12})\b/;
 const ACCESS_KEY_PATTERN = /^A[KS]IA[A-Z0-9]{16}$/;
 const DEFAULT_SINCE = "24h";
 const SUGGESTED_TIMES = ["1h", "24h", "today", "yesterday", "7d", "30d", "3650d"];
@@ -52,7 +53,7 @@ const COUNT_FILTERS_BY_KIND = new Map([
     ["failures", { HasError: true }],
 ]);
 
-export function renderEventsView({ query, signal }) {
+export function renderEventsView({ query, signal, caller }) {
     const filter = { ...Object.fromEntries(FILTER_NAMES.map((name) => [name, ""])), ...Object.fromEntries(query) };
     const results = h("div", {});
     const suggestions = h("datalist", { id: createId() }, options(SUGGESTED_TIMES.map((time) => [time, time])));
@@ -64,6 +65,7 @@ export function renderEventsView({ query, signal }) {
     function lookUp(newFilter) {
         lookupController.abort();
         lookupController = new AbortController();
+        clearAliasCache();
         since.placeholder = newFilter.accessKey ? "any time" : DEFAULT_SINCE;
         // The value may be the secret, which must reach neither the browser's history nor the service.
         if (newFilter.accessKey && !ACCESS_KEY_PATTERN.test(newFilter.accessKey)) {
@@ -72,7 +74,8 @@ export function renderEventsView({ query, signal }) {
             return;
         }
         history.replaceState(null, "", buildViewUrl(["events"], newFilter));
-        setContent(results, asyncContent(loadResults(newFilter, AbortSignal.any([signal, lookupController.signal]))));
+        const lookupSignal = AbortSignal.any([signal, lookupController.signal]);
+        setContent(results, asyncContent(loadResults(newFilter, caller.Account, lookupSignal)));
     }
 
     function submit(event) {
@@ -116,12 +119,14 @@ async function resolveKey(key, signal) {
     }
 }
 
-async function loadResults(typed, signal) {
+async function loadResults(typed, ownAccount, signal) {
     const unknown = Object.keys(typed).find((name) => !FILTER_NAMES.includes(name));
     if (unknown || !REQUEST_KINDS.has(typed.kind)) {
         const name = unknown ?? "kind";
         return notice("warning", `The address has the unknown filter ${name}=${typed[name]}`, "Use the form instead.");
     }
+    const account = CALLER_ACCOUNT_PATTERN.exec(typed.caller)?.[1] ?? ownAccount;
+    if (account !== ownAccount) return renderOtherAccountNotice(account);
     const { keyId, isUnknown } = typed.key ? await resolveKey(typed.key, signal) : { keyId: "" };
     if (isUnknown && !keyId)
         return notice("warning", `No key has the name ${typed.key}`, "For a deleted or shredded key, enter its ID.");
@@ -315,6 +320,14 @@ function renderUnknownCallerNotice(caller) {
         "warning",
         `No user, role or session named ${caller} made such a request`,
         "Check the spelling, or clear the field to see the top callers.",
+    );
+}
+
+function renderOtherAccountNotice(account) {
+    return notice(
+        "warning",
+        "Callers of another account cannot be selected",
+        `Their names are not shown here. Clear the field and enter a key: they appear as “account ${account}”.`,
     );
 }
 

@@ -4,7 +4,6 @@ import { getAction, LIFECYCLE_CHANGES } from "./changes.js";
 import { showConfirmDialog } from "./dialog.js";
 import { absoluteTime, announce, asyncContent, button, code, h, notice } from "./elements.js";
 import { capitalize } from "./format.js";
-import { clearAliasCache } from "./key-names.js";
 import { call, fetchReport, ServiceError } from "./service.js";
 
 const RECENT_USE_SECONDS = 90 * 86_400; // as for keystead key delete
@@ -78,7 +77,6 @@ function confirmChange(key, change) {
             if (change.labels) await requireAcceptedRisk(key, change.labels(values), shownRisks);
             await call(change.operation, { KeyId: key.Arn, ...(await change.parameters?.(values, key)) });
             return () => {
-                clearAliasCache();
                 announce((key.MultiRegion && change.multiRegionMessage) || change.successMessage);
                 key.reload();
             };

@@ -12,6 +12,7 @@ import { joinSession } from "./session.js";
 const LOGIN_LINK_PREFIX = "#link=";
 const OTHER_TABS_TIMEOUT_MS = 1_000;
 const RETRY_INTERVAL_MS = 3_000;
+const SLOW_VIEW_MS = 2_000; // until then, the previous view stays
 const VIEWS = new Map([
     ["keys", renderKeysView],
     ["events", renderEventsView],
@@ -60,9 +61,11 @@ async function route(event) {
     const { signal } = viewController;
     closeDialogs();
     main.setAttribute("aria-busy", "true");
+    const slow = setTimeout(() => signal.aborted || setContent(main, renderWaiting()), SLOW_VIEW_MS);
     const content = await ensureSession()
         .then(() => renderView(signal))
         .catch((error) => renderUnavailable(error, signal));
+    clearTimeout(slow);
     if (signal.aborted) return;
     setContent(main, content);
     main.removeAttribute("aria-busy");
@@ -77,6 +80,14 @@ function renderView(signal) {
     const render = name === "keys" && id ? renderKeyView : VIEWS.get(name);
     if (!render) return [heading("Page not found"), link(["keys"], {}, "Show the keys")];
     return render({ id, query: new URLSearchParams(query), signal, caller: currentCaller });
+}
+
+function renderWaiting() {
+    return heading("Waiting for an answer", [
+        "If none comes, ",
+        code("keystead status"),
+        " on the host names the cause.",
+    ]);
 }
 
 function renderUnavailable(error, signal) {
