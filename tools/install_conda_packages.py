@@ -1,4 +1,9 @@
-"""Replace a directory with programs from conda-forge. ``CONDA_FORGE_MIRROR`` can give the URL of a mirror."""
+"""Replace a directory with programs from conda-forge. ``CONDA_FORGE_MIRROR`` can give the URL of a mirror.
+
+py-rattler is a wheel, so it is locked by hash, and contributors need not install micromamba. It does not read
+``.condarc``. The conda packages are not locked by hash: the lists of programs pin their versions, and their libraries
+are resolved at each installation.
+"""
 
 import argparse
 import asyncio

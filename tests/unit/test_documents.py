@@ -129,9 +129,10 @@ def test_decision_records_follow_the_template(record: Path) -> None:
     assert re.findall(r"^## (.+)$", text, re.MULTILINE) == ["Context", "Options", "Decision", "Consequences"]
 
 
-def test_decision_records_are_numbered_without_gaps() -> None:
-    """No number is missing or used twice."""
-    assert [int(record.name[:4]) for record in RECORDS] == list(range(len(RECORDS)))
+def test_no_two_decision_records_have_the_same_number() -> None:
+    """Comments cite records by number. A deleted record leaves a gap, so that the others keep theirs."""
+    numbers = [int(record.name[:4]) for record in RECORDS]
+    assert numbers == sorted(set(numbers))
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,10 @@ Adds the defaults of the values that an earlier chart did not have. Every templa
 "helm upgrade --reuse-values" replaces values.yaml with that of the installed chart, so new values would be missing.
 In any other case, a value is missing because the operator has removed it with null, and it must not come back.
 files/defaults.yaml is a copy of values.yaml, which Helm hides from templates. Flux would drop a symbolic link.
+
+Helm promises no order of rendering, so no template can leave this call to another. Helm checks values.schema.json
+before the defaults are added, so the schema must not require a new value. Reused values keep an earlier default
+that has changed since.
 */}}
 {{- define "keystead.defaults" -}}
 {{- $defaults := .Files.Get "files/defaults.yaml" | fromYaml }}
