@@ -25,6 +25,11 @@ from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
 from keystead.host.exit_status import ExitStatus as ExitStatus  # noqa: PLC0414 - for commands that print
 from keystead.host.manual import list_reading_hints
 
+_EARLIER_SESSION_VARIABLES: Final = (
+    *("AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN", "AWS_CREDENTIAL_EXPIRATION"),
+    *("AWS_PROFILE", "AWS_DEFAULT_PROFILE"),
+)
+"""AWS clients would combine these with a new access key, and then fail."""
 CONFIRMATION_PROMPT: Final = " Type yes: "
 _STDOUT_DESCRIPTOR: Final = 1
 _STDERR_DESCRIPTOR: Final = 2
@@ -102,8 +107,7 @@ def stream_lines(lines: Iterable[str], keep: str = "") -> bool:
 
 def format_export_commands(environment: Mapping[str, str]) -> list[str]:
     """Return shell commands that set these variables."""
-    # A session token or profile from another account would break these credentials.
-    others = ["unset AWS_SESSION_TOKEN AWS_PROFILE"] if "AWS_ACCESS_KEY_ID" in environment else []
+    others = [f"unset {' '.join(_EARLIER_SESSION_VARIABLES)}"] if "AWS_ACCESS_KEY_ID" in environment else []
     return [*others, *(f"export {name}={shlex.quote(value)}" for name, value in environment.items())]
 
 
