@@ -17,6 +17,7 @@ from aws_encryption_sdk import CommitmentPolicy, EncryptionSDKClient, exceptions
 from aws_encryption_sdk.internal.formatting.deserialize import deserialize_header
 from aws_encryption_sdk.internal.utils.streams import InsistentReaderBytesIO
 from aws_encryption_sdk.key_providers.base import MasterKeyProvider, MasterKeyProviderConfig
+from aws_encryption_sdk.materials_managers.default import DefaultCryptoMaterialsManager
 from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyInfo
 
 from keystead.client.kms_client import KmsClient
@@ -113,7 +114,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
     ) -> None:
         """Encrypt to all of ``keys``, and decrypt with one of them, or else with any key of the caller's account.
 
-        A message must have all pairs of ``context``. ``reencrypt`` passes ``source_keys``, the ARNs of further keys
+        A message must be bound to all of ``context``. ``reencrypt`` passes ``source_keys``, the ARNs of further keys
         that may decrypt.
         """
         self._client, self._keys, self._source_keys = client, keys, source_keys
@@ -122,6 +123,8 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         """With the pair that the library adds."""
         self.further_keys = [_FurtherKey(client, key) for key in keys[1:]]
         self.context = context
+        self.unstored_context: Mapping[str, str] = {}
+        """The pairs of ``context`` that the header of the message to decrypt lacks."""
         self.key_arn = ""
         """The key that generated or decrypted the data key."""
 
@@ -231,21 +234,29 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
             return ForbiddenError(
                 f"the input was encrypted with {arn}, not with {' or '.join(self._keys)}", "check the file and --key"
             )
-        if is_unknown:
-            advice = (
-                f"check --region and --profile; {suggest_explanation(error.message or '')}; "
-                f"if the file comes from another installation: {move}; "
-                f"if the key was deleted here and not shredded: {format_command('key', 'undelete', arn)}"
-            )
-            if (key := parse_arn(arn)) is not None and key.region != self._client.region:
-                advice = f"run this command with --region {key.region}"
-            return NotFoundError(
-                f"cannot decrypt the data key, which names {arn}: that key does not exist in {self._client.region} "
-                f"at {self._client.endpoint} or lacks the input's key version, its account denies you access, "
-                "or the input is damaged",
-                advice,
-            )
-        return error
+        if not is_unknown:
+            return error
+        advice = (
+            f"check --region and --profile; {suggest_explanation(error.message or '')}; "
+            f"if the file comes from another installation: {move}; "
+            f"if the key was deleted here and not shredded: {format_command('key', 'undelete', arn)}"
+        )
+        reasons = (
+            f"that key does not exist in {self._client.region} at {self._client.endpoint} or lacks the input's key "
+            "version, its account denies you access, or the input is damaged"
+        )
+        if (key := parse_arn(arn)) is not None and key.region != self._client.region:
+            advice = f"run this command with --region {key.region}"
+        elif error.code == "InvalidCiphertextException":  # also the answer to a wrong context
+            if pairs := " and ".join(f"{name}={value}" for name, value in self.unstored_context.items()):
+                return ForbiddenError(
+                    f"the input was not encrypted with the context {pairs}, needs further pairs, or is damaged",
+                    "check the file and --context",
+                )
+            reasons = f"the input needs an encryption context that it does not store, {reasons}"
+            with_context = format_command("decrypt", "FILE", "--context", "NAME=VALUE")
+            advice = f"if the file's writer requires a context: {with_context}; otherwise {advice}"
+        return NotFoundError(f"cannot decrypt the data key, which names {arn}: {reasons}", advice)
 
     def _build_data_key(self, response: Mapping[str, Any], encrypted: bytes) -> Any:  # noqa: ANN401
         self.key_arn = response["KeyId"]
@@ -257,6 +268,24 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         The base class requires this method, but calls it only from methods that are overridden here.
         """
         raise exceptions.InvalidKeyIdError(key_id)
+
+
+class _RequiredContextManager(DefaultCryptoMaterialsManager):  # type: ignore[misc]  # the library has no types
+    """Also decrypts messages with a required encryption context, whose pairs are not stored in the header.
+
+    Both the encrypted data key and the header's tag authenticate these pairs, so a wrong or surplus pair fails. The
+    library has such a manager only in its optional package of material providers, which accepts no master key provider.
+    """
+
+    def decrypt_materials(self, request: Any) -> Any:  # noqa: ANN401
+        """Add the caller's pairs that the header lacks, and have the library verify the header with them."""
+        keys, stored = self.master_key_provider, request.encryption_context
+        keys.unstored_context = {name: value for name, value in keys.context.items() if name not in stored}
+        request.encryption_context = {**stored, **keys.unstored_context}
+        materials = super().decrypt_materials(request)
+        materials.encryption_context = request.encryption_context
+        materials.required_encryption_context_keys = list(keys.unstored_context)
+        return materials
 
 
 def _is_foreign(entry: Any) -> bool:  # noqa: ANN401
@@ -330,8 +359,9 @@ def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]
     The signature is verified last, so the plaintext can be trusted only once the iteration ends without an error.
     Raises FormatError if the message is damaged, and the errors of ``DataKeyProvider``.
     """
+    manager = _RequiredContextManager(keys)
     try:
-        yield from _read_stream(mode="d", source=source, key_provider=keys, max_body_length=_MAX_FRAME_BYTES)
+        yield from _read_stream(mode="d", source=source, materials_manager=manager, max_body_length=_MAX_FRAME_BYTES)
     except (KeysteadError, MemoryError):
         raise
     except exceptions.ActionNotAllowedError:
