@@ -55,8 +55,6 @@ QUERY_OPERATIONS = {
     ),
 }
 """The operations of services with the query protocol whose requests are generated, by service."""
-ALSO_REQUIRED_MEMBERS = {("AssumeRoleWithWebIdentityRequest", "RoleSessionName")}
-"""Members that the model makes optional. AWS STS can take the session's name from a claim, and Keystead cannot."""
 PYTHON_TYPES = {"string": "str", "integer": "int", "boolean": "bool", "timestamp": "Timestamp", "blob": "bytes"}
 UNICODE_CLASSES = {r"\p{L}": r"\w", r"\p{N}": "", r"\p{Z}": r" \u00A0\u1680\u2000-\u200A\u2028\u2029\u202F\u205F\u3000"}
 """Python equivalents of Java's classes for letters, numbers and separators, in a set that also has the underscore."""
@@ -120,7 +118,7 @@ def generate_structure(name: str, model: Model, *, answer: bool) -> Iterator[str
         python = xform_name(wire)
         kind = "Blob" if answer and model["shapes"][member["shape"]]["type"] == "blob" else member["shape"]
         exact = "".join(word.capitalize() for word in python.split("_")) == wire
-        if wire in shape.get("required", ()) or (name, wire) in ALSO_REQUIRED_MEMBERS:
+        if wire in shape.get("required", ()):
             yield f"    {python}: {kind}" + ("" if exact else f' = field(name="{wire}")')
         else:
             yield f"    {python}: {kind} | None = " + ("None" if exact else f'field(name="{wire}", default=None)')

@@ -14,6 +14,7 @@ import msgspec
 from keystead.core.identities.issuers import EMAIL_CLAIM, Issuer, IssuerKey, normalize_claim_path, parse_strict_json
 from keystead.core.identities.session import format_iso_time
 from keystead.core.policy.condition_keys import ConditionValue, fold_case
+from keystead.core.protocols.aws_query.sts_shapes import roleSessionNameType
 from keystead.errors import FormatError, ServiceError, SignatureError
 from keystead.primitives.web_keys import decode_base64url, is_supported_algorithm, verify_web_signature
 
@@ -25,6 +26,8 @@ _SURROUNDING_WHITESPACE: Final = " \t\r\n"
 """SDKs send the content of a token file as it is, including the line end that ``echo`` writes."""
 _AWS_CLAIM_PREFIX: Final = "https://aws.amazon.com/"
 """Prefix of the claims with which an issuer sets session tags and a source identity on AWS."""
+SESSION_NAME_CLAIM: Final = "https://aws.amazon.com/role_session_name"
+"""The only claim with that prefix that Keystead supports."""
 _JWT_PART_COUNT: Final = 3
 _MAX_SUBJECT_CHARACTERS: Final = 255
 _MAX_CLAIM_PATH_CHARACTERS: Final = 512
@@ -85,6 +88,8 @@ class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """
     withheld_claims: frozenset[str] = frozenset()
     """The case-folded names of the claims that the subject may have, but that the issuer has left out of the token."""
+    session_name: str | None = None
+    """The name that the issuer demands for the role session."""
 
     def get_claims_for_condition_keys(self, keys: Iterable[str]) -> dict[str, ConditionValue]:
         """Return the token's claim values for these policy condition keys.
@@ -143,6 +148,7 @@ def verify_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity
             raise _build_invalid_token_error("Incorrect token audience")
         accepted = _check_application(claims, issuer, accepted)
         _check_claims(claims, issuer, subject)
+        session_name = _read_session_name(claims)
     except ServiceError as error:
         details = {} if accepted else {"claim:aud": ", ".join(audiences)}
         raise RejectedToken(error, issuer.name, subject, details) from None
@@ -152,6 +158,7 @@ def verify_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity
         audience=accepted[0],
         conditions=_build_claim_conditions(issuer, claims, subject, accepted),
         withheld_claims=_find_withheld_claims(claims, issuer),
+        session_name=session_name,
     )
 
 
@@ -160,6 +167,18 @@ def _read_subject(claims: Mapping[str, Any], issuer: Issuer) -> str:
     subject = claims.get(issuer.subject)
     is_valid = isinstance(subject, str) and len(subject) <= _MAX_SUBJECT_CHARACTERS and subject.isprintable()
     return str(subject) if is_valid else ""
+
+
+def _read_session_name(claims: Mapping[str, Any]) -> str | None:
+    if SESSION_NAME_CLAIM not in claims:
+        return None
+    try:
+        name: str = msgspec.convert(claims[SESSION_NAME_CLAIM], roleSessionNameType)
+    except (msgspec.ValidationError, UnicodeError):
+        raise _build_invalid_token_error(
+            f"The claim {SESSION_NAME_CLAIM} must be a string of 2 to 64 letters, digits and characters of _+=,.@-"
+        ) from None
+    return name
 
 
 def _check_type(header: Mapping[str, Any], claims: Mapping[str, Any], issuer: Issuer) -> None:
@@ -233,7 +252,7 @@ def _check_claims(claims: Mapping[str, Any], issuer: Issuer, subject: str) -> No
             "The token does not say that its email address is verified (email_verified). Verify it at the provider. "
             "For a provider that verifies no addresses, an operator can set --accept-unverified-email."
         )
-    if any(name.startswith(_AWS_CLAIM_PREFIX) for name in claims):
+    if any(name.startswith(_AWS_CLAIM_PREFIX) for name in claims.keys() - {SESSION_NAME_CLAIM}):
         raise _build_rejected_claim_error(
             "The token asks for session tags or a source identity, which is not supported."
         )

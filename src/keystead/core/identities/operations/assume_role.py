@@ -44,6 +44,7 @@ def _assume_role(context: IamRequestContext, request: AssumeRoleRequest) -> IamR
         context,
         role,
         request,
+        request.role_session_name,
         tags=tags,
         transitive=transitive,
         source_identity=source_identity,

@@ -32,10 +32,6 @@ class RoleSessionRequest(Protocol):
     """The parameters that AssumeRole and AssumeRoleWithWebIdentity share."""
 
     @property
-    def role_session_name(self) -> str:
-        """The name of the session."""
-
-    @property
     def policy(self) -> str | None:
         """An inline session policy."""
 
@@ -63,6 +59,7 @@ def create_role_session(
     context: IamRequestContext,
     role: Identity,
     request: RoleSessionRequest,
+    name: str,
     **session_fields: Any,  # noqa: ANN401
 ) -> IamResult:
     """Create temporary credentials for the role, and return them as the result of the STS operation.
@@ -79,7 +76,7 @@ def create_role_session(
         key=context.generate_access_key("ASIA"),
         arn=role.arn,
         unique_id=role.unique_id,
-        name=request.role_session_name,
+        name=name,
         issued=context.now,
         expires=context.now,
         policies=(

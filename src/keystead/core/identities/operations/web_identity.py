@@ -14,7 +14,7 @@ from keystead.core.identities.operations.operation import IamRequestContext, Iam
 from keystead.core.identities.operations.role_session import create_role_session, find_assumable_role
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.trust import list_condition_keys
-from keystead.core.identities.web_tokens import RejectedToken, WebIdentity, verify_token
+from keystead.core.identities.web_tokens import SESSION_NAME_CLAIM, RejectedToken, WebIdentity, verify_token
 from keystead.core.identities.web_trust import compile_web_trust_policy
 from keystead.core.policy.condition_keys import ConditionValue, group_by_condition_key
 from keystead.core.policy.principals import build_federated_principal
@@ -35,13 +35,14 @@ def _assume_role_with_web_identity(context: IamRequestContext, request: AssumeRo
     if request.provider_id is not None or request.minimum_session_token_size:
         raise decoding.build_validation_error("ProviderId and MinimumSessionTokenSize are not supported.")
     web_identity = verify_token(request.web_identity_token, context.store.issuers, context.now)
+    session_name = _choose_session_name(request.role_session_name, web_identity)
     role = find_assumable_role(context, _complete_role_arn(context, request.role_arn))
     if role is None:
         raise _build_access_denied_error(web_identity, {"reason": "The role does not exist, or has no trust policy."})
     issuer_name, subject = web_identity.issuer.name, web_identity.subject
-    _authorize_web_identity(context, role, web_identity, request.role_session_name)
+    _authorize_web_identity(context, role, web_identity, session_name)
     try:
-        result = create_role_session(context, role, request, origin=f"{issuer_name}|{subject}")
+        result = create_role_session(context, role, request, session_name, origin=f"{issuer_name}|{subject}")
     except ServiceError as error:
         raise RejectedToken(error, issuer_name, subject, {}) from None
     content = {
@@ -53,6 +54,18 @@ def _assume_role_with_web_identity(context: IamRequestContext, request: AssumeRo
     return replace(
         result, content=content, events=tuple([replace(event, name=_OPERATION_NAME) for event in result.events])
     )
+
+
+def _choose_session_name(requested: str | None, web_identity: WebIdentity) -> str:
+    """Return the name from the token or the request; raises RejectedToken if neither has one, or they differ."""
+    name = web_identity.session_name or requested
+    if name is None:
+        problem = f"RoleSessionName is required, because the token has no claim {SESSION_NAME_CLAIM}."
+    elif requested not in {None, name}:
+        problem = f"RoleSessionName must be omitted, or be {name} as in the token's claim {SESSION_NAME_CLAIM}."
+    else:
+        return name
+    raise RejectedToken(decoding.build_validation_error(problem), web_identity.issuer.name, web_identity.subject, {})
 
 
 def _complete_role_arn(context: IamRequestContext, arn: str) -> str:

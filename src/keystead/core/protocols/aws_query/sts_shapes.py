@@ -67,7 +67,7 @@ sessionPolicyDocumentType = Annotated[str, Meta(min_length=1, max_length=2048, p
 
 class AssumeRoleWithWebIdentityRequest(Shape, frozen=True, kw_only=True):
     role_arn: arnType
-    role_session_name: roleSessionNameType
+    role_session_name: roleSessionNameType | None = None
     web_identity_token: clientTokenType
     provider_id: urlType | None = None
     policy_arns: policyDescriptorListType | None = None

@@ -325,3 +325,35 @@ def test_an_issuer_without_newer_fields_is_stored_as_version_0_3_reads_it(
     stored = replace(world.credentials.current, issuers=(replace(world.issuer, **fields),))
     assert len(msgspec.msgpack.decode(encode_store(stored))[9][0]) == count
     assert StoreCodec().decode(encode_store(stored)) == stored
+
+
+def assume_named_role(world, claimed, requested):
+    claims = {} if claimed is None else {"https://aws.amazon.com/role_session_name": claimed}
+    parameters = {} if requested is None else {"RoleSessionName": requested}
+    return world.make_client("sts").assume_role_with_web_identity(
+        RoleArn=ARN, WebIdentityToken=make_github_token(**claims), **parameters
+    )
+
+
+@pytest.mark.parametrize("requested", [None, "ada"])
+def test_a_claim_names_the_session_for_the_trust_policy_too(world, requested):
+    allow = json.loads(make_trust_policy())["Statement"]
+    allow["Condition"]["StringEquals"]["sts:RoleSessionName"] = "ada"
+    world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=make_trust_policy(**allow))
+    assert assume_named_role(world, "ada", requested)["AssumedRoleUser"]["Arn"].endswith("/deploy/ada")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        assume_named_role(world, "bob", None)
+
+
+@pytest.mark.parametrize(
+    ("claimed", "requested", "code"),
+    [
+        (None, None, "ValidationError"),
+        ("ada", "Ada", "ValidationError"),
+        *((name, None, "InvalidIdentityToken") for name in ("", "a", "a" * 65, "a/b", "ada\n", ["ada"], 77)),
+    ],
+)
+def test_a_session_needs_one_valid_name(world, claimed, requested, code):
+    with pytest.raises(ClientError, match=f"{code}.*role_session_name"):
+        assume_named_role(world, claimed, requested)
+    assert len(world.list_rejections()) == 1
