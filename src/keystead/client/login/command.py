@@ -15,7 +15,7 @@ from keystead.client.login.http_requests import require_secure_url
 from keystead.client.login.provider import OidcClient, ProviderMetadata, TokenAnswer, parse_id_token
 from keystead.client.login.role import RoleDenied, TokenRefused, assume_role
 from keystead.client.login.waiter import PendingSignIn, wait_for_sign_in
-from keystead.errors import OperatorError
+from keystead.errors import OperatorError, UnreachableError
 from keystead.host.clock import HostClock
 from keystead.output.credentials import ProcessCredentials, print_credentials
 from keystead.primitives.randomness import SystemRandomness
@@ -102,10 +102,15 @@ def _iterate_cached_or_refreshed_tokens(client: OidcClient, cache: LoginCache) -
         yield cached
     if cached.refresh_token:
         form = {"grant_type": "refresh_token", "refresh_token": cached.refresh_token}
-        renewed = providers.request_tokens(providers.fetch_provider_metadata(client), client, form)
+        provider = providers.fetch_provider_metadata(client)
+        try:
+            renewed = providers.request_tokens(provider, client, form)
+        except UnreachableError:
+            return  # a provider may fail on this refresh token for ever, and only a new sign-in replaces it
+        # Either token may come alone, and a new refresh token ends the old one (RFC 6749, section 6).
+        newest = TokenAnswer(renewed.id_token or cached.id_token, renewed.refresh_token or cached.refresh_token)
+        cache.write(newest, *cache_key)
         if renewed.id_token:
-            renewed = msgspec.structs.replace(renewed, refresh_token=renewed.refresh_token or cached.refresh_token)
-            cache.write(renewed, *cache_key)
             yield renewed
 
 
@@ -130,8 +135,10 @@ def _begin_sign_in(
 
 
 def _make_session_name(token: str, client: OidcClient) -> str:
-    """Return the user's name as a valid role session name."""
+    """Return the session name that the provider demands, or else the user's name as a valid session name."""
     claims = parse_id_token(token, client)
+    if claims.session_name:
+        return claims.session_name
     return _INVALID_SESSION_NAME_CHARACTER.sub("-", claims.email or claims.preferred_username or claims.sub)[
         :_MAX_SESSION_NAME_LENGTH
     ].ljust(2, "-")

@@ -6,7 +6,6 @@ from typing import Final
 import msgspec
 
 from keystead.client.login import provider as providers
-from keystead.client.login.http_requests import send_form_request
 from keystead.core.ports import Randomness
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.terminal import print_to_terminal
@@ -76,7 +75,7 @@ def _request_device_code(
 ) -> tuple[bytes, providers.TokenAnswer]:
     """Request a device code from the provider; return the raw response body, and its OAuth error fields if any."""
     form = {"scope": client.scope, **providers.build_client_parameters(client), **challenge}
-    body = send_form_request(provider.device_authorization_endpoint, form, client.ca_bundle).body
+    body = providers.send_to_provider(provider.device_authorization_endpoint, form, client)
     return body, providers.decode_response(body, providers.TokenAnswer, client)
 
 

@@ -3,6 +3,7 @@
 import binascii
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Final, TypeVar
 
 import msgspec
@@ -10,12 +11,20 @@ from msgspec.structs import replace
 
 from keystead.client.login.http_requests import require_secure_url, send_form_request
 from keystead.core.ports import Randomness
-from keystead.errors import ForbiddenError
+from keystead.errors import ForbiddenError, UnreachableError
 from keystead.primitives.digest import sha256
 
 T = TypeVar("T", bound=msgspec.Struct)
 _OFFLINE_ACCESS_SCOPE: Final = "offline_access"
 _DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
+_EXPIRED_CODE_ADVICE: Final = "run the command again, and finish the sign-in before its code expires"
+_ADVICE_BY_ERROR: Final = {
+    "access_denied": "run the command again and approve the sign-in, or ask the provider's operator for access",
+    "expired_token": _EXPIRED_CODE_ADVICE,
+    "invalid_grant": _EXPIRED_CODE_ADVICE,
+    **dict.fromkeys(("server_error", "temporarily_unavailable"), "try again later"),
+}
+"""The errors that the client's settings do not cause (RFC 6749, sections 4.1.2.1 and 5.2; RFC 8628, section 3.5)."""
 
 
 class OidcClient(msgspec.Struct, frozen=True):
@@ -67,12 +76,23 @@ class IdTokenClaims(msgspec.Struct, frozen=True):
     nonce: str = ""
     email: str = ""
     preferred_username: str = ""
+    session_name: str = msgspec.field(name="https://aws.amazon.com/role_session_name", default="")
+
+
+def send_to_provider(url: str, form: Mapping[str, str] | None, client: OidcClient) -> bytes:
+    """Return the body of a response; raises UnreachableError if the provider or its proxy is failing or overloaded."""
+    status, body = send_form_request(url, form, client.ca_bundle)
+    # Some providers send the device flow's slow_down with this status.
+    is_overloaded = status == HTTPStatus.TOO_MANY_REQUESTS and b"slow_down" not in body
+    if is_overloaded or status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        raise UnreachableError(f"{url} responded with HTTP status {status}", "try again later")
+    return body
 
 
 def fetch_provider_metadata(client: OidcClient) -> ProviderMetadata:
     """Fetch the provider's discovery document; raises ForbiddenError, UnreachableError."""
-    response = send_form_request(client.issuer.removesuffix("/") + _DISCOVERY_PATH, None, client.ca_bundle)
-    provider = decode_response(response.body, ProviderMetadata, client)
+    body = send_to_provider(client.issuer.removesuffix("/") + _DISCOVERY_PATH, None, client)
+    provider = decode_response(body, ProviderMetadata, client)
     if provider.issuer != client.issuer:  # section 4.3
         raise ForbiddenError(
             f"the provider at {client.issuer} reports its issuer as {provider.issuer}", "pass exactly that as --issuer"
@@ -93,12 +113,9 @@ def drop_unsupported_scopes(client: OidcClient, provider: ProviderMetadata) -> O
 
 
 def request_tokens(provider: ProviderMetadata, client: OidcClient, form: Mapping[str, str]) -> TokenAnswer:
-    """Return the token endpoint's response, which may be an error."""
-    return decode_response(
-        send_form_request(provider.token_endpoint, {**form, **build_client_parameters(client)}, client.ca_bundle).body,
-        TokenAnswer,
-        client,
-    )
+    """Return the token endpoint's response, which may be an error; raises ForbiddenError, UnreachableError."""
+    body = send_to_provider(provider.token_endpoint, {**form, **build_client_parameters(client)}, client)
+    return decode_response(body, TokenAnswer, client)
 
 
 def build_client_parameters(client: OidcClient) -> dict[str, str]:
@@ -134,7 +151,7 @@ def make_provider_error(client: OidcClient, error: str, description: str = "") -
     details = f"{error}: {description}" if description else error
     return ForbiddenError(
         f"{client.issuer} rejected the request: {details}",
-        "check --client-id, and the client's settings at the provider",
+        _ADVICE_BY_ERROR.get(error, "check --client-id, and the client's settings at the provider"),
     )
 
 

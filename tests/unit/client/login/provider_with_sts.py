@@ -18,6 +18,9 @@ class ProviderWithSts(IdentityProvider):
         self.moved = ""
         """The path that redirects elsewhere."""
         self.seconds = 3_600
+        self.token_responses = []
+        """The status and content of the token endpoint's next responses."""
+        self.refresh_tokens = []
 
     def serve(self, handler, path, query):
         """Answer a request, or send it elsewhere."""
@@ -31,6 +34,9 @@ class ProviderWithSts(IdentityProvider):
     def answer(self, path, form):
         """Give credentials once for each token."""
         self.redirect_uris += [form["redirect_uri"]] if "redirect_uri" in form else []
+        self.refresh_tokens += [form["refresh_token"]] if "refresh_token" in form else []
+        if path == "/token" and self.token_responses:
+            return self.token_responses.pop(0)
         if path != "/sts":
             return super().answer(path, form)
         self.sessions.append(form["RoleSessionName"])

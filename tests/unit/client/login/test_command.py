@@ -123,6 +123,62 @@ def test_the_device_flow_polls_at_the_providers_pace_and_uses_pkce_on_demand(pro
     assert waits == [1, 1, 6]
 
 
+def sign_in_on_a_device(provider):
+    """Return the seconds before each poll."""
+    client, waits = OidcClient(provider.url, CLIENT_ID, "openid"), []
+    metadata = fetch_provider_metadata(client)
+    pending, _ = device.begin_sign_in(metadata, client, SystemRandomness())
+    assert device.finish_sign_in(metadata, client, pending, waits.append).id_token
+    return waits
+
+
+@pytest.mark.usefixtures("computer")
+@pytest.mark.parametrize(
+    ("response", "seconds"),
+    [
+        ((503, b"<html>Service Unavailable</html>"), 2),
+        ((500, {"error": "server_error"}), 2),
+        ((429, b""), 2),
+        ((429, {"error": "slow_down"}), 6),
+    ],
+)
+def test_polling_slows_down_and_goes_on_while_the_provider_fails(provider, response, seconds):
+    provider.waits, provider.token_responses = [], [response]
+    assert sign_in_on_a_device(provider) == [1, seconds]
+
+
+@pytest.mark.usefixtures("computer")
+@pytest.mark.parametrize("error", ["expired_token", "invalid_grant", "access_denied", "invalid_client"])
+def test_only_errors_of_the_client_are_blamed_on_its_settings(provider, error):
+    provider.waits = [error]
+    with pytest.raises(ForbiddenError, match=error) as raised:
+        sign_in_on_a_device(provider)
+    assert ("--client-id" in raised.value.next_step) == (error == "invalid_client")
+
+
+def test_a_new_refresh_token_is_kept_without_an_id_token(provider, log_in):
+    provider.seconds, provider.lifetime = 900, 60
+    log_in()
+    provider.token_responses = [(200, {"refresh_token": "second"}), (400, {"error": "access_denied"})]
+    with pytest.raises(AssertionError, match="access_denied"):
+        log_in()
+    log_in()
+    assert provider.refresh_tokens == ["refresh", "second"]
+
+
+def test_a_refresh_token_on_which_the_provider_fails_is_replaced_by_a_sign_in(provider, log_in):
+    provider.seconds, provider.lifetime = 900, 60
+    log_in()
+    provider.token_responses = [(500, b"")]
+    assert log_in() == "ASIA2"
+
+
+def test_the_session_has_the_name_that_the_provider_demands(provider, log_in):
+    provider.claims = {**provider.claims, "https://aws.amazon.com/role_session_name": "employee-7"}
+    log_in()
+    assert provider.sessions == ["employee-7"]
+
+
 @pytest.mark.parametrize(
     ("changes", "message"),
     [

@@ -19,7 +19,7 @@ PENDING = SimpleNamespace(
 @pytest.fixture(autouse=True)
 def _provider_with_a_plain_endpoint(monkeypatch):
     metadata = {"issuer": CLIENT.issuer, "authorization_endpoint": PLAIN_URL, "token_endpoint": CLIENT.issuer}
-    response = SimpleNamespace(status=200, body=json.dumps(metadata).encode())
+    response = http_requests.HttpResponse(status=200, body=json.dumps(metadata).encode())
     monkeypatch.setattr(http_requests, "send_request", lambda *_: response)
     monkeypatch.setattr(browser, "_wait_for_callback", lambda _: {"code": "code"})
 
