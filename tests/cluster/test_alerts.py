@@ -14,6 +14,7 @@ CHECKED = 'keystead_backup_tested_timestamp_seconds{result="checked"}'
 BLOCKED_KEYS = "keystead_rolled_back_keys"
 REFUSED_RECORDS = "keystead_module_rolled_back_records_total"
 INTERVAL_SECONDS = 240
+INTERVAL = f"{INTERVAL_SECONDS}s"
 STEPS = 3 * 86400 // INTERVAL_SECONDS
 AT_START = f"1+0x{STEPS}"
 JUST_NOW = f"1+{INTERVAL_SECONDS}x{STEPS}"
@@ -132,12 +133,29 @@ def test_older_users_fire_an_alert_even_if_found_before_the_first_scrape(values,
 
 @pytest.mark.parametrize(
     ("former_leader", "leader", "is_firing"),
-    [("0 1 stale", "_ _ 1 1", False), ("1 1 stale", "_ _ 1 0", False), ("1 1 stale", "_ _ 1 1", True)],
+    [
+        ("0 0 1x5 stale", "_x8 1x7", False),
+        ("1x7 stale", "_x8 1x6 0", False),
+        ("_", "_x8 1x7", False),
+        ("1x7 stale", "_x8 1x7", True),
+    ],
 )
 def test_a_retired_key_s_time_is_counted_across_a_change_of_leader(former_leader, leader, is_firing, tmp_path):
     name = 'keystead_domain_keys{standing="retired",job="a",instance="%s"}'
     series = {name % "a": former_leader, name % "b": leader}
-    expect_alert(tmp_path, series, "KeysteadDomainKeyNotDropped", "12m", is_firing=is_firing)
+    expect_alert(tmp_path, series, "KeysteadDomainKeyNotDropped", "15d", is_firing=is_firing, interval="1d")
+
+
+@pytest.mark.parametrize(("ages", "is_firing"), [("_ _ 5 245", True), ("_ _ 600 840", False)])
+def test_a_recent_refusal_before_the_first_scrape_fires_an_alert(ages, is_firing, tmp_path):
+    series = {"keystead_records_altered": "_ _ 3 3", "keystead_records_altered_age_seconds": ages}
+    expect_alert(tmp_path, series, "KeysteadRecordsAltered", "12m", is_firing=is_firing)
+
+
+def test_a_self_test_that_fails_for_changing_reasons_fires_an_alert(tmp_path):
+    name = 'keystead_self_test_failed{target="object store",reason="%s"}'
+    series = {name % "timeout": "1 stale 1 stale", name % "refused": "_ 1 stale 1"}
+    expect_alert(tmp_path, series, "KeysteadSelfTestFailing", "12m", is_firing=True)
 
 
 @pytest.mark.parametrize("has_pod", [True, False])
@@ -161,15 +179,16 @@ def test_repeated_crashes_fire_an_alert_that_ends_by_itself(crashes, is_firing, 
     expect_alert(tmp_path, {"keystead_recent_crashes": crashes}, "KeysteadProcessCrashing", "12m", is_firing=is_firing)
 
 
-def expect_alert(directory, series, alert, time, *, is_firing):
+def expect_alert(directory, series, alert, time, *, is_firing, interval=INTERVAL):
     query = f'count(ALERTS{{alertstate="firing", alertname="{alert}"}})'
     expected = [{"labels": "{}", "value": 1}] if is_firing else []
-    run_rule_test(directory, series, promql_expr_test=[{"expr": query, "eval_time": time, "exp_samples": expected}])
+    check = {"expr": query, "eval_time": time, "exp_samples": expected}
+    run_rule_test(directory, series, interval, promql_expr_test=[check])
 
 
-def run_rule_test(directory: Path, series: dict[str, str], **checks: object) -> None:
+def run_rule_test(directory: Path, series: dict[str, str], interval: str = INTERVAL, **checks: object) -> None:
     inputs = [{"series": name, "values": values} for name, values in series.items()]
-    test = {"interval": f"{INTERVAL_SECONDS}s", "input_series": inputs, **checks}
+    test = {"interval": interval, "input_series": inputs, **checks}
     file = directory / "test.json"
-    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "4m", "tests": [test]}))
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": interval, "tests": [test]}))
     subprocess.run(["promtool", "test", "rules", file], check=True)

@@ -41,7 +41,8 @@ groups:
           runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadRecordsAltered
-        expr: increase(keystead_records_altered[10m]) > 0
+        # increase() misses a refusal before the first scrape, and the age is lost when the module restarts.
+        expr: increase(keystead_records_altered[10m]) > 0 or keystead_records_altered_age_seconds < 600
         labels: {severity: critical}
         annotations:
           summary: Somebody altered records in the repository, and {{ $labels.member }} refused them.
@@ -176,12 +177,13 @@ groups:
           runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadSelfTestFailing
-        expr: keystead_self_test_failed > 0
+        # Each new reason begins another series, which would restart the two minutes.
+        expr: max without (reason) (keystead_self_test_failed) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.process }} cannot use {{ $labels.target }}: {{ $labels.reason }}.'
-          next_step: Run "keystead status". Repair the disk or the object store, and keep the files.
+          summary: '{{ $labels.process }} cannot use {{ $labels.target }}.'
+          next_step: Run "keystead status" for the reason. Repair the disk or the object store, and keep the files.
           runbook: docs/how-to/troubleshooting.md#requests-fail
 
       - alert: KeysteadNoMetrics
@@ -221,7 +223,10 @@ groups:
 
       - alert: KeysteadDomainKeyNotDropped
         # Only the leader reports this, so each new leader or pod begins another series.
-        expr: min by (job, namespace, process) (min_over_time(keystead_domain_keys{standing="retired"}[14d])) > 0
+        # The second line requires the history to reach back two weeks.
+        expr: |
+          min by (job, namespace, process) (min_over_time(keystead_domain_keys{standing="retired"}[14d])) > 0
+          and max by (job, namespace, process) (last_over_time(keystead_domain_keys{standing="retired"}[1d] offset 14d)) > 0
         labels: {severity: warning}
         annotations:
           summary: A domain key has been retired for two weeks, and shredded keys are destroyed only when it is dropped.
