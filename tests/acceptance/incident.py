@@ -115,7 +115,7 @@ class KeptCopy:
         # The copy must not write to the original's backup target.
         (copy / "coordinator/continuous-backup.settings").unlink(missing_ok=True)
         prepare(copy)
-        with running_keystead(copy) as service:
+        with running_keystead(copy, "--no-tls") as service:
             client = create_client(service.endpoint, self._credentials)
             # Until the modules have caught up and granted new sessions, a failure would prove nothing.
             wait_until(lambda: have_modules_caught_up(copy))

@@ -15,6 +15,7 @@ from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.core.protocols.module_session.messages import Identify
 from keystead.errors import Refusal
 from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.modules.session_keeper import SessionRenewer
@@ -282,6 +283,8 @@ def follow_advice(host: Host, step: dict, operator_key: str) -> None:
     for command in (line.replace("OPERATOR_KEY", operator_key).replace("NAME", "cy") for line in step["commands"]):
         if "module add" in command:
             add_module(host, command)
+        elif "remove-operator" in command:
+            host.type(f"{command} || [ $? = {ExitStatus.WAITING:d} ]")  # the other region may still list it
         else:
             host.type(f"{command} --yes" if "shred finish" in command else command)
     if "then stop Keystead" in advice:

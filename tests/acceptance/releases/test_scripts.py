@@ -36,6 +36,7 @@ VARYING_MEMBERS = {
     "backup": {"size"},
     "domain request": {"fingerprint"},
     "operator show": {"fingerprint"},
+    "operator sign": {"fingerprint"},
     "principal": {"SecretAccessKey", "SessionToken"},
     "restore --from": {"key_changes"},  # the uses of keys are recorded in batches
     "rotation status": {"operations"},

@@ -253,7 +253,7 @@ def _check_names_of_generated_certificates(data: Path, options: UpOptions) -> No
                 )
 
 
-def _check_history_option(directory: DataDirectory, options: UpOptions) -> None:
+def _reject_unfitting_history_option(directory: DataDirectory, options: UpOptions) -> None:
     """Raise UsageError unless the option describes the domain as it is, or as its first start made it."""
     from keystead.admin.domain import documents  # noqa: PLC0415  # slow to import
     from keystead.core.domain.genesis import verify_genesis_document  # noqa: PLC0415
@@ -296,7 +296,7 @@ def build_plan(
     check_account_and_regions(account, regions)
     directory.check_new_regions(regions)
     if installation is not None and options.has_bounded_history is not None:
-        _check_history_option(directory, options)
+        _reject_unfitting_history_option(directory, options)
     if installation is not None and (warning := clone_checks.find_machine_warning(directory.path)):
         print_message(f"warning: {warning.what}", warning.next_step)
     _check_files(options)

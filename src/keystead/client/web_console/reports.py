@@ -48,7 +48,7 @@ def build_report(client: KmsClient, name: str, body: bytes) -> object:
         case "denial":
             return explain_denial(_decode(body, DeniedEvent))
         case "lockout":
-            return _check_label_change(client, _decode(body, _LabelChange))
+            return _judge_label_change(client, _decode(body, _LabelChange))
         case _:
             raise errors.ServiceError("Forbidden", "The console has no such report.")
 
@@ -69,7 +69,7 @@ def create_key(client: KmsClient, body: bytes) -> KeyReport:
         raise errors.OperatorError(f"the key could not be named: {error}", "; ".join(outcome)) from None
 
 
-def _check_label_change(client: KmsClient, change: _LabelChange) -> Mapping[str, object]:
+def _judge_label_change(client: KmsClient, change: _LabelChange) -> Mapping[str, object]:
     """Refuse what ``key tag`` and ``key name`` refuse, and return the risk about which they would ask."""
     key = fetch_labeled_key(client, change.key)
     steps = list(plan_tags(change.tags, change.removed_tags, key))

@@ -4,6 +4,7 @@ import asyncio
 from datetime import UTC, datetime
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.backup.shipping.service import ContinuousBackup
 from keystead.backup.target import targets
@@ -41,13 +42,14 @@ def test_an_earlier_state_lacks_a_change_of_users_that_was_made_during_the_round
         if not times:
             times.append(host.clock.now() + 1)
             host.clock.offset += 30_000
-            host.revoke_access_key()
+            users = host.open_users()
+            users.replace_identities(tuple(replace(identity, description="later") for identity in users.identities))
         return await read()
 
     monkeypatch.setattr(host.shipper.files, "read_identity_and_key_store_files", stall_and_read)
     host.ship()
     until = datetime.fromtimestamp(times[0] / 1000, UTC).isoformat()
-    assert site.restore_host("earlier", "--until", until).open_users().identities[0].keys
+    assert site.restore_host("earlier", "--until", until).open_users().identities[0].description == ""
 
 
 def test_a_segment_is_incomplete_if_the_domain_changed_after_its_documents_were_read(host, monkeypatch):

@@ -171,7 +171,10 @@ def _describe_steps(steps: list[Step], *, has_regions: bool) -> Iterator[str]:
         # The same commands may replace several secrets, such as all modules of a host.
         for commands in dict.fromkeys(tuple(step.commands) for step in group):
             # Pasted as a block, they must stop at a failure: a removal relies on the addition before it.
-            yield from (f"      {command} &&" for command in commands[:-1])
+            # Nothing relies on a removal, which exits with 6 while another region lists the key.
+            yield from (
+                f"      {command}{'' if ' remove-operator ' in command else ' &&'}" for command in commands[:-1]
+            )
             yield from (f"      {command}" for command in commands[-1:])
     if len(steps) > _MAX_PRINTED_SECRETS:
         yield f"  and {len(steps) - _MAX_PRINTED_SECRETS} more, which --json lists"

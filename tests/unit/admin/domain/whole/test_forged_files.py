@@ -105,6 +105,12 @@ def test_no_module_is_started_in_the_directory_of_another_user(data, monkeypatch
         modules._chdir_to_data_directory(data)  # noqa: SLF001 - its callers would start a module
 
 
+def test_no_module_is_removed_in_the_directory_of_another_user(data, monkeypatch, capsys):
+    give_to_another_user(data, monkeypatch)
+    assert run_cli(["module", "remove", "module-9", "--data", str(data)]) == ExitStatus.REFUSED
+    assert "belongs to another user" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("command", ["domain show", "domain history", "domain request add-domain-key"])
 def test_an_installation_must_have_the_expected_domain(data, command, capsys):
     group, name, *arguments = command.split()
