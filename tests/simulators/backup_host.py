@@ -302,7 +302,8 @@ class Site:
         return BackupHost(self, self.folder / name, self.hosts[0].domain)
 
     def drill(self, *options, status=0):
-        words = ("--from", self.target, "--recovery-key", self.folder / "recovery.key", *options)
+        source = () if "--from" in options else ("--from", self.target)
+        words = (*source, "--recovery-key", self.folder / "recovery.key", *options)
         return self.run_command("backup", "drill", *words, status=status)
 
 

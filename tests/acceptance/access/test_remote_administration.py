@@ -245,7 +245,7 @@ def test_a_grant_says_that_the_key_policy_blocks_it(run, name, kms, way):
     managing = {"Action": ["kms:Describe*", "kms:Get*", "kms:List*", "kms:Put*"], "Resource": "*"}
     policy = build_policy({"Effect": "Allow", "Principal": {"AWS": "000000000000"}, **managing})
     key = kms.request("CreateKey", Policy=policy)["KeyMetadata"]["Arn"]
-    verdict, cause, *_ = run(f"access grant user/{name} --key {key} {way}").splitlines()
+    verdict, cause, *_ = run(f"access grant user/{name} --key {key} {way}", ExitStatus.WAITING).splitlines()
     assert "will not work" in verdict
     assert "Decrypt, Encrypt, GenerateDataKey: no key policy or grant allows it" in cause
 

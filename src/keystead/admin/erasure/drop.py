@@ -14,6 +14,7 @@ from keystead import errors
 from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.backup.common.result_builder import report_remarks
 from keystead.admin.backup.settings.setup import take_backup_now
+from keystead.admin.backup.status.extra_copies import describe_extra_copies
 from keystead.admin.domain import changes, documents, installation, rotation
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.peers import LocalServicesClient
@@ -317,4 +318,4 @@ def find_remaining_copies(data: Path, drop_version: int) -> tuple[list[copies.Re
     drills = query_database(partial(read_drill_facts, data))
     backups = copies.read_retained_backups(data, drop_version, drills)
     heading, *lines = copies.describe_backups(backups, data, read_state(), drills)
-    return backups, Remark(heading, lines)
+    return backups, Remark(heading, [*lines, *describe_extra_copies(data)])

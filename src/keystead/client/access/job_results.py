@@ -71,9 +71,10 @@ def describe_grant(grant: StoredGrant, around: Surroundings, notes: Iterable[Rem
     """Say what was granted, and whether it works."""
     identity, granted = grant.identity, grant.granted
     obstacles, unknown = list(find_obstacles(identity, granted, around)), around.list_unknown()
+    is_blocked = any(obstacle.is_certain for obstacle in obstacles)
     remarks = []
     if obstacles:
-        outlook = "will not" if any(obstacle.is_certain for obstacle in obstacles) else "may not"
+        outlook = "will not" if is_blocked else "may not"
         problems = [f"{obstacle.problem} ({format_resource(obstacle.key, {})})" for obstacle in obstacles]
         remarks.append(Remark(f"warning: the jobs are stored, but {outlook} work as granted:", problems))
     remarks.append(_build_verdict(f"granted to {identity.arn} at {grant.installation}", format_access(granted, {})))
@@ -85,6 +86,7 @@ def describe_grant(grant: StoredGrant, around: Surroundings, notes: Iterable[Rem
     return Result(
         report={**report, **grant.files, "obstacles": obstacles, "unknown": unknown},
         remarks=[*remarks, *_explain_reencrypt_job(granted), *notes],
+        status=ExitStatus.WAITING if is_blocked else ExitStatus.DONE,
     )
 
 

@@ -12,6 +12,7 @@ from keystead.admin.backup.settings.setup import find_regions_without_backups, r
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.admin.backup.status.earlier_status import describe_earlier_backups
+from keystead.admin.backup.status.extra_copies import describe_extra_copies
 from keystead.backup.state import continuous_files, full_files
 from keystead.core.backup.catalog import Proof
 from keystead.host.exit_status import ExitStatus
@@ -86,7 +87,7 @@ def _find_problems(data: Path) -> Iterator[Remark]:
     yield from target_status.find_unlisted_copies(data)
     if earlier := list(describe_earlier_backups(data)):
         yield Remark("these backups hold the keys of their time, even those that were shredded since:", earlier)
-    if others := target_status.describe_other_backups(data):
+    if others := [*target_status.describe_other_backups(data), *describe_extra_copies(data)]:
         yield Remark("these backups do not expire with this host's, and can bring back shredded keys too:", others)
 
 

@@ -33,3 +33,11 @@ def test_the_list_names_a_backup_that_came_back_after_it_expired(site, host):
     listed = site.run_command("backup", "list", "--data", host.data)
     assert returning.name not in str(listed)
     assert f"{returning.name} (unrecorded)" in site.messages
+
+
+def test_the_list_names_the_extra_copies(site, host):
+    (site.folder / "offline").mkdir()
+    site.run_command("backup", "--to", site.folder / "offline", "--data", host.data)
+    (copy,) = (site.folder / "offline").glob("*.age")
+    site.run_command("backup", "list", "--data", host.data)
+    assert f"{copy.name} (an extra copy" in site.messages
