@@ -132,12 +132,12 @@ def test_a_grant_that_fails_changes_nothing(run, key: str, user: str) -> None:
     assert list(Path().iterdir()) == [Path("plain")]
 
 
-def test_other_policies_are_kept_and_reported(run, key: str, user: str) -> None:
+def test_a_partial_revocation_keeps_and_reports_other_policies(run, key: str, user: str) -> None:
     statement = {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "arn:aws:kms:*:*:alias/payroll"}
     Path("policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": statement}))
     assert "not of an alias" in run(f"principal put role/{user} --policy policy")
-    run(f"access grant {user} --key {key}")
-    assert "may still allow access: policy-1" in run(f"access revoke {user}")
+    run(f"access grant role/{user} --key {key}/* --job encrypt")
+    assert "may still allow access: policy-1" in run(f"access revoke {user} --job encrypt")
     assert len(json.loads(run(f"principal show {user} --json"))["policies"]) == 1
 
 
@@ -196,9 +196,10 @@ def test_credentials_are_replaced_as_advised(run, key: str, user: str) -> None:
     assert "has another access key" in issued
     assert find_advice(run(f"access issue {user} -o third", ExitStatus.REFUSED)) == find_advice(issued)
     wait_until(lambda: "old, last use recorded" in run(f"access list {user}"))
-    retired = run(find_advice(issued))
-    assert f"{old} may still be in use" in retired
-    assert "no use of the new access key" in retired
+    refusal = run(find_advice(issued), ExitStatus.REFUSED)
+    assert f"{old} may still be in use" in refusal
+    assert "no use of the new access key" in refusal
+    run(find_advice(refusal))
     assert "works" in run(re.search(r"keystead (access import .*)", issued)[1])
     after = json.loads(run(f"principal show {user} --json"))
     assert after["policies"] == before["policies"]

@@ -66,5 +66,6 @@ def test_a_restored_host_undeletes_the_key_that_every_backup_has_as_overdue(tmp_
         assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"
         assert json.loads(undelete(data, arn).stdout) == {"undeleted": []}
         assert json.loads(run(data, "repository", "losses", "--json"))["rolled_back_keys"] == []
-    event = json.loads(run(data, "audit", "show", "--operation", "Keystead.UndeleteKey", "--key", arn, "--json"))
+    search = ("audit", "show", "--operation", "Keystead.UndeleteKey", "--key", arn, "--json")
+    event = json.loads(run(data, *search, status=ExitStatus.WAITING))  # the trails from before the restore are missing
     assert "errorCode" not in event
