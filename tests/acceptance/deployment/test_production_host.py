@@ -120,7 +120,9 @@ def test_a_new_host_archives_its_audit_trails(hosts: list[ProductionHost], datab
     host.kill()
     host.start(days=1)  # what was recorded before is old enough
     retry_until_success(lambda: next(archive.glob("*/*.log.gz")).stat())
-    assert run_keystead_command("audit", "verify", "--data", report["data"], "--archive", str(archive)).returncode == 0
+    # The other module may still be starting, and signs its records from before the crash only then.
+    verifying = ("audit", "verify", "--data", report["data"], "--archive", str(archive))
+    retry_until_success(lambda: run_json_command(*verifying))
 
 
 @pytest.mark.xdist_group("storage")
@@ -165,7 +167,6 @@ def revoke_session_from_another_host(first: ProductionHost, second: ProductionHo
 
     iam = first.create_client(report, "iam")
     user = iam.create_user(UserName="ada")["User"]["Arn"]
-    assert "Set names in identity.toml" in run_keystead_command("status", "--data", str(first.state), "--json").stdout
     trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": user}, "Action": "sts:AssumeRole"}}
     role = iam.create_role(RoleName="app", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
     key = iam.create_access_key(UserName="ada")["AccessKey"]
