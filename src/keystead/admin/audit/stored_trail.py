@@ -223,7 +223,7 @@ class StoredTrail:
             last=self._last_part,
             first_time=self.first_time,
             first_unsigned=self._first_unsigned_part if self.reader.signed < self.reader.uses else 0,
-            is_linked=self.first_part > 1 and any(map(self._is_continuation_of, reversed(earlier))),
+            is_linked=self.first_part > 1 and any(map(self.is_continuation_of, reversed(earlier))),
             archived=self.archived_ranges,
             unreadable=[(first, last) for first, last, _ in self._breaks],
             lost_locally=self._lost_locally,
@@ -235,7 +235,8 @@ class StoredTrail:
         """Return the trail's files. An archived copy takes precedence, so that the archive gets verified too."""
         return {**list_audit_files(self.directory), **self._archived}
 
-    def _is_continuation_of(self, earlier: "StoredTrail") -> bool:
+    def is_continuation_of(self, earlier: "StoredTrail") -> bool:
+        """Return whether the first file that was read continues the hash chain of ``earlier``; raises OperatorError."""
         header = self._first_header
         if header is not None and header.part == earlier.reader.part + 1:
             return header.previous == earlier.reader.digest

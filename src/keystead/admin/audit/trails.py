@@ -439,9 +439,12 @@ class AuditSearch:
         # Identities can go unchanged for months, and earlier versions have not recorded the age of what they deleted.
         if _is_identity_trail(trail.name) and not trail.extent.removed.part:
             return False
-        # After a break, an earlier trail of the same writer can reach back to the start of the period.
-        whole = [other for other in self._trails if other.writer == trail.writer and not other.lacks_older_files]
-        return not any(0 < other.first_time <= trail.first_time for other in whole)
+        # An earlier trail of the same writer can have those files, or go on until after the period.
+        own = [other for other in self._trails if other.writer == trail.writer]
+        earlier = [other for other in own if 0 < other.first_time < trail.first_time]
+        if self._filter.until is not None and any(other.reader.time > self._filter.until for other in earlier):
+            return False
+        return not any(map(trail.is_continuation_of, earlier))
 
     def _describe_lost_records(self, archive: str) -> list[Unread]:
         unread = list_unread_pods()

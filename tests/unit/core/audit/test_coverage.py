@@ -26,6 +26,7 @@ ADA = make_person("ada")
 PARTIES = Parties([ADA], ("module-1", "module-2"), QuorumRules(make_quorum_rule(1, ADA)))
 DOMAIN = PARTIES.state.domain.hex()
 WRITER = make_module_identity("module-1").id.hex()
+PEER = make_module_identity("module-2").id.hex()
 PRUNED = "--allow-missing-start"
 
 
@@ -35,6 +36,7 @@ class Site:
     def __init__(self, root, capsys):
         self.root, self.capsys = root, capsys
         self.local, self.archive = root / "host/module-1/audit", root / "archive"
+        self.documents = ("--domain-directory", root / "host/domain", "--domain", DOMAIN)
         self.archive.mkdir()
         for data in (root / "host", root / "peer"):
             publish_genesis_document(HostDisk(data / "domain", public=True), PARTIES.genesis)
@@ -87,7 +89,9 @@ class Site:
         return status
 
     def verify(self, *options, on="auditor"):
-        return self.run("verify", "--archive", self.archive, *options, on=on)
+        """The auditor has the domain's documents, and knows that module 2 is not archived."""
+        known = (*self.documents, "--accept-break", f"{PEER}:all") if on == "auditor" else ()
+        return self.run("verify", "--archive", self.archive, *known, *options, on=on)
 
     def read_advised_options(self):
         return shlex.split(self.errors.partition("then add ")[2])
@@ -123,7 +127,9 @@ def test_the_advised_acknowledgement_holds_only_for_its_archive(site, host):
         (site.local / f"{number}.log").unlink()
     assert site.verify(PRUNED, on=host) == 1
     assert run_cli(shlex.split(site.errors.partition("then run keystead ")[2])) == 0
-    assert site.verify(PRUNED, on=host) == site.run("show", "--archive", site.archive, on=host) == 0
+    assert site.verify(PRUNED, on=host) == 0
+    assert site.run("show", "--archive", site.archive, on=host) == 6
+    assert "may be missing: files were removed or damaged" in site.errors
     assert site.verify(on=host) == 1
     site.archive = shutil.copytree(site.archive, site.root / "second")
     assert site.verify(PRUNED, on=host) == 1
@@ -161,7 +167,7 @@ def test_an_acknowledgement_does_not_excuse_a_later_loss_at_the_end_of_the_archi
     assert site.run("verify", "--acknowledge", on="host") == site.verify(on="host") == 0
 
     other = (site.root / "peer/module-2/audit/1.log").read_bytes()
-    open_archive(str(site.archive)).store(make_module_identity("module-2").id.hex(), 1, other)
+    open_archive(str(site.archive)).store(PEER, 1, other)
     site.delete(*lost)
     assert site.run("verify", on="host") == 0
     assert site.verify(PRUNED, on="host") == 1, site.errors
@@ -199,7 +205,7 @@ def test_a_revert_to_a_snapshot_leaves_no_gap(site):
     site.play("wwwww")
     site.restore(kept=3)
     site.play("w", first=2)
-    assert site.verify() == site.verify(on="host") == 0
+    assert site.verify() == site.verify(on="host") == site.run("show", "--archive", site.archive) == 0
     site.delete(1, 2, 3)
     assert (site.verify(), site.verify(PRUNED)) == (1, 0)
 
@@ -227,19 +233,35 @@ def test_copies_of_one_trail_are_compared_with_each_other(site):
     assert site.run("verify", PRUNED, "--trail", site.archive / f"{WRITER}-2", "--trail", site.archive / WRITER) == 1
 
 
-def test_a_search_does_not_pass_over_a_gap_in_silence(site):
-    site.play("wxw")
-    assert site.run("show", "--archive", site.archive) == 0
+@pytest.mark.parametrize("steps", ["wxw", "wwwrxw"])
+def test_a_search_does_not_pass_over_a_gap_in_silence(site, steps):
+    site.play(steps)
+    assert site.run("show", "--archive", site.archive) == 6
     assert "pruned or lost" in site.errors
 
 
-def test_a_member_without_a_trail_is_listed_and_is_no_failure(site):
+@pytest.mark.parametrize(
+    ("option", "second", "status"), [("until", 1, 0), ("until", 3, 6), ("since", 3, 6), ("since", 5, 0)]
+)
+def test_a_gap_counts_only_in_the_period_of_a_search(site, option, second, status):
+    site.play("wwxww")
+    assert site.run("show", "--archive", site.archive, f"--{option}", f"2027-01-15T08:00:0{second}Z") == status
+
+
+def test_an_auditor_without_the_documents_gets_a_partial_result(site):
     site.play("w")
-    documents = ("--domain-directory", site.root / "host/domain", "--domain", DOMAIN)
-    assert site.verify(*documents) == 0
+    assert site.run("verify", "--archive", site.archive) == 6
+    assert "the signers were not checked" in site.errors
+
+
+def test_a_member_without_a_trail_is_listed_and_is_no_failure_once_it_is_accepted(site):
+    site.play("w")
+    assert site.run("verify", "--archive", site.archive, *site.documents) == 6
+    assert f"add --accept-break {PEER}:all" in site.errors
+    assert site.verify() == 0
     assert "module-2: no trail" in site.output
     assert "module-1: no trail" not in site.output
-    assert site.verify(*documents, "--json") == 0
+    assert site.verify("--json") == 0
     (report,) = json.loads(site.output)
     assert any(f"module-2: no trail of {writer}" in site.errors for writer in report["absent_writers"])
 
