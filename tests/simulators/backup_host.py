@@ -301,9 +301,9 @@ class Site:
         self.restore("--data", self.folder / name, *options)
         return BackupHost(self, self.folder / name, self.hosts[0].domain)
 
-    def drill(self, *options, status=0):
+    def drill(self, *options, status=0, recovery_key="recovery.key"):
         source = () if "--from" in options else ("--from", self.target)
-        words = (*source, "--recovery-key", self.folder / "recovery.key", *options)
+        words = (*source, "--recovery-key", self.folder / recovery_key, *options)
         return self.run_command("backup", "drill", *words, status=status)
 
 

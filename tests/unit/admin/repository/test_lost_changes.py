@@ -91,7 +91,8 @@ def test_a_restore_is_advised_if_the_target_lacks_the_earliest_lost_changes(host
     printed = capsys.readouterr().err
     assert advised in printed
     assert "take a full backup" not in printed
-    assert run_cli(shlex.split(advised.replace("BACKUP", str(host.folder / "newest")))) == ExitStatus.DONE
+    # This host's backup has no root secrets, so the restore opens no key.
+    assert run_cli(shlex.split(advised.replace("BACKUP", str(host.folder / "newest")))) == ExitStatus.WAITING
     assert list_keys(host.folder / "data-restored") == "abcd"
 
 
@@ -164,9 +165,8 @@ def test_the_database_is_saved_first_and_the_copy_undoes_the_recovery(host, caps
     host.ship()
     (saved,) = (host.data / "before-recovery").iterdir()
     assert saved.stat().st_mode & 0o777 == 0o600
-    with chdir(host.folder):
-        run_cli(shlex.split(capsys.readouterr().err.partition("take a full backup: keystead")[2]))
-    assert not any(saved.name in file.path for file in inspect_backup(host.folder / "keystead.backup").manifest.files)
+    assert "take a full backup: keystead backup setup" in capsys.readouterr().err
+    assert not any(saved.name in file.path for file in inspect_backup(host.back_up("after")).manifest.files)
 
     host.stop()
     for log in host.data.glob("repository.sqlite-*"):

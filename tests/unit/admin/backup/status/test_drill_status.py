@@ -134,7 +134,7 @@ def test_only_a_drill_on_the_host_releases_the_last_backup_of_a_replaced_key(sit
     assert old.exists()
     lines = copies.describe_backups([], host.data, host.domain.state, read_facts(host))
     assert f"{old.name} stays until a drill passes here with the recovery key {new_key}" in lines[1]
-    site.drill("--recovery-key", "new.key", "--data", host.data, "--backup", host.stream.name)
+    site.drill("--data", host.data, "--backup", host.stream.name, recovery_key="new.key")
     host.run_round()
     assert not old.exists()
 

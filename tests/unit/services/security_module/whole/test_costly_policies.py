@@ -88,7 +88,7 @@ def test_expensive_policies_are_throttled(budget_charges: list[int]) -> None:
 def test_policies_are_parsed_quickly(budget_charges: list[int], text: str) -> None:
     """An ARN as long as a whole policy is refused early or parsed at once."""
     front_end = FrontEnd(ModuleDomain(1).install_domain_key())
-    policy = _make_policy(Resource="arn:aws:kms:a:b:@")
+    policy = _make_policy(Resource=["arn:aws:kms:a:b:@", "arn:aws:kms:a:b:key/*"])  # a Deny must name some key
     policy = policy.replace("@", text * ((MAX_POLICY_BYTES - len(policy)) // len(text)))
     body = json.dumps({"Policy": policy}).encode()
     budget_charges.clear()
