@@ -601,7 +601,7 @@ def test_the_spreadsheet_has_the_dates_of_a_key_and_keeps_its_text(shell: Shell,
     assert name in shell.run("key", "list", name, "--overdue", "0")
     shell.run("key", "list", "--csv", "--json", status=ExitStatus.USAGE)
     shell.run("key", "list", "--bom", status=ExitStatus.USAGE)
-    assert shell.run("key", "list", "--csv", "--bom").startswith("\ufeff")
+    assert shell.run("key", "list", name, "--csv", "--bom").startswith("\ufeff")
 
 
 def test_rotations_that_may_not_be_read_are_unknown_and_leave_the_answer_open(shell: Shell, client, name: str) -> None:
