@@ -44,14 +44,14 @@ class Shell:
 
     def __init__(self, capture: pytest.CaptureFixture[str]) -> None:
         self._capture = capture
-        self.messages = ""
+        self.output = self.messages = ""
 
     def run(self, *arguments: str, status: ExitStatus = ExitStatus.DONE) -> str:
         """Return the standard output of a command that succeeds, or the standard error of one that fails."""
         self._capture.readouterr()
         actual = run_cli(list(arguments))
         printed = self._capture.readouterr()
-        self.messages = printed.err
+        self.output, self.messages = printed.out, printed.err
         assert actual == status, printed.err
         return printed.err if status else printed.out
 
@@ -609,9 +609,11 @@ def test_rotations_that_may_not_be_read_are_unknown_and_leave_the_answer_open(sh
     denied = allowed | {"Effect": "Deny", "Action": "kms:ListKeyRotations"}
     policy = json.dumps({"Statement": [allowed, denied]})
     client.request("PutKeyPolicy", KeyId=get_metadata(client, name)["KeyId"], Policy=policy)
-    (key,) = json.loads(shell.run("key", "list", name, "--json", status=ExitStatus.WAITING))
+    shell.run("key", "list", name, "--json", status=ExitStatus.WAITING)
+    (key,) = json.loads(shell.output)
     assert (key["last_rotation"], key["next_rotation"]) == (None, "")
-    (row,) = csv.DictReader(shell.run("key", "list", name, "--csv", status=ExitStatus.WAITING).splitlines())
+    shell.run("key", "list", name, "--csv", status=ExitStatus.WAITING)
+    (row,) = csv.DictReader(shell.output.splitlines())
     assert (row["last_rotation"], row["next_rotation"]) == ("(unknown)", "")
     assert "kms:ListKeyRotations" in shell.messages
     warning = shell.run("key", "list", name, "--overdue", "365", status=ExitStatus.WAITING)
