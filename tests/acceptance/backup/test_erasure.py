@@ -258,7 +258,7 @@ def test_a_remote_series_of_drops_repeats_no_question_survey_or_download(host, m
     data, copies = host.service.data, []
     survey = Mock(wraps=drop.find_erasures)
     monkeypatch.setattr(drop, "find_erasures", survey)
-    monkeypatch.setattr("keystead.admin.domain.approval.confirm", Mock(side_effect=[True]))
+    monkeypatch.setattr(terminal, "confirm", Mock(side_effect=[True]))
 
     def fetch():
         copies.append(host.folder / f"copy-{len(copies)}")
