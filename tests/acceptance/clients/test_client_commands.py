@@ -471,7 +471,7 @@ def test_reencrypt_is_unfinished_while_a_hard_link_has_the_old_content(shell: Sh
 
 
 def test_a_key_of_another_account_decrypts_only_if_it_is_named(shell: Shell, client, name: str, service) -> None:
-    other, data = "arn:aws:iam::111122223333:root", ("--data", str(service.data))
+    other, data = "arn:aws:iam::123400005678:root", ("--data", str(service.data))
     shell.run("principal", "put", other, *data)
     exports = shlex.split(shell.run("principal", "key", other, *data))
     with pytest.MonkeyPatch.context() as patch:
