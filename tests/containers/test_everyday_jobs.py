@@ -1,5 +1,6 @@
 """The everyday jobs under Compose, and what else happens to a host with Docker."""
 
+import subprocess
 from functools import partial
 
 import pytest
@@ -30,11 +31,11 @@ USE_KEY_COMMAND = (
 
 def connect_other_computer(engine: Engine) -> Namespace:
     other = Namespace()
-    engine.type(
-        f"ip link add lan type veth peer name eth0 netns {other.path}",
-        f"ip address add {HOST_ADDRESS}/24 dev lan",
-        "ip link set lan up",
+    # The engine's shell has processes of its own, and so cannot see that path.
+    subprocess.run(
+        ["ip", "link", "add", "lan", "type", "veth", "peer", "name", "eth0", "netns", other.path], check=True
     )
+    engine.type(f"ip address add {HOST_ADDRESS}/24 dev lan", "ip link set lan up")
     other.run("ip", "address", "add", "10.77.0.2/24", "dev", "eth0")
     other.run("ip", "link", "set", "eth0", "up")
     return other
