@@ -130,11 +130,8 @@ def test_a_bucket_gets_the_backups_once_the_network_is_allowed(engine: Engine, t
         restoring, setting_up = pages.find_commands(PAGE, "Restore a backup", "incoming", "keystead init")
         restoring = pages.substitute(restoring, {"--from /mnt/backup": source})
         follow_refusal(engine, restoring)
-        waiting = engine.attempt(CD_COMMAND, restoring, f"{setting_up} --take-over")
-        assert "on the started host: " in waiting.stderr, waiting.stdout + waiting.stderr
-        step = waiting.stderr.partition("on the started host: ")[2].splitlines()[0]
-        step = pages.substitute(step, {"settings FILE": "settings s3.toml", "key FILE": "key recovery.key"})
-        assert "proved" in engine.type(CD_COMMAND, "docker compose up --detach --wait", step)
+        engine.type(CD_COMMAND, restoring, f"{setting_up} --take-over", "docker compose up --detach --wait")
+        assert "proved" in engine.type(CD_COMMAND, "keystead backup now")
         assert decrypt(engine) == old
 
 
