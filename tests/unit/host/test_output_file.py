@@ -80,7 +80,9 @@ def test_a_directory_that_may_only_be_written_takes_the_file(path, monkeypatch):
 
 
 @pytest.mark.parametrize("stop", [signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM])
-def test_a_signal_during_the_writing_leaves_nothing(path, stop):
+def test_a_signal_during_the_writing_leaves_nothing(path, stop, request):
+    inherited = signal.signal(stop, signal.SIG_DFL)  # nohup and a shell's background jobs ignore some of them
+    request.addfinalizer(lambda: signal.signal(stop, inherited))
     with pytest.raises(SystemExit):
         write(path, meanwhile=lambda: signal.raise_signal(stop))
     assert list(path.parent.iterdir()) == []

@@ -56,7 +56,7 @@ def test_nothing_is_left_to_a_host_that_cannot_serve_or_is_not_ahead():
 
 
 def test_constant_changes_stop_only_a_host_that_does_not_follow_them():
-    assert not list_outdated_seconds(lambda second: second - 3, lambda second: second)
+    assert not list_outdated_seconds(lambda second: second, lambda second: second + 3)
     assert list_outdated_seconds(lambda _: 0, lambda second: second) == list(range(11, 60))
 
 

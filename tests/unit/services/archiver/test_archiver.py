@@ -71,7 +71,7 @@ class World:
         self.folders = (folder / "one", folder / "two")
         for archive in self.folders:
             archive.mkdir()
-        self.archives = [DirectoryArchive(archive, HostDisk) for archive in self.folders]
+        self.archives = [DirectoryArchive(archive, HostDisk, lambda _: None) for archive in self.folders]
         self.restart()
 
     def restart(self, *, compress: bool | None = False) -> None:
@@ -447,7 +447,7 @@ def test_a_trail_of_another_user_is_left_alone(world: World, monkeypatch: pytest
     set_file_user = ctypes.CDLL(None).setfsuid
     set_file_user(65534)
     try:
-        world.update(ArchivedTrail(DirectoryArchive(Path(), HostDisk), world.module.trail, world.log))
+        world.update(ArchivedTrail(DirectoryArchive(Path(), HostDisk, lambda _: None), world.module.trail, world.log))
     finally:
         set_file_user(os.geteuid())
     former.chmod(0o700)

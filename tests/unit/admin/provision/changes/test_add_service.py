@@ -212,7 +212,8 @@ def test_a_host_without_the_kmip_service_has_no_trace_of_it() -> None:
     root = make_host("host", "--identity", "--events")
     for path, content in read_all(root).items():
         assert "kmip" not in str(path)
-        assert b"kmip" not in content or path.name in {"passwd", "group", "setup.json", "certificates.json"}, path
+        names_paths = path.name in {"setup.json", "certificates.json", "first-options.json"}
+        assert b"kmip" not in content or names_paths or path.name in {"passwd", "group"}, path
 
 
 def test_kubernetes_gets_a_certificate_for_the_name_of_the_kmip_service() -> None:
