@@ -6,10 +6,13 @@ from keystead.core.backup import job_names
 from keystead.core.backup.job_names import JobFileName
 
 
-@pytest.mark.parametrize("place", ["89abcdef", None])
+@pytest.mark.parametrize("is_of_version_0_8", [False, True])
 @pytest.mark.parametrize("suffix", [".age", ".backup"])
-def test_a_name_says_what_was_put_into_it(place, suffix):
-    name = job_names.format_name(1_800_000_000_999, job_names.format_ending("0123abcd", 17, place, suffix))
+def test_a_name_says_what_was_put_into_it(is_of_version_0_8, suffix):
+    ending = (
+        f".0123abcd-17{suffix}" if is_of_version_0_8 else job_names.format_ending("0123abcd", 17, "89abcdef", suffix)
+    )
+    name = job_names.format_name(1_800_000_000_999, ending)
     assert job_names.parse_name(name) == JobFileName(1_800_000_000_000, "0123abcd")
     assert job_names.is_of_other_domain(name, "fedc" * 16)
     assert not job_names.is_of_other_domain(name, "0123abcd" * 8)

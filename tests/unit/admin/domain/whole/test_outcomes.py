@@ -76,10 +76,13 @@ def test_the_removal_of_an_operator_names_the_other_regions(setup, monkeypatch, 
         return InstalledDomainVersion(3, bytes(32))
 
     monkeypatch.setattr(installation, "_install_token", confirm)
-    assert install(setup, change_request.RemoveOperator(ADA.operator.id)) == ExitStatus.DONE
+    listed_in_both = setup.domain.state.operators[0]
+    assert install(setup, change_request.RemoveOperator(listed_in_both.id)) == ExitStatus.WAITING
     messages = capsys.readouterr().err
-    assert "not included: eu-west-1" in messages
+    assert "eu-west-1 still lists it" in messages
     assert "us-east-1" not in messages
+    assert install(setup, change_request.RemoveOperator(make_person("stranger").operator.id)) == ExitStatus.DONE
+    assert "eu-west-1" not in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("setup")

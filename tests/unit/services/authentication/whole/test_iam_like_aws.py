@@ -57,7 +57,7 @@ def test_another_case_does_not_bypass_a_deny(clients: IdentityClients, iam: Any)
 def test_names_that_differ_only_in_case_must_be_spelled_exactly(clients: IdentityClients, iam: Any) -> None:
     iam.create_user(UserName="anna")
     twin = Identity(f"arn:aws:iam::{ACCOUNT}:user/Anna", "AIDA" + "A" * 17)
-    clients.credentials.replace_identities(put_identity(clients.credentials.identities, twin))
+    clients.credentials.replace_identities((*clients.credentials.identities, twin))  # as earlier versions allowed
     assert [iam.get_user(UserName=name)["User"]["UserName"] for name in ("anna", "Anna")] == ["anna", "Anna"]
     assert get_error(iam.delete_user, UserName="ANNA")[0] == "NoSuchEntity"
     pages = iam.get_paginator("list_users").paginate(PaginationConfig={"PageSize": 1})
