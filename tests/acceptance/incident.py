@@ -77,9 +77,10 @@ def create_client(url: str, credentials: Mapping[str, str], ca_bundle: str | Non
     return boto3.client("kms", endpoint_url=url, verify=ca_bundle, config=config, **credentials)
 
 
-def restore(target: Path, recovery_key: Path, data: Path) -> Path:
+def restore(target: Path, recovery_key: Path, data: Path, *options: str) -> Path:
     """Return a data directory with all that is in a backup target."""
-    done = run_keystead_command("restore", f"--from={target}", f"--recovery-key={recovery_key}", f"--data={data}")
+    places = (f"--from={target}", f"--recovery-key={recovery_key}", f"--data={data}")
+    done = run_keystead_command("restore", *places, *options)
     assert done.returncode == ExitStatus.DONE, done.stdout + done.stderr
     return data
 

@@ -167,7 +167,8 @@ def test_the_copy_outlasts_a_rotation_but_not_the_procedure(tmp_path: Path, othe
     assert copy.decrypt_alone(*earlier, *later) == [True, True, False, False]
     assert copy.decrypt_with(restored, *later) == [False, False]
     copy.require_shut_out(restored)
-    incident.restore(tmp_path / "before-incident", tmp_path / "recovery.key", tmp_path / "set-aside")
+    # The host went on after this copy of the target was made.
+    incident.restore(tmp_path / "before-incident", tmp_path / "recovery.key", tmp_path / "set-aside", "--accept-gap")
 
 
 def show_that_rotations_are_not_enough(host: Host, copy: KeptCopy, stolen: dict[str, str]) -> None:
