@@ -57,15 +57,14 @@ def _open_without_following(name: Path | str, parent: int | None = None) -> Iter
         os.close(descriptor)
 
 
-def move_file_into_directory(directory: int, source: Path, name: str, *, overwrite: bool = True) -> None:
+def move_file_into_directory(directory: int, source: Path, name: str) -> None:
     """Move one of this user's files into an open directory, even across file systems; raises OSError."""
     try:
-        _require_name(directory, name, overwrite=overwrite)
         os.rename(source, name, dst_dir_fd=directory)
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-        _copy_into_directory(directory, source, name, overwrite=overwrite)
+        _copy_into_directory(directory, source, name)
         HostDisk(source.parent).remove(source.name)
 
 
@@ -87,21 +86,10 @@ def remove_files(directory: int, names: Iterable[str]) -> None:
     os.fsync(directory)
 
 
-def format_temporary_name(name: str) -> str:
-    """Return the name that a file has until it is complete."""
-    return f".keystead-{name}.new"
-
-
-def _require_name(directory: int, name: str, *, overwrite: bool) -> None:
-    # An empty placeholder would close the last gap before the renaming, but could outlive a power cut as a "backup".
-    if not overwrite and name in os.listdir(directory):
-        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), name)
-
-
-def _copy_into_directory(directory: int, source: Path, name: str, *, overwrite: bool) -> None:
+def _copy_into_directory(directory: int, source: Path, name: str) -> None:
     """Copy a file with its owner and permissions, completely or not at all."""
     status = source.stat()
-    with source.open("rb") as reading, _replace_file(directory, name, overwrite=overwrite) as writing:
+    with source.open("rb") as reading, _replace_file(directory, name) as writing:
         shutil.copyfileobj(reading, writing)
         # A private file needs none of these calls, and may be a backup for a share that refuses them.
         if (status.st_uid, stat.S_IMODE(status.st_mode)) != (os.geteuid(), 0o600):
@@ -111,9 +99,9 @@ def _copy_into_directory(directory: int, source: Path, name: str, *, overwrite: 
 
 
 @contextmanager
-def _replace_file(directory: int, name: str, *, overwrite: bool = True) -> Iterator[IO[bytes]]:
+def _replace_file(directory: int, name: str) -> Iterator[IO[bytes]]:
     """Yield a private temporary file, which gets the name if the block succeeds, and is removed otherwise."""
-    temporary_name = format_temporary_name(name)
+    temporary_name = f".keystead-{name}.new"
     with suppress(FileNotFoundError):
         os.unlink(temporary_name, dir_fd=directory)  # left by a killed process
     descriptor = os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory)
@@ -122,7 +110,6 @@ def _replace_file(directory: int, name: str, *, overwrite: bool = True) -> Itera
             yield file
             file.flush()
             os.fsync(descriptor)
-        _require_name(directory, name, overwrite=overwrite)
         os.rename(temporary_name, name, src_dir_fd=directory, dst_dir_fd=directory)
     except BaseException:
         with suppress(OSError):  # the first error is the one to report

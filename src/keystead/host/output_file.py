@@ -10,6 +10,7 @@ from typing import BinaryIO, Final
 
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.stop_signals import exit_on_signals, postpone_signals
+from keystead.host.syncing import sync_descriptor, sync_path
 from keystead.primitives.randomness import SystemRandomness
 
 BINARY_FLAG: Final[int] = getattr(os, "O_BINARY", 0)
@@ -17,6 +18,8 @@ BINARY_FLAG: Final[int] = getattr(os, "O_BINARY", 0)
 PRIVATE_FILE_MODE: Final = 0o600
 PUBLIC_FILE_MODE: Final = 0o644
 _OPEN_FILES_DIRECTORY: Final = Path("/proc/self/fd")
+TEMPORARY_NAME: Final = ".keystead-{}.tmp"
+"""A killed command leaves such a file on a file system that has no unnamed files."""
 _TEMPORARY_NAME_BYTES: Final = 8
 _ATTRIBUTES_NOT_KEPT: Final = ("system.", "security.capability", "security.evm", "security.ima")
 """Access lists would override the mode that the caller asks for, and the others vouch for the old content."""
@@ -30,11 +33,12 @@ def require_unused_path(path: Path, advice: str) -> None:
 
 @contextmanager
 def create_output_file(
-    path: Path, *, overwrite: bool, advice: str, mode: int = PRIVATE_FILE_MODE
+    path: Path, *, overwrite: bool, advice: str, mode: int = PRIVATE_FILE_MODE, directory: int | None = None
 ) -> Iterator[BinaryIO]:
     """Yield a temporary file with the permissions ``mode``, and move it to ``path`` if the ``with`` block succeeds.
 
-    On Windows, the file has the permissions of its directory instead.
+    On Windows, the file has the permissions of its directory instead. On Linux, ``directory`` may be the descriptor of
+    the parent of ``path``. The file then goes there, even if another user replaces a part of the path with a link.
 
     If the block fails or a signal stops it, nothing remains and an existing file is unchanged. A replaced file keeps
     its extended attributes, and one that changes meanwhile is not replaced. Raises OperatorError. If ``path`` exists
@@ -44,27 +48,29 @@ def create_output_file(
         require_unused_path(path, advice)
     elif path.exists() and not path.is_file():
         raise ForbiddenError(f"{path} is not a regular file", "name a file to write")
+    place = path if directory is None else _OPEN_FILES_DIRECTORY / str(directory) / path.name
     try:
-        replaced = path.stat() if overwrite and path.exists() else None
-        with exit_on_signals(), _reserve_temporary_name(path) as temporary:
+        replaced = place.stat() if overwrite and place.exists() else None
+        with exit_on_signals(), _reserve_temporary_name(place) as temporary:
             with open(_open_temporary_file(temporary, mode), "wb") as file:
-                _copy_extended_attributes(path, file.fileno())
+                if replaced is not None:
+                    _copy_extended_attributes(place, file.fileno())
                 yield file
                 file.flush()
-                _sync_to_disk(file.fileno())
+                sync_descriptor(file.fileno())
                 if not temporary.exists():
                     # Python calls linkat(2), which follows the /proc link, only if it gets a directory descriptor. The
                     # descriptor itself is ignored, because the path is absolute.
                     os.link(_OPEN_FILES_DIRECTORY / str(file.fileno()), temporary, src_dir_fd=file.fileno())
             if replaced is not None:
-                require_unchanged(str(path), replaced, path.stat())
-            _move_into_place(temporary, path, overwrite=overwrite)
+                require_unchanged(str(path), replaced, place.stat())
+            _move_into_place(temporary, place, overwrite=overwrite)
     except FileExistsError:
         raise ForbiddenError(f"{path} already exists", advice) from None
     except OSError as error:
-        raise OperatorError(
-            f"cannot write {path}: {error.strerror}", "check the directory, its permissions and the free space"
-        ) from None
+        is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
+        step = f"free some space in {path.parent}" if is_full else "check the directory and its permissions"
+        raise OperatorError(f"cannot write {path}: {error.strerror}", step) from None
 
 
 def require_unchanged(name: str, before: os.stat_result, now: os.stat_result) -> None:
@@ -83,7 +89,7 @@ def _get_version(status: os.stat_result) -> tuple[int, ...]:
 
 @contextmanager
 def _reserve_temporary_name(path: Path) -> Iterator[Path]:
-    temporary = path.with_name(f".keystead-{SystemRandomness().generate_bytes(_TEMPORARY_NAME_BYTES).hex()}.tmp")
+    temporary = path.with_name(TEMPORARY_NAME.format(SystemRandomness().generate_bytes(_TEMPORARY_NAME_BYTES).hex()))
     try:
         yield temporary
     finally:
@@ -94,11 +100,24 @@ def _reserve_temporary_name(path: Path) -> Iterator[Path]:
 
 def _move_into_place(temporary: Path, path: Path, *, overwrite: bool) -> None:
     with postpone_signals():
-        if not overwrite:
-            # Fails if the file has appeared meanwhile. Unlike a hard link, this works on every file system.
-            path.touch(PRIVATE_FILE_MODE, exist_ok=False)
+        if overwrite:
+            temporary.replace(path)
+        else:
+            _take_unused_name(temporary, path)
+        if sys.platform != "win32":  # Windows cannot open a directory like a file
+            sync_path(path.parent)
+
+
+def _take_unused_name(temporary: Path, path: Path) -> None:
+    """Rename a file; raises FileExistsError if ``path`` has appeared meanwhile."""
+    try:
+        os.link(temporary, path)
+    except OSError:
+        # FAT and some shares have no hard links. There, a power cut can leave this empty file.
+        path.touch(PRIVATE_FILE_MODE, exist_ok=False)
         temporary.replace(path)
-        _sync_directory(path.parent)
+    else:
+        temporary.unlink()
 
 
 def _copy_extended_attributes(source: Path, target: int) -> None:
@@ -130,27 +149,3 @@ def _open_temporary_file(temporary: Path, mode: int) -> int:
         with suppress(OSError):
             return os.open(temporary.parent, unnamed | os.O_WRONLY, mode)
     return os.open(temporary, os.O_CREAT | os.O_EXCL | os.O_WRONLY | BINARY_FLAG, mode)
-
-
-def _sync_directory(directory: Path) -> None:
-    if sys.platform != "win32":  # Windows cannot open a directory like a file
-        try:
-            descriptor = os.open(directory, os.O_RDONLY)
-            try:
-                _sync_to_disk(descriptor)
-            finally:
-                os.close(descriptor)
-        except OSError as error:
-            if error.errno not in {errno.EACCES, errno.EINVAL}:
-                raise
-            os.sync()  # the user may not read the directory, or its file system cannot sync one by itself
-
-
-def _sync_to_disk(descriptor: int) -> None:
-    os.fsync(descriptor)
-    if sys.platform == "darwin":
-        import fcntl  # noqa: PLC0415 - Windows has none
-
-        # On macOS, fsync leaves the data in the drive's cache, and the file may be the only copy of a suspended key.
-        with suppress(OSError):  # network file systems do not support this
-            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)

@@ -17,6 +17,7 @@ import msgspec
 
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host.small_files import read_small_stream
+from keystead.host.syncing import sync_with_parent
 
 EXCLUSIVE_CREATE_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 """Flags that create a new file, and never follow a symbolic link."""
@@ -196,18 +197,3 @@ def write_new_file(path: Path, content: bytes, mode: int = 0o600, *, is_temporar
     except OSError:
         path.unlink()
         raise
-
-
-def sync_with_parent(path: Path) -> None:
-    """Make a file or directory durable, and also its name; raises OSError."""
-    for entry in (path, path.resolve().parent):
-        try:
-            descriptor = _open_for_reading(entry)
-            try:
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
-        except OSError as error:
-            if error.errno not in {errno.EACCES, errno.EINVAL}:
-                raise
-            os.sync()  # the user may not read the directory, or its file system cannot sync one by itself

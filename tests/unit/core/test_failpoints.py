@@ -85,11 +85,9 @@ def test_every_sync_of_a_running_service_is_a_durable_step() -> None:
         "admin/provision/database/grow.py",
         "admin/provision/database/switch.py",
         "backup/full/archive.py",
-        "backup/full/create.py",
         "backup/full/encrypted_file.py",
-        "host/safe_paths.py",  # the new files of commands
         "backup/target/targets.py",  # the files of a backup target, which are read back
-        "host/output_file.py",  # a user's file, not the service's own
+        "host/syncing.py",  # the new files of commands
         "admin/provision/database/database_users.py",
         "admin/provision/database/database_setup.py",
         "admin/provision/setup/install_files.py",

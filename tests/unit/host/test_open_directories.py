@@ -1,13 +1,10 @@
 """Files that are written into an open directory appear completely or not at all."""
 
-import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
-from keystead.backup.full.create import store_backup
-from keystead.errors import ForbiddenError
 from keystead.host.open_directories import move_file_into_directory, open_directory, write_owner_only_file
 from tests.process_files import limit_file_size
 
@@ -37,14 +34,6 @@ def test_a_move_that_cannot_take_its_name_leaves_no_copy(tmp_path, source):
         move_file_into_directory(directory, source, "backup")
     assert [path.name for path in tmp_path.iterdir()] == ["backup"]
     assert source.read_bytes() == CONTENT
-
-
-def test_a_backup_does_not_replace_a_file_that_appears_while_it_is_copied(tmp_path, source, monkeypatch):
-    target = tmp_path / "backup"
-    monkeypatch.setattr(shutil, "copyfileobj", lambda *_: target.write_text("of another command"))
-    with open_directory(tmp_path) as directory, pytest.raises(ForbiddenError, match="already exists"):
-        store_backup(directory, source, target)
-    assert [path.read_text() for path in tmp_path.iterdir()] == ["of another command"]
 
 
 def test_a_write_to_a_full_disk_leaves_only_the_previous_file(tmp_path):

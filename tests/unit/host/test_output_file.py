@@ -10,13 +10,20 @@ import pytest
 
 import keystead
 from keystead.errors import ForbiddenError
+from keystead.host.open_directories import open_directory
 from keystead.host.output_file import create_output_file
 
 
-@pytest.fixture(params=["unnamed", "named"])
+def refuse_link(*_, **__):
+    raise PermissionError(errno.EPERM, "this file system has no hard links")
+
+
+@pytest.fixture(params=["unnamed", "named", "without links"])
 def path(request, tmp_path, monkeypatch):
-    """Return the file to write, on a file system with or without unnamed files."""
-    if request.param == "named":
+    """Return the file to write, on a file system with or without unnamed files and hard links."""
+    if request.param == "without links":
+        monkeypatch.setattr(os, "link", refuse_link)
+    if request.param != "unnamed":
         monkeypatch.setattr(os, "O_TMPFILE", 0)  # opening the directory for writing then fails
     return tmp_path / "output"
 
@@ -59,6 +66,18 @@ def test_a_broken_link_counts_as_a_file(path):
         write(path)
 
 
+def test_a_link_that_replaces_an_open_directory_is_not_followed(path):
+    backups, moved, other = (path.parent / name for name in ("backups", "moved", "other"))
+    backups.mkdir()
+    other.mkdir()
+    with open_directory(backups) as directory:
+        backups.rename(moved)
+        backups.symlink_to(other)
+        with create_output_file(backups / "copy", overwrite=False, advice="", directory=directory) as file:
+            file.write(b"new")
+    assert ([file.read_bytes() for file in moved.iterdir()], list(other.iterdir())) == ([b"new"], [])
+
+
 def test_a_public_file_gets_its_mode(path):
     with create_output_file(path, overwrite=False, advice="", mode=0o640) as file:
         file.write(b"new")
@@ -69,7 +88,7 @@ def test_a_directory_that_may_only_be_written_takes_the_file(path, monkeypatch):
     real_open, syncs = os.open, []
 
     def open_unless_directory(name, flags, *more, **options):
-        if (name, flags) == (path.parent, os.O_RDONLY):
+        if (name, flags) == (path.parent, os.O_RDONLY | os.O_NONBLOCK):
             raise PermissionError(errno.EACCES, "root may read every directory, so the test refuses instead")
         return real_open(name, flags, *more, **options)
 
@@ -89,10 +108,15 @@ def test_a_signal_during_the_writing_leaves_nothing(path, stop, request):
 
 
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.parametrize("step", ["touch", "replace"])
-def test_a_signal_while_the_file_gets_its_name_leaves_it_complete(path, monkeypatch, step, stop):
-    real_step = getattr(Path, step)
-    monkeypatch.setattr(Path, step, lambda *args, **options: (real_step(*args, **options), signal.raise_signal(stop)))
+def test_a_signal_while_the_file_gets_its_name_leaves_it_complete(path, monkeypatch, stop):
+    real_link = os.link
+
+    def link(source, target, **options):
+        if target == path:
+            signal.raise_signal(stop)
+        real_link(source, target, **options)
+
+    monkeypatch.setattr(os, "link", link)
     with pytest.raises((KeyboardInterrupt, SystemExit)):
         write(path)
     assert {file: file.read_bytes() for file in path.parent.iterdir()} == {path: b"new"}
@@ -115,7 +139,7 @@ def test_a_replaced_file_keeps_its_extended_attributes(path):
 def test_commands_write_files_only_through_this_module():
     """A new command cannot write its output in a way of its own, unless somebody adds it here with a reason."""
     package = Path(keystead.__file__).parent
-    writing = re.compile(r"""\.write_(bytes|text)\(|open\(.*["'][wxa]b?["']|O_CREAT|delete=False|shutil\.copyfile""")
+    writing = re.compile(r"""\.write_(bytes|text)\(|open\(.*["'][wxa]b?["']|O_CREAT|delete=False|shutil\.copyfile\(""")
     sources = [file for layer in ("admin", "cli", "client", "output") for file in (package / layer).rglob("*.py")]
     writers = {str(file.relative_to(package)) for file in sources if writing.search(file.read_text())}
     assert writers <= {

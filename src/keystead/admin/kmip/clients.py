@@ -33,8 +33,8 @@ from keystead.host.advice import get_layout
 from keystead.host.data_directory import locate_repository
 from keystead.host.directory_stamp import hide_from_git
 from keystead.host.layout import LayoutName
-from keystead.host.safe_paths import sync_with_parent
 from keystead.host.stop_signals import postpone_signals
+from keystead.host.syncing import sync_with_parent
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import create_table, format_command

@@ -47,7 +47,6 @@ from keystead.host.data_directory import (
     Installation,
     locate_repository,
 )
-from keystead.host.open_directories import move_file_into_directory
 from keystead.host.retention_clock import CLOCK_HISTORY_FILE
 from keystead.host.safe_paths import (
     read_regular_file,
@@ -95,24 +94,6 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
 _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
 """How long to wait for the domain's documents to arrive on a host that has just started."""
-
-
-def store_backup(directory_fd: int, backup: Path, target: Path) -> None:
-    """Durably move a finished backup into the open directory of ``target``; raises OperatorError."""
-    try:
-        move_file_into_directory(directory_fd, backup, target.name, overwrite=False)
-        os.fsync(directory_fd)
-    except FileExistsError:
-        raise ForbiddenError(
-            f"{target} already exists", "another command has just written it; run this one again"
-        ) from None
-    except OSError as error:
-        if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
-            raise
-        raise OperatorError(
-            f"cannot write {target}: {error.strerror}",
-            f"free some space in {target.parent}, or lower --keep if you use it",
-        ) from None
 
 
 def require_installation(data: Path) -> Installation:

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from keystead.backup.full import create
 from keystead.backup.full.scratch import MEMORY_DIRECTORY_VARIABLE
+from keystead.host import output_file
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.simulators import backup_host
@@ -43,6 +43,6 @@ def test_a_full_target_is_named_instead_of_the_temporary_directory(site, host, m
     def refuse(*_, **__):
         raise OSError(code, os.strerror(code))
 
-    monkeypatch.setattr(create, "move_file_into_directory", refuse)
+    monkeypatch.setattr(output_file, "_open_temporary_file", refuse)
     host.run_job(status=ExitStatus.FAILED)
-    assert f"free some space in {site.target}," in site.messages
+    assert f"free some space in {site.target}\n" in site.messages

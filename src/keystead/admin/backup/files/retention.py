@@ -31,7 +31,7 @@ from keystead.core.domain.state import DomainState
 from keystead.errors import OperatorError, RepositoryError, UnreachableError
 from keystead.host import service_names
 from keystead.host.data_directory import find_shared_services_directory, locate_repository
-from keystead.host.open_directories import format_temporary_name
+from keystead.host.output_file import TEMPORARY_NAME
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.system import HostClock
 from keystead.output.result import Remark
@@ -45,6 +45,8 @@ _HOST_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.AUTHE
 """Tells hosts apart that have no machine ID, as in containers."""
 _PLACE_CHARACTERS: Final = 8
 _MAX_RECENT_RECORDS: Final = 100
+_ABANDONED_AFTER_MS: Final = 12 * 60 * 60 * 1000
+"""A younger partial file may be that of another host, which is still writing it."""
 
 
 class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
@@ -171,7 +173,7 @@ def apply_retention(files: BackupFiles, new: BackupSecrets, state: DomainState, 
     """Delete all but the ``keep`` newest backups, and say which others stay."""
     plan = plan_retention(files, files.list_names())
     _delete_files(files, plan, builder)
-    _delete_partial_files(files, new.file)
+    _delete_partial_files(files)
     for kept in plan.kept:
         condition, step = explain_release(kept, DrillFacts(recipients=new.recipients), state, files.data)
         builder.add_remarks([Remark(f"kept: {files.directory / kept.file}, until {condition}: {step}")])
@@ -203,11 +205,12 @@ def _delete_files(files: BackupFiles, plan: RetentionPlan, builder: ResultBuilde
             builder.add_remarks([Remark(f"deleted: {files.directory / name}")])
 
 
-def _delete_partial_files(files: BackupFiles, newest: str) -> None:
+def _delete_partial_files(files: BackupFiles) -> None:
     """Delete what a command left when it was killed while it stored an earlier copy."""
-    for file in files.directory.glob(format_temporary_name(f"*{files.own_ending}")):
-        if files.keep and file.name < format_temporary_name(newest):
-            file.unlink(missing_ok=True)
+    for file in files.directory.glob(TEMPORARY_NAME.format("*")):
+        with suppress(FileNotFoundError):  # another host has just finished it
+            if files.keep and HostClock().now() - 1000 * file.lstat().st_mtime > _ABANDONED_AFTER_MS:
+                file.unlink()
 
 
 def _has_own_content(entry: Path) -> bool:

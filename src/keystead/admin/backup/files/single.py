@@ -1,12 +1,13 @@
 """``keystead backup --to``: an extra copy of each region, encrypted and tested, which needs no running service."""
 
 import errno
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from tempfile import gettempdir
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import asdict, replace
 
@@ -37,9 +38,11 @@ from keystead.host.advice import format_command
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, find_shared_services_directory
 from keystead.host.exit_status import ExitStatus
 from keystead.host.open_directories import open_directory
-from keystead.host.output_file import require_unused_path
+from keystead.host.output_file import create_output_file, require_unused_path
 from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives.process_hardening import disable_memory_dumps
+
+_NAME_TAKEN_ADVICE: Final = "another command has just written it; run this one again"
 
 
 class _TestedCopy(NamedTuple):
@@ -125,10 +128,14 @@ def _copy_region(
         if copy.entry.proof is Proof.FAILED:  # its other keys are of use, but it must not count as a backup
             name = f"failed-{name}"
         target = files.directory / (file_name or name)
-        require_unused_path(target, "another command has just written it; run this one again")
+        require_unused_path(target, _NAME_TAKEN_ADVICE)
         if copy.can_replace_earlier:
             retention.make_room(files, copy.entry.size, builder)
-        create.store_backup(directory_fd, copy.ciphertext, target)
+        with (
+            copy.ciphertext.open("rb") as source,
+            create_output_file(target, overwrite=False, advice=_NAME_TAKEN_ADVICE, directory=directory_fd) as file,
+        ):
+            shutil.copyfileobj(source, file)
     report = automatic_status.summarize_entry(copy.entry, str(target))
     if copy.entry.proof is Proof.FAILED:
         problem = f"{target} is written, but failed its test: {copy.entry.problem}"

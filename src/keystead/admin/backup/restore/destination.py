@@ -22,8 +22,9 @@ from keystead.host.data_directory import (
     SQLITE_FILE,
 )
 from keystead.host.directory_stamp import hide_from_git, write_stamp
-from keystead.host.safe_paths import sync_with_parent, write_new_file
+from keystead.host.safe_paths import write_new_file
 from keystead.host.stop_signals import STOP_SIGNALS
+from keystead.host.syncing import sync_with_parent
 from keystead.host.system import HostClock
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.engines.sqlite import merge_wal

@@ -26,7 +26,7 @@ from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor.first_start import run_first_start
 from keystead.bootstrap.supervisor.main import initialize_data_directory
 from keystead.errors import ForbiddenError, UsageError
-from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host import data_directory, endpoint, safe_paths, service_names, syncing, system
 from keystead.host.advice import format_command
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.host.config.service_table import TLS_KEY_FILE
@@ -248,7 +248,7 @@ def _ensure_operator_key(path: Path, name: str) -> None:
     """Create an operator's key if it is missing; raises OperatorError if an existing one is unusable."""
     if path.exists():
         load_operator_identity(str(path))
-        safe_paths.sync_with_parent(path)  # the new domain will depend on it
+        syncing.sync_with_parent(path)  # the new domain will depend on it
     else:
         key = OperatorKey.generate(SystemRandomness(), f"keystead {name}")
         files.write_secret(path, key.dump())
@@ -273,7 +273,7 @@ def _move_operator_key(incoming: Path, target: Path) -> None:
 def _ensure_secret(path: Path, content: bytes) -> None:
     """Make sure that a secret is on the disk; raises OperatorError if the file has another content."""
     if path.exists() and read_small_file(path) == content:
-        safe_paths.sync_with_parent(path)  # neither cp nor an interrupted run has done that
+        syncing.sync_with_parent(path)  # neither cp nor an interrupted run has done that
     else:
         files.write_secret(path, content)
 

@@ -10,6 +10,7 @@ from keystead.admin.backup.files import retention
 from keystead.backup.full import create
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import PeerUnavailable
+from keystead.host import output_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.output.printing import TerminalDialog
@@ -85,7 +86,7 @@ def test_a_lower_keep_frees_the_full_directory_of_a_job(site, monkeypatch):
     def refuse(*_, **__):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(create, "move_file_into_directory", refuse)
+    monkeypatch.setattr(output_file, "_open_temporary_file", refuse)
     host.run_job("--keep", 1, status=ExitStatus.FAILED)
     assert list(map(str, site.target.iterdir())) == [newest]
 

@@ -1,5 +1,6 @@
 """``backup --keep`` deletes only what the same data directory has written and recorded."""
 
+import os
 import re
 import shutil
 from pathlib import Path
@@ -16,7 +17,7 @@ from keystead.backup.state import origin
 from keystead.core.journal import Checkpoint
 from keystead.errors import RepositoryUnavailable
 from keystead.host.exit_status import ExitStatus
-from keystead.host.open_directories import format_temporary_name
+from keystead.host.output_file import TEMPORARY_NAME
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.lost_changes import report_unknown_changes
 from keystead.persistence.stores import drill_log
@@ -179,7 +180,9 @@ def test_the_files_of_earlier_versions_stay_and_are_named(site, host):
 
 def test_the_partial_file_of_a_killed_command_is_deleted(host):
     (first,) = back_up(host)
-    partial = first.rename(first.with_name(format_temporary_name(first.name)))
+    partial = first.rename(first.with_name(TEMPORARY_NAME.format("0")))
+    assert partial in back_up(host, "--keep", 2)  # another host may be writing it
+    os.utime(partial, (0, 0))
     assert partial not in back_up(host, "--keep", 2)
 
 
