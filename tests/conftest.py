@@ -38,10 +38,15 @@ settings.register_profile("soak", _UNTIMED, max_examples=1_000 * max(SOAK_MULTIP
 settings.load_profile("soak" if SOAK_MULTIPLIER else "default")
 
 
-def pytest_configure() -> None:
-    """Let Ctrl-C end the processes that tests start, even in a background job that ignores it."""
-    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup() -> None:
+    """Give Ctrl-C its usual effect in each test, and in the processes that it starts.
+
+    A background job ignores the signal, and a command that an earlier test ran in this process may still handle it.
+    """
+    if signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
 
 
 @pytest.hookimpl(wrapper=True)
