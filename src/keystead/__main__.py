@@ -4,16 +4,22 @@ Each process imports only what it needs, because every import slows startup and 
 Services therefore bypass the command-line parser and load only their own entry point from ``keystead.bootstrap``.
 """
 
+import atexit
 import gc
 import sys
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from keystead.bootstrap import ServiceName
+
+_NEW_OBJECTS_PER_COLLECTION: Final = 20_000
+"""Most objects of a command belong to its modules, and are never garbage. Python's default scans them many times."""
 
 
 def main() -> int:
     """Run the command line and return its exit status."""
+    atexit.register(gc.freeze)  # the process ends anyway, so its last collections need not scan anything
     if sys.platform == "linux":
         return _run_on_linux()
     from keystead.cli.platforms import run_client_cli  # noqa: PLC0415
@@ -64,12 +70,9 @@ def _run_on_linux() -> int:
 
 
 def _run_cli(arguments: list[str]) -> int:
-    gc.disable()
+    gc.set_threshold(_NEW_OBJECTS_PER_COLLECTION)
     from keystead.cli.app import run_cli  # noqa: PLC0415
 
-    # Loaded modules are never garbage, so no collection needs to scan them.
-    gc.freeze()
-    gc.enable()
     return run_cli(arguments)
 
 

@@ -4,11 +4,13 @@ This package declares only arguments and help texts; ``keystead.admin`` implemen
 """
 
 from collections.abc import Iterable, Mapping
+from copy import copy
 from pathlib import Path
 from typing import Annotated, Any, Final, cast
 
 import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
+from typer.models import CommandInfo
 
 from keystead import __version__
 from keystead.bootstrap import ServiceName
@@ -409,19 +411,26 @@ HELP_PANELS_BY_GROUP: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
 def build_cli(first_argument: str | None = None) -> TyperGroup:
     """Build the command tree.
 
-    Building a group takes time, so if the first argument names a command or group, the other groups are left out.
+    Building a command takes time, so if the first argument names a command or group, all others are left out.
     """
-    commands = cast("TyperGroup", typer.main.get_command(app))
-    if first_argument not in commands.commands:
-        matching_groups = [group for group in COMMAND_GROUPS if group.app.info.name == first_argument]
-        for group in matching_groups or COMMAND_GROUPS:
-            subcommands = typer.main.get_group(group.app)
-            _arrange_help(subcommands, HELP_PANELS_BY_GROUP.get(group.app.info.name, {}))
-            commands.add_command(subcommands)
+    root = copy(app)
+    root.registered_commands = [info for info in app.registered_commands if _get_name(info) == first_argument]
+    groups = [group for group in COMMAND_GROUPS if group.app.info.name == first_argument]
+    if not (root.registered_commands or groups):
+        root, groups = app, list(COMMAND_GROUPS)
+    commands = cast("TyperGroup", typer.main.get_command(root))
+    for group in groups:
+        subcommands = typer.main.get_group(group.app)
+        _arrange_help(subcommands, HELP_PANELS_BY_GROUP.get(group.app.info.name, {}))
+        commands.add_command(subcommands)
     _arrange_help(commands, HELP_PANELS)
-    for name in ("up", "init", "join"):
+    for name in commands.commands.keys() & {"up", "init", "join"}:
         _group_options(cast("TyperCommand", commands.commands[name]))
     return commands
+
+
+def _get_name(command: CommandInfo) -> str:
+    return command.name or getattr(command.callback, "__name__", "")
 
 
 def _group_options(command: TyperCommand) -> None:

@@ -3,8 +3,7 @@
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
-from typing import BinaryIO, Final
+from typing import Final
 
 import msgspec
 
@@ -22,14 +21,12 @@ from keystead.client.streams import (
     is_stream,
     open_output,
     open_source,
+    write_with_progress,
 )
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_message, reopen_closed_standard_streams
-from keystead.output.rich_console import create_transfer_progress_bar
 
-_MIN_BYTES_FOR_PROGRESS_BAR: Final = 4 * 1024 * 1024
-"""Shorter inputs take no noticeable time, and get no progress bar."""
 _CONTROL_CHARACTER_PATTERN: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\xc2[\x80-\x9f]")
 """Matches the control characters of UTF-8 text, except for tabs and line ends."""
 _RESERVED_CONTEXT_PREFIX: Final = "aws-crypto-"
@@ -89,7 +86,7 @@ def _encrypt_or_decrypt(
         keys = messages.DataKeyProvider(client, names, options.context)
         is_terminal = target.isatty() and not windows.is_null_device(options.output)
         write = _write_to_terminal if is_terminal else write_with_progress
-        write(transform(source, keys), source, target)
+        write(transform(source, keys), source, target.write)
         if transform is messages.encrypt_stream and not is_stream(options.output):
             _protect_encrypted_output(options, source)
     arns = keys.key_arns
@@ -141,24 +138,11 @@ def _protect_encrypted_output(options: FileOptions, source: CountingSource) -> N
         )
 
 
-def write_with_progress(chunks: Iterator[bytes], source: CountingSource, target: BinaryIO) -> None:
-    """Write the chunks, and show how much of a large input has been read."""
-    with ExitStack() as stack:
-        bar, is_shown = create_transfer_progress_bar(), False
-        task = bar.add_task("", total=source.size)
-        for chunk in chunks:
-            target.write(chunk)
-            bar.update(task, completed=source.bytes_read)
-            if not is_shown and source.bytes_read >= _MIN_BYTES_FOR_PROGRESS_BAR:
-                stack.enter_context(bar)
-                is_shown = True
-
-
-def _write_to_terminal(chunks: Iterator[bytes], _source: CountingSource, target: BinaryIO) -> None:
+def _write_to_terminal(chunks: Iterator[bytes], _source: CountingSource, write: Callable[[bytes], object]) -> None:
     previous = b""  # a control character can span two chunks
     for chunk in chunks:
         # The file's author could otherwise send commands to the terminal.
         if _CONTROL_CHARACTER_PATTERN.search(previous + chunk):
             raise errors.UsageError("refusing to write binary data to a terminal", "name a file with --output")
-        target.write(chunk)
+        write(chunk)
         previous = chunk[-1:]

@@ -18,6 +18,7 @@ from keystead.host.terminal import print_csv, print_json, print_message
 from keystead.output import formatting, printing
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.progress import show_progress_on_terminal
+from keystead.output.result import Table
 
 _ROLLED_BACK_STATE: Final = "RolledBack"
 _SEARCH_PAGE_SIZE: Final = 100
@@ -202,13 +203,12 @@ def _print_table(keys: _Inventory, wanted: KeyFilter) -> None:
     dates = {"last_used": "not recorded"} if wanted.unused_days is not None else {"created": ""}
     if wanted.overdue_days is not None:
         dates |= {"last_rotation": "never", "next_rotation": "off"}
-    table = formatting.create_table("name", "state", "spec", *(field.replace("_", " ") for field in dates), "ID")
+    rows: list[list[str | list[str]]] = []
     for key in keys:
         client_label = [f"(KMIP client {key.kmip_client})"] if key.kmip_client else []
-        names = formatting.format_multiline_cell([*(key.names or ()), *client_label])
         days = [_format_day(getattr(key, field)) or if_absent for field, if_absent in dates.items()]
-        table.add_row(names, key.state, key.spec, *days, key.id)
-    printing.create_console().print(table)
+        rows.append([[*(key.names or ()), *client_label], key.state, key.spec, *days, key.id])
+    printing.print_table(Table(["name", "state", "spec", *(field.replace("_", " ") for field in dates), "ID"], rows))
 
 
 def _format_day(date: str | None) -> str:

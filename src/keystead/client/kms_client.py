@@ -20,7 +20,6 @@ from keystead.client.login.http_requests import HttpResponse, require_secure_url
 from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, KMS_TARGET_PREFIX
-from keystead.core.protocols.aws_query import decoding
 from keystead.errors import CredentialsError, ForbiddenError, OperatorError, ServiceError, UnreachableError
 from keystead.host.advice import format_command
 from keystead.primitives.randomness import SystemRandomness
@@ -32,9 +31,8 @@ _MAX_FAILED_ATTEMPTS: Final = 4
 _MAX_THROTTLED_ATTEMPTS: Final = 8
 _INITIAL_RETRY_DELAY_SECONDS: Final = 0.2
 _MAX_RETRY_DELAY_SECONDS: Final = 2.0
-_GET_CALLER_IDENTITY_BODY: Final = (
-    f"Action=GetCallerIdentity&Version={decoding.API_VERSIONS[decoding.STS_SERVICE_NAME]}".encode()
-)
+_GET_CALLER_IDENTITY_BODY: Final = b"Action=GetCallerIdentity&Version=2011-06-15"
+_FORM_CONTENT_TYPE: Final = "application/x-www-form-urlencoded"
 
 
 class CallerIdentity(msgspec.Struct, frozen=True, rename="pascal"):
@@ -119,7 +117,7 @@ class KmsClient:
 
     def get_caller_identity(self) -> CallerIdentity:
         """Return the principal that Keystead identifies from the credentials; raises OperatorError."""
-        status, body = self._send("sts", {"Content-Type": decoding.CONTENT_TYPE}, _GET_CALLER_IDENTITY_BODY)
+        status, body = self._send("sts", {"Content-Type": _FORM_CONTENT_TYPE}, _GET_CALLER_IDENTITY_BODY)
         try:
             fields = {get_local_name(element): element.text or "" for element in parse_document(body).iter()}
         except ServiceError:

@@ -13,13 +13,8 @@ from typing import Any, Final, Protocol, Self
 from urllib.parse import quote
 
 import msgspec
-from aws_encryption_sdk import CommitmentPolicy, EncryptionSDKClient, exceptions
-from aws_encryption_sdk.internal.formatting.deserialize import deserialize_header
-from aws_encryption_sdk.internal.utils.streams import InsistentReaderBytesIO
-from aws_encryption_sdk.key_providers.base import MasterKeyProvider, MasterKeyProviderConfig
-from aws_encryption_sdk.materials_managers.default import DefaultCryptoMaterialsManager
-from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyInfo
 
+from keystead.client.deferred_imports import defer_imports
 from keystead.client.kms_client import KmsClient
 from keystead.client.state_advice import suggest_explanation
 from keystead.core.text import to_utf8
@@ -28,10 +23,19 @@ from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFound
 from keystead.host.advice import format_command
 from keystead.identifiers import parse_arn
 
+with defer_imports("asyncio", "boto3"):  # for locks and key providers that are not used here
+    from aws_encryption_sdk import CommitmentPolicy, EncryptionSDKClient, exceptions
+    from aws_encryption_sdk.internal.formatting.deserialize import deserialize_header
+    from aws_encryption_sdk.internal.utils.streams import InsistentReaderBytesIO
+    from aws_encryption_sdk.key_providers.base import MasterKeyProvider, MasterKeyProviderConfig
+    from aws_encryption_sdk.materials_managers.default import DefaultCryptoMaterialsManager
+    from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyInfo
+
 _FRAME_BYTES: Final = 256 * 1024
 """Frame size. The library's default of 4 KiB is several times slower. With 2^32 frames, a message holds 1 PiB."""
 _MAX_FRAME_BYTES: Final = 64 * 1024 * 1024
 """A frame is held in memory, and its size comes from a header that anyone can write."""
+_MIN_READ_BYTES: Final = 64 * 1024
 MAX_DATA_KEYS: Final = 32
 """Each encrypted data key in a header can cost one request."""
 _MISSING_KEY_REASON: Final = "the resource does not exist in this Region"
@@ -382,7 +386,9 @@ def _read_stream(**options: object) -> Iterator[bytes]:
     )
     stream = sdk.stream(**options)
     try:
-        while chunk := stream.read(_FRAME_BYTES):
+        # The library copies all that it has buffered at each read, so a read must take a whole frame.
+        size = max(stream.header.frame_length, _MIN_READ_BYTES)
+        while chunk := stream.read(size):
             yield chunk
     finally:
         io.IOBase.close(stream)  # the stream's own method would log or raise a second error after a failure

@@ -14,7 +14,9 @@ from urllib.parse import urlsplit
 from botocore import UNSIGNED, exceptions
 from botocore.auth import AUTH_TYPE_MAPS
 from botocore.config import Config
+from botocore.configprovider import ConfiguredEndpointProvider
 from botocore.session import Session
+from botocore.utils import is_valid_endpoint_url, is_valid_ipv6_endpoint_url
 
 from keystead.client.http_session import HttpSession
 from keystead.client.login.http_requests import is_valid_url, require_secure_url
@@ -50,8 +52,6 @@ _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _NUMERIC_SETTINGS: Final = ("max_attempts", "metadata_service_timeout", "metadata_service_num_attempts")
 _TEXT_SETTINGS: Final = CREDENTIAL_SETTINGS | {"ca_bundle", "region", "services"}
 _NESTED_SETTINGS: Final = ("kms", "s3", "sts")
-_PLACEHOLDER_REGION: Final = "us-east-1"
-"""Configured endpoints do not depend on the region, but botocore needs one to report them."""
 
 
 class AwsProfile:
@@ -65,12 +65,9 @@ class AwsProfile:
             # The mode "auto" would ask the instance metadata service for its region.
             session.set_config_variable("defaults_mode", "legacy")
             session.register("before-send", self._send_request)
-            for provider in _INSTANCE_CREDENTIAL_PROVIDERS:
-                # Disabled rather than removed, because a profile's credential_source refers to the same objects.
-                session.get_component("credential_provider").get_provider(provider).load = lambda: None
-            if may_be_aws:
-                for provider in _PROVIDERS_WITHOUT_PROFILES:
-                    session.get_component("credential_provider").remove(provider)
+            self._disable_credential_providers()
+            if any(self._list_malformed_settings()):  # only then is a client worth its time: botocore is the judge
+                session.create_client("kms", "us-east-1", config=Config(signature_version=UNSIGNED))
             self.endpoint = self._find_endpoint("kms")
             """None if requests would go to AWS."""
             if "role_arn" in session.get_scoped_config():
@@ -98,6 +95,14 @@ class AwsProfile:
         """If the shell's access key wins over the credentials of ``AWS_PROFILE``: what to unset to use the profile."""
         self.ca_bundle: str | None = session.get_config_variable("ca_bundle")
 
+    def _disable_credential_providers(self) -> None:
+        providers = self._session.get_component("credential_provider")
+        for name in _INSTANCE_CREDENTIAL_PROVIDERS:
+            # Disabled rather than removed, because a profile's credential_source refers to the same objects.
+            providers.get_provider(name).load = lambda: None
+        for name in _PROVIDERS_WITHOUT_PROFILES if self._may_be_aws else ():
+            providers.remove(name)
+
     def _list_overriding_variables(self) -> list[str]:
         settings = self._session.get_scoped_config()
         is_from_shell = self.credentials is not None and self.credentials.method == "env"
@@ -114,8 +119,8 @@ class AwsProfile:
 
     def choose_signature_version(self) -> str:
         """Return the signature version that an AWS KMS client would use; raises NotFoundError."""
-        client = self._session.create_client("kms", _PLACEHOLDER_REGION)
-        version: str = client.meta.config.signature_version
+        settings = self._session.get_scoped_config().get("kms")
+        version: str = (settings.get("signature_version") if isinstance(settings, dict) else None) or "v4"
         if version not in {"v4", "v4a"} & AUTH_TYPE_MAPS.keys():
             raise NotFoundError(
                 "cannot sign with the profile's signature_version",
@@ -140,16 +145,16 @@ class AwsProfile:
 
     def _find_endpoint(self, service: str) -> str | None:
         """Return the URL that is configured for a service; None if there is none, or if it belongs to AWS."""
-        configured, default = (
-            self._session.create_client(
-                service, _PLACEHOLDER_REGION, config=Config(signature_version=UNSIGNED, **options)
-            ).meta.endpoint_url
-            for options in ({}, {"ignore_configured_endpoint_urls": True})
-        )
-        if not is_valid_url(configured):
-            raise ValueError(f"{configured} has no valid port")
-        is_aws = configured == default or _AWS_HOST_PATTERN.search(urlsplit(configured).hostname or "")
-        return None if is_aws else str(configured)
+        if self._session.get_config_variable("ignore_configured_endpoint_urls"):
+            return None
+        url = _read_endpoint(self._session, service, os.environ)
+        if url is None:
+            return None
+        if not (is_valid_endpoint_url(url) or is_valid_ipv6_endpoint_url(url)):
+            raise ValueError(f"Invalid endpoint: {url}")
+        if not is_valid_url(url):
+            raise ValueError(f"{url} has no valid port")
+        return None if _AWS_HOST_PATTERN.search(urlsplit(url).hostname or "") else url
 
     def _list_malformed_settings(self) -> Iterator[str]:
         yield from _find_malformed({name: url for name, url in os.environ.items() if "AWS_ENDPOINT_URL" in name})
@@ -191,12 +196,17 @@ def list_configured_endpoints() -> list[str]:
     return [url for url in urls if not _AWS_HOST_PATTERN.search(urlsplit(url).hostname or "")]
 
 
+def _read_endpoint(session: Session, service: str, environment: Mapping[str, str]) -> str | None:
+    """Ask the part of botocore that tells its clients their endpoint. To build a client takes 50 ms."""
+    provider = ConfiguredEndpointProvider(session.full_config, session.get_scoped_config(), service, environment)
+    url: str | None = provider.provide()
+    return url
+
+
 def _read_own_endpoint(session: Session) -> str:
     """Return the URL for KMS in the profile itself, whatever the environment says; empty if there is none."""
     try:
-        settings = session.get_scoped_config()
-        services = session.full_config.get("services", {}).get(settings.get("services"), {})
-        url = str(services.get("kms", {}).get("endpoint_url") or settings.get("endpoint_url") or "")
+        url = str(_read_endpoint(session, "kms", {}) or "")
     except (exceptions.BotoCoreError, OSError, ValueError, AttributeError, TypeError):
         return ""
     return url if is_valid_url(url) else ""
@@ -216,7 +226,7 @@ def is_same_address(first: str, second: str) -> bool:
 def _find_malformed(settings: Mapping[str, Any]) -> Iterator[str]:
     """Yield only names, because a value can be secret."""
     for name, value in settings.items():
-        if "endpoint_url" in name.lower():
+        if name.startswith(("endpoint_url", "AWS_ENDPOINT_URL")):
             is_valid = bool(re.fullmatch(r"https?://[!-~]+", str(value))) and is_valid_url(value)
         elif name in _NUMERIC_SETTINGS:
             is_valid = str(value).isdecimal()

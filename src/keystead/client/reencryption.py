@@ -257,7 +257,7 @@ def _replace_file(
     try:
         with windows.keep_access_list(path, unfinished), create_output_file(path, overwrite=True, advice="") as target:
             _copy_permissions(source.descriptor, target.fileno(), changes.mode)
-            files.write_with_progress(messages.encrypt_stream(plaintext, keys), source, target)
+            streams.write_with_progress(messages.encrypt_stream(plaintext, keys), source, target.write)
             source.close()  # Windows cannot replace an open file
             _require_decryptable(keys, path)
     except errors.ServiceError:

@@ -20,14 +20,13 @@ from keystead.core.text import to_utf8
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.rich_console import create_transfer_progress_bar
 from keystead.primitives import public_keys
 
 _MAX_RAW_MESSAGE_BYTES: Final = 4096
 """The limit of the KMS API for a message that is not a digest."""
 _MAX_SMALL_FILE_BYTES: Final = 64 * 1024
 """No signature or public key is longer."""
-_CHUNK_BYTES: Final = 1024 * 1024
+_CHUNK_BYTES: Final = 256 * 1024
 _DEFAULT_RSA_ALGORITHM: Final = "RSASSA_PKCS1_V1_5_SHA_256"
 """What ``openssl dgst -sha256`` verifies without further options."""
 _DIGEST_ALGORITHM_PATTERN: Final = re.compile(r"(?:RSASSA|ECDSA)_.*SHA_(256|384|512)")
@@ -166,11 +165,7 @@ def _read_message(source: streams.CountingSource, algorithm: str) -> tuple[str, 
             )
         return "RAW", message
     digest = hashlib.new(f"sha{match[1]}")
-    with create_transfer_progress_bar() as bar:
-        task = bar.add_task("", total=source.size)
-        while chunk := source.read(_CHUNK_BYTES):
-            digest.update(chunk)
-            bar.update(task, completed=source.bytes_read)
+    streams.write_with_progress(iter(lambda: source.read(_CHUNK_BYTES), b""), source, digest.update)
     return "DIGEST", digest.digest()
 
 

@@ -3,7 +3,7 @@
 import os
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -12,6 +12,7 @@ from keystead import errors
 from keystead.core.text import MAX_FILE_BYTES
 from keystead.host.output_file import BINARY_FLAG, create_output_file, require_unchanged
 from keystead.host.small_files import read_small_file
+from keystead.host.terminal import do_messages_reach_terminal
 
 STANDARD_STREAM_ARGUMENT: Final = "-"
 STDIN_DESCRIPTOR: Final = 0
@@ -19,6 +20,8 @@ STDOUT_DESCRIPTOR: Final = 1
 _STANDARD_OUTPUT_NAMES: Final = (STANDARD_STREAM_ARGUMENT, "/dev/stdout")
 _START_BYTES: Final = 64
 """Enough for the random ID with which an encrypted file begins."""
+_MIN_BYTES_FOR_PROGRESS_BAR: Final = 4 * 1024 * 1024
+"""Shorter inputs take no noticeable time, and get no progress bar."""
 _DESCRIPTOR_PATH_PATTERN: Final = re.compile(r"(?:/dev|/proc/self)/fd/([0-9]{1,9})")
 
 
@@ -74,6 +77,24 @@ def open_source(source: str) -> Iterator[CountingSource]:
         raise _build_read_error(source, error) from None
     with closing(CountingSource(descriptor, source)) as opened:
         yield opened
+
+
+def write_with_progress(chunks: Iterable[bytes], source: CountingSource, write: Callable[[bytes], object]) -> None:
+    """Pass the chunks to ``write``, and show on a terminal how much of a large input has been read."""
+    remaining, has_terminal = iter(chunks), do_messages_reach_terminal(is_in_pod=False)
+    for chunk in remaining:
+        write(chunk)
+        if has_terminal and source.bytes_read >= _MIN_BYTES_FOR_PROGRESS_BAR:
+            break
+    else:
+        return
+    from keystead.output.rich_console import create_transfer_progress_bar  # noqa: PLC0415 - rich is slow to import
+
+    with create_transfer_progress_bar() as bar:
+        task = bar.add_task("", total=source.size, completed=source.bytes_read)
+        for chunk in remaining:
+            write(chunk)
+            bar.update(task, completed=source.bytes_read)
 
 
 def read_file(path: Path, max_bytes: int = MAX_FILE_BYTES) -> bytes:

@@ -77,7 +77,7 @@ def parse_time_or_age(text: str, now: int) -> int:
 
 def create_table(*headings: str) -> "Table":
     """Return an empty table that truncates nothing on a narrow terminal."""
-    from keystead.output.tables import PlainTable  # noqa: PLC0415 - see above
+    from keystead.output.rich_console import PlainTable  # noqa: PLC0415 - see above
 
     return PlainTable(*headings)
 

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from keystead.core.printable import escape_unprintable
 from keystead.host import terminal
 from keystead.host.exit_status import ExitStatus
 from keystead.output.formatting import create_table, format_multiline_cell, style_text
@@ -39,16 +40,30 @@ def print_result(result: Result, *, as_json: bool = False) -> ExitStatus:
 
 
 def _print_line(line: str | Highlight | Table) -> None:
-    if isinstance(line, str):
+    if isinstance(line, Table):
+        print_table(line)
+    elif isinstance(line, str):
         terminal.print_lines(line)
-        return
-    if isinstance(line, Highlight):
+    elif terminal.is_output_a_terminal():
         create_console().print(line.text, style="yellow")
+    else:
+        terminal.print_lines(line.text)
+
+
+def print_table(table: Table) -> None:
+    """Print a table. Only a terminal needs rich, for the styles and the width."""
+    rows = [[[cell] if isinstance(cell, str) else cell for cell in row] for row in table.rows]
+    if terminal.is_output_a_terminal():
+        styled = create_table(*table.headings)
+        for row in rows:
+            styled.add_row(*map(format_multiline_cell, row))
+        create_console().print(styled)
         return
-    table = create_table(*line.headings)
-    for row in line.rows:
-        table.add_row(*(cell if isinstance(cell, str) else format_multiline_cell(cell) for cell in row))
-    create_console().print(table)
+    from keystead.output.tables import format_rows  # noqa: PLC0415 - most commands print no table
+
+    cells = [["\n".join(map(escape_unprintable, cell)) for cell in row] for row in rows]
+    text = "".join(format_rows([table.headings, *cells]))
+    terminal.stream_lines(text.removesuffix("\n").split("\n"))
 
 
 def create_console() -> "PlainConsole":

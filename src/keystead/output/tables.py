@@ -1,45 +1,21 @@
-"""Tables without borders. Long ones are laid out here, because rich takes a millisecond for each row."""
+"""Lays out tables without borders. rich takes 40 ms to load, and a millisecond for each row."""
 
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Final
 
 from rich.cells import cell_len, chop_cells
-from rich.console import Console, ConsoleOptions, RenderResult
-from rich.segment import Segment
-from rich.table import Column, Table
-from rich.text import Text
 
-from keystead.core.printable import escape_unprintable
-
-MAX_STYLED_ROWS: Final = 50
+UNLIMITED_WIDTH: Final = 10_000
+"""A width, in columns, that no line reaches."""
 _PADDING_COLUMNS: Final = 2
 """A space on each side of a cell."""
 
 
-class PlainTable(Table):
-    """A table that truncates nothing. A long one has no colors, and wraps its cells without regard to words."""
-
-    def __init__(self, *headings: str) -> None:
-        """Create an empty table."""
-        super().__init__(*[Column(heading, overflow="fold") for heading in headings], box=None)
-
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        """Yield the table's text."""
-        if self.row_count <= MAX_STYLED_ROWS:
-            yield from super().__rich_console__(console, options)
-            return
-        columns = [list(map(_escape_cell, (column.header, *column.cells))) for column in self.columns]
-        widths = _fit_widths(list(map(_measure_column, columns)), options.max_width)
-        heading, *rows = ["".join(_format_row(row, widths)) for row in zip(*columns, strict=True)]
-        if self.show_header:
-            yield Segment(heading, console.get_style("table.header"))
-        yield Segment("".join(rows))
-
-
-def _escape_cell(cell: object) -> str:
-    """Return a cell's text. That of a ``Text`` is escaped already, and may have several lines."""
-    return cell.plain if isinstance(cell, Text) else escape_unprintable(str(cell))
+def format_rows(rows: Sequence[Sequence[str]], max_width: int = UNLIMITED_WIDTH) -> list[str]:
+    """Return the text of each row. The cells must be escaped, and may have several lines."""
+    widths = _fit_widths([_measure_column(column) for column in zip(*rows, strict=True)], max_width)
+    return ["".join(_format_row(row, widths)) for row in rows]
 
 
 def _measure_column(cells: Sequence[str]) -> int:

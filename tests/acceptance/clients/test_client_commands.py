@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import pkcs12
 
 from keystead.cli.app import run_cli
-from keystead.client import files, key_changes, key_list, messages
+from keystead.client import files, key_changes, key_list, messages, streams
 from keystead.client.connection import create_client
 from keystead.errors import KeysteadError
 from keystead.host.client_options import ConnectionOptions
@@ -432,8 +432,8 @@ def test_reencrypt_leaves_bad_files_untouched_and_continues(shell: Shell, client
 
 def test_reencrypt_keeps_what_another_program_writes_meanwhile(shell: Shell, client, name: str, monkeypatch) -> None:
     Path("file").write_bytes(encrypt(client, name, b"old"))
-    write = files.write_with_progress
-    monkeypatch.setattr(files, "write_with_progress", lambda *args: (write(*args), Path("file").write_text("newer")))
+    write = streams.write_with_progress
+    monkeypatch.setattr(streams, "write_with_progress", lambda *args: (write(*args), Path("file").write_text("newer")))
     shell.run("reencrypt", "file", status=ExitStatus.REFUSED)
     assert Path("file").read_text() == "newer"
 

@@ -8,9 +8,11 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
+from botocore.session import Session
 
 from keystead.cli.app import run_cli
 from keystead.client.connection import connect
+from keystead.client.profile import AwsProfile
 from keystead.errors import OperatorError
 from keystead.host import endpoint
 from keystead.host.client_options import ConnectionOptions
@@ -139,6 +141,40 @@ def test_a_configuration_that_cannot_work_fails_before_any_request(mock, profile
     with pytest.raises(OperatorError, match=problem):
         list_keys(mock, profile, **options)
     assert mock.requests == []
+
+
+@pytest.mark.parametrize(
+    "profile",
+    [
+        "",
+        "endpoint_url = https://all.invalid\nkms =\n  signature_version = v4a\n",
+        "endpoint_url = https://[::1]:8443\nsignature_version = v4a\n" + ENDPOINTS,
+        "ignore_configured_endpoint_urls = true\n" + ENDPOINTS,
+        "use_fips_endpoint = true\nkms =\n  endpoint_url = https://misplaced.invalid\n",
+    ],
+)
+@pytest.mark.parametrize(
+    "variables",
+    [
+        {},
+        {"AWS_ENDPOINT_URL": "https://shell.invalid"},
+        {"AWS_ENDPOINT_URL": "https://shell.invalid", "AWS_ENDPOINT_URL_KMS": "https://kms.invalid"},
+        {"AWS_ENDPOINT_URL_STS": "https://sts.invalid", "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "false"},
+    ],
+)
+@pytest.mark.slow
+def test_settings_are_those_of_a_botocore_client_although_none_is_built(mock, monkeypatch, profile, variables):
+    os.environ.update(variables)
+    Path("config").write_text(f"[default]\n{CREDENTIALS}{REGION}{profile.format(url=mock.url)}")
+    session = Session()
+    kms, sts = (session.create_client(service).meta for service in ("kms", "sts"))
+    monkeypatch.setattr(Session, "create_client", lambda *_, **__: pytest.fail("built a client"))
+    read = AwsProfile(None)
+    expected = [
+        None if client.endpoint_url.endswith(".amazonaws.com") else client.endpoint_url for client in (kms, sts)
+    ]
+    assert [read.endpoint, read.find_endpoint("sts")] == expected
+    assert read.choose_signature_version() == kms.config.signature_version
 
 
 def test_a_profile_for_the_single_sign_on_of_aws_is_not_used(mock, monkeypatch):

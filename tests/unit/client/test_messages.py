@@ -70,6 +70,14 @@ def test_without_the_required_pairs_the_error_asks_for_them(decrypt):
     assert "--context NAME=VALUE" in raised.value.next_step
 
 
+def test_a_large_frame_is_taken_from_the_library_at_once(service):
+    """Each smaller read would copy the rest of the frame."""
+    frame = 2 * 1024 * 1024
+    keys = messages.DataKeyProvider(service, [ARN], {})
+    message, _ = EncryptionSDKClient().encrypt(source=bytes(2 * frame + 1), key_provider=keys, frame_length=frame)
+    assert list(map(len, messages.decrypt_stream(io.BytesIO(message), keys))) == [frame, frame, 1]
+
+
 def test_the_header_authenticates_the_pairs_too(decrypt, service):
     service.ignores_context = True
     with pytest.raises(FormatError):

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import print_csv
-from keystead.output import tables
+from keystead.output import rich_console
 from keystead.output.formatting import (
     create_table,
     format_command,
@@ -82,7 +82,7 @@ def test_a_narrow_terminal_cuts_nothing_off(
 
 def print_long_table(capsys: pytest.CaptureFixture[str]) -> str:
     table = create_table("name", "state", "ID")
-    for number in range(tables.MAX_STYLED_ROWS // 3 + 1):
+    for number in range(rich_console.MAX_STYLED_ROWS // 3 + 1):
         table.add_row(format_multiline_cell(["two\n", "\u9375 lines"]), "", "#" * 60)
         table.add_row("[red]\x1b[2J\n", style_text("\u202e", "bold"), str(number))
         table.add_row("short")
@@ -96,7 +96,7 @@ def test_a_long_table_looks_like_a_short_one_without_the_layout_of_rich(
     with monkeypatch.context() as patch:
         patch.delattr("rich.table.Table.__rich_console__")
         fast = print_long_table(capsys)
-    monkeypatch.setattr(tables.PlainTable, "row_count", 0)
+    monkeypatch.setattr(rich_console.PlainTable, "row_count", 0)
     assert fast == print_long_table(capsys)
 
 

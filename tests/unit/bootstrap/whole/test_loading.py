@@ -79,10 +79,10 @@ def test_a_service_imports_no_command_line_modules(role: str) -> None:
     assert loaded & ({*CLI_ONLY_IMPORTS, "prometheus_client"} | UNNEEDED_IMPORTS_BY_SERVICE.get(role, set())) == set()
 
 
-def test_a_command_builds_no_other_command_group() -> None:
+def test_a_command_builds_no_other_command() -> None:
     """To prepare all takes a tenth of the time of a command."""
-    assert {"domain", "status", "up"} <= build_cli("domain").commands.keys()
-    assert not {"audit", "domain"} & build_cli("status").commands.keys()
+    for name in ("domain", "status", "encrypt", "up"):
+        assert build_cli(name).commands.keys() == {name}
     assert {"audit", "domain", "status"} <= build_cli("unknown").commands.keys()
 
 
@@ -111,3 +111,26 @@ main()
 """)
     assert "keystead.admin.status.host_status" in loaded
     assert "rich.console" not in loaded
+
+
+def test_the_file_commands_load_no_library_that_they_do_not_use() -> None:
+    loaded = list_imported_modules("from keystead.client import files, reencryption, signatures")
+    assert "aws_encryption_sdk" in loaded
+    assert loaded & {"asyncio", "boto3", "rich"} == set()
+
+
+def test_a_deferred_module_loads_when_the_library_uses_it() -> None:
+    loaded = list_imported_modules("""
+import keystead.client.messages
+from aws_encryption_sdk.key_providers import kms
+assert kms.boto3.session.Session is __import__("boto3").Session
+""")
+    assert "boto3.session" in loaded
+
+
+def test_a_table_for_a_pipe_is_printed_without_the_console_of_rich() -> None:
+    loaded = list_imported_modules("""
+from keystead.output import printing, result
+printing.print_table(result.Table(["heading"], [["cell"]]))
+""")
+    assert {"cell", "rich.console"} & loaded == {"cell"}
