@@ -65,6 +65,13 @@ def explain(  # noqa: PLR0913, options of a command
     encryption_context: Annotated[
         list[str] | None, typer.Option(help="An entry of the encryption context, NAME=VALUE. Can be repeated.")
     ] = None,
+    was_denied: Annotated[
+        bool,
+        typer.Option(
+            "--was-denied",
+            help="The options describe the event of a denied request. If they do not explain it, list what else could.",
+        ),
+    ] = False,
     region: RegionOption = None,
     ca_bundle: CaBundleOption = None,
     read_as: ReadAsOption = None,
@@ -96,5 +103,6 @@ def explain(  # noqa: PLR0913, options of a command
         account_policies=tuple(account_policy or ()),
         conditions=parse_pairs(condition, "--condition"),
         encryption_context=parse_unique_pairs(encryption_context, "--encryption-context"),
+        was_denied=was_denied,
     )
     raise typer.Exit(print_result(explain_request(options, TerminalDialog()), as_json=as_json))

@@ -5,6 +5,8 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from keystead.core.audit.event_counts import CORRECTED_OPERATIONS, list_counted_operations
+
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
 
@@ -15,6 +17,9 @@ _MAX_WINDOW_SECONDS: Final = 99 * _DAY_SECONDS
 """CountEvents accepts 100 days."""
 _MAX_LISTED_PAGES: Final = 100
 """These take about a minute at the default request quota."""
+_MAX_RECOUNTED_PAGES: Final = 6
+"""These take a few seconds, which every query on several hosts may have to spend."""
+_EVENTS_PER_PAGE: Final = 50
 
 
 def split_period(start: int, end: int | None, now: float) -> Iterator[dict[str, int]]:
@@ -43,6 +48,8 @@ class CallerCounter:
         self.other_operations: Counter[str] = Counter()
         self.unattributed = 0
         """At most this many requests came from callers who are not counted."""
+        self.may_include_repeats = False
+        """Whether a request that was repeated on another host may be counted twice."""
         self.complete_since = 0.0
         self.modules_away: set[str] = set()
 
@@ -57,17 +64,38 @@ class CallerCounter:
         unwanted = sum(others.values())
         if unwanted == total:
             return
+        callers = self._recount(query, response, total) if response.get("MayIncludeRepeats") else None
+        if callers is None:
+            self.may_include_repeats |= response.get("MayIncludeRepeats", False)
+            callers = self._attribute(query, response, total, unwanted)
+        self.counts += Counter({(name, query["HasError"]): count for name, count in callers.items()})
+
+    def _recount(self, query: Mapping[str, Any], response: Mapping[str, Any], total: int) -> Counter[str] | None:
+        """Count single events, whose IDs reveal repeats on any host; None if there are too many.
+
+        Changes are left to the service, which subtracts those that were not stored.
+        """
+        found = filter(self._is_wanted, (entry["Name"] for entry in response["Operations"]))
+        if total > _MAX_RECOUNTED_PAGES * _EVENTS_PER_PAGE or not CORRECTED_OPERATIONS.isdisjoint(found):
+            return None
+        callers, is_complete = self._list_callers(query, _MAX_RECOUNTED_PAGES)
+        return callers if is_complete else None
+
+    def _attribute(
+        self, query: Mapping[str, Any], response: Mapping[str, Any], total: int, unwanted: int
+    ) -> Counter[str]:
+        """Return the callers of the wanted requests in a response of CountEvents."""
         callers = Counter({entry["Name"]: entry["Count"] for entry in response["Callers"]})
         if self._operations and self._count_wanted(response) < total:
             callers = Counter({name: self._count_for_caller(query, name) for name in callers})
         is_complete = callers.total() >= total - unwanted
         # A rare caller is the most interesting one, but the service names only the ten most frequent ones.
         if self._operations and not is_complete:
-            listed, is_complete = self._list_callers(query)
+            listed, is_complete = self._list_callers(query, _MAX_LISTED_PAGES)
             callers |= listed
         if not is_complete:
             self.unattributed += max(total - unwanted - callers.total(), 0)
-        self.counts += Counter({(name, query["HasError"]): count for name, count in callers.items()})
+        return callers
 
     def _is_wanted(self, operation: str) -> bool:
         return not self._operations or operation in self._operations
@@ -81,16 +109,18 @@ class CallerCounter:
         is_unambiguous = all(entry["Name"] == name for entry in response["Callers"])
         return self._count_wanted(response) if is_unambiguous else 0
 
-    def _list_callers(self, query: Mapping[str, Any]) -> tuple[Counter[str], bool]:
+    def _list_callers(self, query: Mapping[str, Any], pages: int) -> tuple[Counter[str], bool]:
         """Count single events, and return whether these were all."""
         attribute = {"AttributeKey": "ResourceName", "AttributeValue": query["ResourceName"]}
         request = {"LookupAttributes": [attribute], "StartTime": query["StartTime"], "EndTime": query.get("EndTime")}
+        counted = list_counted_operations([effect.lower() for effect in query["Effects"]])
+        wanted = set(filter(self._is_wanted, counted))
         callers, token = dict[str, str](), None  # by event ID, which a repeated request has twice
-        for _ in range(_MAX_LISTED_PAGES):
+        for _ in range(pages):
             page = self._request("Keystead.LookupEvents", **request, NextToken=token)
             for event in page["Events"]:
                 details = json.loads(event["CloudTrailEvent"])
-                if self._is_wanted(event["EventName"]) and ("errorCode" in details) == query["HasError"]:
+                if event["EventName"] in wanted and ("errorCode" in details) == query["HasError"]:
                     identity = details["userIdentity"]
                     role = identity.get("sessionContext", {}).get("sessionIssuer", {}).get("userName")
                     callers[event["EventId"]] = role or event.get("Username") or f"account:{identity['accountId']}"

@@ -12,6 +12,7 @@ from keystead.client.connection import connect
 from keystead.client.key_names import describe_key
 from keystead.client.key_reports import format_timestamp, warn_of_related_keys
 from keystead.client.kms_client import KmsClient
+from keystead.core.audit.event_counts import list_counted_operations
 from keystead.core.operations.table import OPERATIONS
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
@@ -60,6 +61,8 @@ class CallersReport(msgspec.Struct, frozen=True):
     """Empty for all cryptographic operations."""
     other_uses: dict[str, int] = {}
     """The requests with other cryptographic operations, such as ReEncrypt, which also decrypts."""
+    may_include_repeats: bool = False
+    """Whether a request that was repeated on another host may be counted twice."""
     coverage: Coverage = Coverage("the key's callers")
 
 
@@ -96,6 +99,10 @@ def describe_callers(key: str, report: CallersReport, audit_command: str) -> Res
     if report.other_uses:
         counts = ", ".join(f"{count} {name}" for name, count in report.other_uses.items())
         remarks.append(Remark(f"the key had other uses, which --operation leaves out: {counts}"))
+    if report.may_include_repeats:
+        remarks.append(
+            Remark("the numbers are sums over several hosts: a request that was repeated on another host counts twice")
+        )
     rows = [(caller.name, str(caller.succeeded), str(caller.failed)) for caller in report.callers]
     return Result(
         report=msgspec.structs.replace(report, coverage=coverage),
@@ -146,7 +153,7 @@ def _parse_period(query: CallersQuery, now_ms: int) -> tuple[float, int | None]:
     if start_ms >= end_ms or start_ms > now_ms:
         raise errors.UsageError(
             f"the period from {query.since} until {query.until or 'now'} is empty, or has not begun",
-            "for one day, give its date with --since, and the next date with --until",
+            "for one day, let the period begin with its date, and end with the next date",
         )
     end = math.ceil(end_ms / 1000 / SLOT_SECONDS) * SLOT_SECONDS
     return start_ms / 1000, end if end * 1000 <= now_ms else None
@@ -171,9 +178,16 @@ def build_report(arn: str, start: float, counter: CallerCounter, last_use: float
     # The key's own record also reveals losses that no module knows of, such as a disk that went back to a snapshot.
     if last_use and last_use >= start and not callers:
         gaps.append(f"the key was used at {format_timestamp(last_use)}, but that event is not available")
-    uses = {name for name, operation in OPERATIONS.items() if operation.effect == "use"}
+    uses = list_counted_operations(["use"])
     other_uses = {name: count for name, count in counter.other_operations.most_common() if name in uses}
-    return CallersReport(arn, format_timestamp(start), callers, gaps, other_uses=other_uses)
+    return CallersReport(
+        arn,
+        format_timestamp(start),
+        callers,
+        gaps,
+        other_uses=other_uses,
+        may_include_repeats=counter.may_include_repeats,
+    )
 
 
 def _describe_gaps(counter: CallerCounter, start: float) -> Iterator[str]:

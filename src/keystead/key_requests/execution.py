@@ -52,10 +52,6 @@ MAX_WAITING_REQUESTS_PER_ACCOUNT: Final = 16
 """Requests that may wait for a module to become ready; further ones are throttled."""
 ACCESS_REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGrant"})
 """Operations that only remove access, and are therefore allowed even after the database has lost changes."""
-_ENCRYPTING_WRITE_OPERATIONS: Final = frozenset(
-    {extension.ENCRYPT_OPERATION, extension.REKEY_OPERATION, extension.REKEY_BATCH_OPERATION}
-)
-"""Operations that may change a key, but usually only encrypt. The modules check that their key material is durable."""
 _CONFLICT_DELAY_STEP_SECONDS: Final = 0.004
 """Each conflicting attempt adds this much to the maximum delay before the next one."""
 
@@ -347,7 +343,7 @@ class RequestExecutor:
             await self._writer.apply(
                 change,
                 revokes_access=operation.name in ACCESS_REVOKING_OPERATIONS,
-                records_use=operation.name in _ENCRYPTING_WRITE_OPERATIONS,
+                records_use=operation.name in extension.ENCRYPTING_WRITE_OPERATIONS,
             )
         except (errors.ConflictError, errors.FencedError):
             return False
@@ -386,7 +382,7 @@ def _needs_durability_check(operation: Operation, outcome: WorkItemResult) -> bo
     This happens when a retry finds that the change is already stored. If the first attempt's commit failed, a database
     failover could still lose the change, so the response must wait until the change is durable.
     """
-    return operation.mutates and not outcome.code and operation.name not in _ENCRYPTING_WRITE_OPERATIONS
+    return operation.mutates and not outcome.code and operation.name not in extension.ENCRYPTING_WRITE_OPERATIONS
 
 
 def _is_outcome_final(outcome: WorkItemResult, located: RequestWithKeyRecords) -> bool:

@@ -145,6 +145,7 @@ def test_any_period_is_counted_as_by_key_who(page, service, company_keys):
     }.items():
         open_view(page, f"#/events?{query}")
         expect(page.locator(".notice")).to_contain_text(refusal)
+        expect(page.locator(".notice")).not_to_contain_text("--")
 
 
 def test_an_operation_is_found_behind_newer_events_of_other_operations(page, service, kms):
@@ -233,7 +234,7 @@ def test_the_commands_for_a_denial_repeat_its_checks(page, service, kms):
     with pytest.raises(ClientError, match="AccessDenied"):
         kms.re_encrypt(CiphertextBlob=blob, DestinationKeyId=key, DestinationEncryptionContext=context)
     open_view(page, f"#/events?key={key}&kind=failures")
-    for operation, statuses in {"Encrypt": [3], "ReEncrypt": [0, 3]}.items():
+    for operation, statuses in {"Encrypt": [3], "ReEncrypt": [6, 3]}.items():
         page.get_by_role("button", name=f"Details of {operation}").click()
         wait_until_idle(page)
         ended = [run_shown_command(service, command) for command in page.locator(".notice pre").all()]
@@ -252,31 +253,61 @@ def test_a_denial_behind_another_error_of_a_batch_is_explained(page, service, km
     expect(get_events(page)).to_contain_text("Invalid ciphertext (items 1); access denied (items 2)")
     page.get_by_role("button", name="Details of").click()
     wait_until_idle(page)
-    assert [run_shown_command(service, command).returncode for command in page.locator(".notice pre").all()] == [0, 3]
+    assert [run_shown_command(service, command).returncode for command in page.locator(".notice pre").all()] == [6, 3]
 
 
-def test_a_denial_says_what_its_command_cannot_repeat(page, service, kms):
+def run_commands_of_denial(page, service, view, operation):
+    """Return how the commands for the only denial in a view end. None of them may contradict it."""
+    open_view(page, view)
+    page.get_by_role("button", name=f"Details of {operation}").click()
+    wait_until_idle(page)
+    ended = [run_shown_command(service, command) for command in page.locator(".notice pre").all()]
+    page.keyboard.press("Escape")
+    assert not any(command.stdout.startswith("allowed") for command in ended)
+    return ended
+
+
+def deny_to_session(service, role, operation, *options, **members):
+    """Send a request that is denied, in a new session of a role."""
+    issue = ("principal", "session", role, "--name=a", "--json", f"--data={service.data}")
+    session = json.loads(run_keystead_command(*issue, *options).stdout)
+    credentials = [session[member] for member in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
+    with pytest.raises(HTTPError) as denied:
+        call_operation(service.endpoint, credentials, "us-east-1", operation, **members)
+    with denied.value as response:
+        assert json.load(response)["__type"] == "AccessDeniedException"
+
+
+def test_the_command_for_a_denial_names_a_condition_that_the_event_does_not_record(page, service, kms):
     condition = {"StringEquals": {"kms:RequestAlias": "alias/old"}}
     key = create_key(kms, ALLOW | {"Effect": "Deny", "Action": "kms:Encrypt", "Condition": condition})
     kms.create_alias(AliasName="alias/old", TargetKeyId=key)
     with pytest.raises(ClientError, match="AccessDenied"):
         kms.encrypt(KeyId="alias/old", Plaintext=b"x")
-    open_view(page, f"#/events?key={key}&kind=failures")
-    page.get_by_role("button", name="Details of Encrypt").click()
-    expect(page.get_by_role("dialog")).to_contain_text("put that name after --key")
-    words = ["old" if key in word else word for word in page.locator(".notice pre").inner_text().split()[1:]]
-    assert run_keystead_command(*words, f"--data={service.data}").returncode == ExitStatus.REFUSED
+    (ended,) = run_commands_of_denial(page, service, f"#/events?key={key}&kind=failures", "Encrypt")
+    assert ended.returncode == ExitStatus.WAITING
+    assert "alias/old" in ended.stderr
 
-    data = f"--data={service.data}"
-    assert run_keystead_command("access", "grant", "role/maker", "--key=tenant/*", "--job=create", data).returncode == 0
-    session = json.loads(run_keystead_command("principal", "session", "role/maker", "--name=a", "--json", data).stdout)
-    credentials = [session[member] for member in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
-    with pytest.raises(HTTPError) as denied:
-        call_operation(service.endpoint, credentials, "us-east-1", "CreateKey", Tags=[{"TagKey": "a", "TagValue": ""}])
-    denied.value.close()
-    open_view(page, "#/events?caller=role/maker")
-    page.get_by_role("button", name="Details of CreateKey").click()
-    expect(page.get_by_role("dialog")).to_contain_text("lacked kms:TagResource")
+
+def test_the_commands_for_a_new_key_check_its_tags_too(page, service):
+    grant = ("access", "grant", "role/maker", "--key=tenant/*", "--job=create", f"--data={service.data}")
+    assert run_keystead_command(*grant).returncode == 0
+    deny_to_session(service, "role/maker", "CreateKey", Tags=[{"TagKey": "a", "TagValue": ""}])
+    *_, tagging = run_commands_of_denial(page, service, "#/events?caller=role/maker", "CreateKey")
+    assert tagging.returncode == ExitStatus.REFUSED
+    assert tagging.stdout.startswith("denied because no identity-based policy allows the kms:TagResource action")
+
+
+def test_the_command_for_a_denial_by_a_session_policy_does_not_allow_it(page, service, kms, tmp_path):
+    key = create_key(kms)
+    for name, action in (("wide", "kms:*"), ("narrow", "kms:Decrypt")):
+        (tmp_path / name).write_text(json.dumps({"Statement": {"Effect": "Allow", "Action": action, "Resource": "*"}}))
+    put = ("principal", "put", "role/narrowed", f"--policy={tmp_path / 'wide'}", f"--data={service.data}")
+    assert run_keystead_command(*put).returncode == 0
+    deny_to_session(service, "role/narrowed", "Encrypt", f"--policy={tmp_path / 'narrow'}", KeyId=key, Plaintext="eA==")
+    (ended,) = run_commands_of_denial(page, service, f"#/events?key={key}&kind=failures", "Encrypt")
+    assert ended.returncode == ExitStatus.WAITING
+    assert "a session policy" in ended.stderr
 
 
 def test_a_taken_name_creates_no_key_and_the_next_attempt_uses_the_form(page, kms, company_keys):

@@ -1,8 +1,10 @@
-"""The console's pages of special keys, and its view of a domain with several hosts."""
+"""The console with special keys, with several hosts, and with credentials that expire."""
 
 # ruff: noqa: F401, F811 - pytest finds the imported fixtures by name
 
 import json
+import signal
+from contextlib import ExitStack
 
 import pytest
 from playwright.sync_api import expect
@@ -15,7 +17,9 @@ from tests.acceptance.kmip_setup import KMIP_OPTIONS, add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import retry_until_success, run_two_hosts
 from tests.acceptance.released import run_successfully
-from tests.acceptance.service import running_keystead
+from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.acceptance.service_processes import find_free_port
+from tests.acceptance.shifted_clock import shift_clock
 from tests.simulators.xks_proxy import ACCESS_KEY, PATH, SECRET, running_proxy
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("console layouts"), pytest.mark.timeout(300)]
@@ -97,6 +101,15 @@ def create_external_key(kms, proxy):
     return store, created["KeyMetadata"]["KeyId"]
 
 
+def build_variables(host, root):
+    return {
+        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{host.port}",
+        "AWS_REGION": root["region"],
+        "AWS_ACCESS_KEY_ID": root["access_key_id"],
+        "AWS_SECRET_ACCESS_KEY": root["secret_access_key"],
+    }
+
+
 def test_the_domain_shows_its_hosts_and_a_recovery_member_and_notices_a_lost_host(tabs, tmp_path):
     with run_two_hosts() as (first, second, root):
         data = f"--data={first.state}"
@@ -108,13 +121,7 @@ def test_the_domain_shows_its_hosts_and_a_recovery_member_and_notices_a_lost_hos
         statement = {"Effect": "Allow", "Action": ["*", "keystead:DescribeDomain"], "Resource": "*"}
         (tmp_path / "policy").write_text(json.dumps({"Statement": statement}))
         run_successfully("principal", "update", "root", "--add-policy", tmp_path / "policy", data)
-        variables = {
-            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{first.port}",
-            "AWS_REGION": root["region"],
-            "AWS_ACCESS_KEY_ID": root["access_key_id"],
-            "AWS_SECRET_ACCESS_KEY": root["secret_access_key"],
-        }
-        with run_console(variables, tmp_path) as console:
+        with run_console(build_variables(first, root), tmp_path) as console:
             page = open_console(tabs, console)
             open_view(page, "#/domain")
             hosts = page.get_by_role("group", name="Hosts").locator("tbody tr")
@@ -123,3 +130,61 @@ def test_the_domain_shows_its_hosts_and_a_recovery_member_and_notices_a_lost_hos
             expect(page.get_by_text("No response from")).to_have_count(0)
             second.kill()
             expect(page.get_by_text("No response from")).to_contain_text("host-b")
+
+
+@pytest.mark.real_processes
+def test_a_request_that_was_repeated_on_another_host_counts_once_and_the_chart_says_what_it_sums(tabs, tmp_path):
+    with run_two_hosts(lambda: ("--events",)) as (first, second, root):
+        kms = first.create_client(root)
+        key = kms.create_key()["KeyMetadata"]["KeyId"]
+        modules = [process for name, process in first.processes.items() if name.startswith("module-")]
+        retry_until_success(lambda: second.create_client(root).encrypt(KeyId=key, Plaintext=b"x"))
+        for module in modules:
+            module.send_signal(signal.SIGSTOP)
+        try:
+            kms.encrypt(KeyId=key, Plaintext=b"x")
+        finally:
+            for module in modules:
+                module.send_signal(signal.SIGCONT)
+        with run_console(build_variables(first, root), tmp_path) as console:
+            page = open_console(tabs, console)
+
+            def has_both_records():
+                page.reload()
+                wait_until_idle(page)
+                return page.get_by_text("repeated on another host counts twice").is_visible()
+
+            open_view(page, f"#/events?key={key}&kind=")
+            wait_until(has_both_records)
+            expect(page.locator(".ranking li").filter(has_text="Encrypt").locator("b")).not_to_have_text("2")
+            open_view(page, f"#/events?key={key}&operation=Encrypt")
+            expect(page.get_by_role("group", name="Callers").locator("[data-column=Succeeded]")).to_have_text("2")
+            expect(page.get_by_text("counts twice")).to_have_count(0)
+
+
+@pytest.mark.real_processes
+def test_a_session_that_expires_says_how_to_renew_it(tabs, tmp_path):
+    """The session has five of its 15 minutes left. The service then restarts with its clock that much ahead."""
+    data, port = tmp_path / "data", f"--port={find_free_port()}"
+    with pytest.MonkeyPatch.context() as clients:
+        earlier, later = [shift_clock(tmp_path / name, by, clients) for name, by in (("early", -620), ("late", 285))]
+    with ExitStack() as stack:
+        with running_keystead(data, port) as service:
+            with pytest.MonkeyPatch.context() as commands:
+                commands.setenv("PYTHONPATH", earlier["PYTHONPATH"])
+                issue = ("principal", "session", "root", "--duration=900", "--json", f"--data={data}")
+                session = json.loads(run_keystead_command(*issue).stdout)
+            variables = {
+                "AWS_ACCESS_KEY_ID": session["AccessKeyId"],
+                "AWS_SECRET_ACCESS_KEY": session["SecretAccessKey"],
+                "AWS_SESSION_TOKEN": session["SessionToken"],
+            }
+            page = open_console(tabs, stack.enter_context(run_console(service.environment | variables, tmp_path)))
+            expect(page.get_by_text("Fetched at")).to_be_visible()
+        with running_keystead(data, port, environment=later):
+            open_view(page, "#/keys?state=Enabled")
+            expect(page.get_by_role("alert")).to_contain_text("credentials of this console have expired")
+            expect(page.get_by_role("alert")).to_contain_text("keystead login")
+            page.reload()
+            expect(page.get_by_role("alert")).to_contain_text("is expired")
+            expect(page.get_by_role("alert")).to_contain_text("keystead login")

@@ -55,3 +55,19 @@ def test_a_gap_is_in_the_coverage_and_nobody_is_not_claimed():
     assert [place.what for place in result.report.coverage.unread] == result.report.gaps
     assert result.remarks[0].text.startswith("no caller was found")
     assert result.status == ExitStatus.WAITING
+
+
+@pytest.mark.parametrize(("next_token", "succeeded"), [(None, 1), ("more", 2)], ids=["few events", "too many events"])
+def test_a_request_on_two_hosts_counts_once_or_the_answer_says_so(next_token, succeeded):
+    event = {"EventId": "a", "EventName": "Decrypt", "Username": "app", "CloudTrailEvent": '{"userIdentity": {}}'}
+    reading = event | {"EventId": "b", "EventName": "DescribeKey"}
+    responses = {
+        "Keystead.CountEvents": COMPLETE | {"MayIncludeRepeats": True},
+        "Keystead.LookupEvents": {"Events": [event, reading, event], "NextToken": next_token, "ModulesAway": []},
+    }
+    counter = CallerCounter(SimpleNamespace(request=lambda operation, **_: responses[operation]), ())
+    counter.add({"HasError": False, "Effects": ["USE"], "ResourceName": "key", "StartTime": 0})
+    result = describe_callers("key", build_report("key", 100, counter), "audit")
+    assert [caller.succeeded for caller in result.report.callers] == [succeeded]
+    assert any("counts twice" in remark.text for remark in result.remarks) == bool(next_token)
+    assert result.status == ExitStatus.DONE

@@ -47,6 +47,7 @@ ENCRYPTION_CONTEXT_PREFIX: Final = "kms:encryptioncontext:"
 _ACTIONS_WITHOUT_KEY: Final = ACTIONS_EXEMPT_FROM_KEY_POLICIES | {
     *("keystead:DescribeDomain", "keystead:LookupEvents", "keystead:SearchKeys")
 }
+_NEW_KEY_IDS: Final = (request.ANY_KEY_WILDCARD, request.WILDCARD_FOR_MULTI_REGION_KEY_IDS)
 _ACTIONS_WITH_CONTEXT: Final = (
     *("kms:CreateGrant", "kms:Decrypt", "kms:Encrypt", "kms:GenerateDataKey", "kms:ReEncrypt", "keystead:ReKey"),
 )
@@ -57,6 +58,9 @@ _LINKED_CONDITION_KEYS: Final = (
     {"kms:keyusage", "kms:customermasterkeyusage"},
 )
 """In a real request, the keys of each set state the same fact."""
+_OTHER_CAUSES_OF_DENIAL: Final = (
+    "another permission that the request needed, a session policy, or a change of the policies, grants or tags since"
+)
 _SESSION_PATTERN: Final = re.compile(
     r"(arn:aws:sts::(?P<account>[0-9]+):assumed-role/|(?!user/|role/))(?P<role>[^/:]+)/(?P<name>[^/]+)"
 )
@@ -87,6 +91,8 @@ class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
     conditions: Sequence[tuple[str, str]]
     """A name that is repeated has several values."""
     encryption_context: Mapping[str, str]
+    was_denied: bool
+    """Whether the request is known to have been denied, so that an Allow only shows that something is missing here."""
 
 
 class ListGrantsResponse(msgspec.Struct, frozen=True, rename="pascal"):
@@ -152,7 +158,7 @@ def _build_report(
     asked = request.EvaluationRequest(
         principal=caller.principal,
         action=options.action,
-        resource=key.arn if has_key else "*",
+        resource=key.arn if has_key or _is_about_new_key(options) else "*",
         resource_account=key.account,
         context=values,
         encryption_context=options.encryption_context,
@@ -166,9 +172,7 @@ def _build_report(
     *reasons, verdict = explanation.explain_decision(
         asked, on_key if has_key else None, tuple(on_caller), grants, names if is_live else None
     )
-    known = prediction.OPTIONAL_CONDITION_KEYS.union(values)
-    if verdict != ALLOWED_VERDICT:
-        known -= _list_session_choices(options, caller, known)
+    known = _list_known_conditions(options, caller, values, is_allowed=verdict == ALLOWED_VERDICT)
     unknown = prediction.list_open_questions(asked, known, key_policy, attached, grants)
     if is_live and has_key:
         if key.policy is None or (key.grants is None and verdict != ALLOWED_VERDICT):
@@ -177,7 +181,9 @@ def _build_report(
             verdict, unknown = f"denied because {rejection}", []
         if options.action.endswith("Alias") and verdict == ALLOWED_VERDICT and caller.principal.direct:
             unknown.append("the same permission on the alias, which identity policies must give")
-    if is_live and unknown:
+    if options.was_denied and verdict == ALLOWED_VERDICT:
+        unknown.append(_OTHER_CAUSES_OF_DENIAL)
+    if (is_live or options.was_denied) and unknown:
         verdict = _UNDECIDED_VERDICT
     warnings = _list_warnings(key_policy, *attached)
     return AuthorizationReport(verdict == ALLOWED_VERDICT, verdict, reasons, unknown, warnings)
@@ -202,7 +208,7 @@ def _find_unapplied_options(options: ExplainOptions, key: KeyFacts) -> Iterator[
 
     These are not refused, because the console copies them from an event, whose request may have needed several actions.
     """
-    if options.is_key_named and not _has_key(options):
+    if options.is_key_named and not _has_key(options) and not _is_about_new_key(options):
         yield "--key", f"{options.action} is not about a key"
     if options.region and options.region != key.arn.split(":")[3]:
         yield "--region", f"the key is {key.arn}"
@@ -243,6 +249,17 @@ def _list_warnings(*policies: NamedPolicy) -> list[str]:
     ]
 
 
+def _list_known_conditions(
+    options: ExplainOptions, caller: Caller, values: Mapping[str, condition_keys.ConditionValue], *, is_allowed: bool
+) -> frozenset[str]:
+    """Return the condition keys, and prefixes of keys, whose value or absence the verdict may rely on."""
+    is_surprising = is_allowed and options.was_denied
+    known = (prediction.RECORDED_CONDITION_KEYS if is_surprising else prediction.OPTIONAL_CONDITION_KEYS).union(values)
+    if is_allowed and not options.was_denied:
+        return known
+    return known - _list_session_choices(options, caller, known)
+
+
 def _list_session_choices(options: ExplainOptions, caller: Caller, known: frozenset[str]) -> set[str]:
     """Return the condition keys that whoever assumes the caller's role can choose, unless the options set them."""
     if ":assumed-role/" not in caller.principal.arn:
@@ -255,7 +272,12 @@ def _list_session_choices(options: ExplainOptions, caller: Caller, known: frozen
 
 
 def _has_key(options: ExplainOptions) -> bool:
-    return options.policy is not None or options.action not in _ACTIONS_WITHOUT_KEY
+    return options.policy is not None or not (options.action in _ACTIONS_WITHOUT_KEY or _is_about_new_key(options))
+
+
+def _is_about_new_key(options: ExplainOptions) -> bool:
+    """Whether this is the check of a new key's tags, in which a wildcard takes the place of the key's ID."""
+    return options.action == "kms:TagResource" and options.key in _NEW_KEY_IDS
 
 
 def _resolve_action(options: ExplainOptions) -> str:
@@ -279,7 +301,8 @@ def _load_key(options: ExplainOptions, caller: Caller, dialog: Dialog) -> KeyFac
     """Return the key as the service has it, with the policy and the grants that the options put in their place."""
     if options.data is not None and not _has_key(options):
         region = options.region or read_endpoint_file(options.data).region
-        return KeyFacts(arn=f"arn:aws:kms:{region}:{caller.principal.account}:key/*")
+        key_id = options.key if _is_about_new_key(options) else request.ANY_KEY_WILDCARD
+        return KeyFacts(arn=f"arn:aws:kms:{region}:{caller.principal.account}:key/{key_id}")
     policy = options.policy and read_policy(options.policy, document.PolicyKind.KEY)[0]
     if options.data is None or not options.is_key_named:
         key = KeyFacts(arn=options.key)

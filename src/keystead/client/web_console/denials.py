@@ -6,6 +6,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from keystead.core.operations.table import OPERATIONS
+from keystead.core.policy.request import ANY_KEY_WILDCARD, WILDCARD_FOR_MULTI_REGION_KEY_IDS
 from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
 from keystead.host.advice import format_remote_command
 from keystead.host.arguments import format_pair
@@ -30,6 +31,9 @@ class _Parameters(msgspec.Struct, frozen=True, rename="camel"):
     source_encryption_context: Mapping[str, str] = {}
     destination_encryption_context: Mapping[str, str] = {}
     tags: Sequence[object] = ()
+    omitted: Sequence[str] = ()
+    """The parameters that were too long to be recorded."""
+    multi_region: bool = False
 
 
 class DeniedEvent(msgspec.Struct, frozen=True, rename="camel"):
@@ -73,18 +77,7 @@ def explain_denial(event: DeniedEvent) -> Explanation:
         remark += f" The request needed {len(commands)} checks, and one refusal is enough."
     if len(commands) > _MAX_COMMANDS:
         remark += f" These are the first {_MAX_COMMANDS}."
-    return Explanation(" ".join([remark, *_list_blind_spots(event)]), commands[:_MAX_COMMANDS])
-
-
-def _list_blind_spots(event: DeniedEvent) -> Iterator[str]:
-    """Yield the reasons for which the commands may print "allowed" although no policy has changed."""
-    if event.event_name == "CreateKey" and event.request_parameters.tags:
-        yield 'If it prints "allowed", the caller lacked kms:TagResource on all keys, which a new key with tags needs.'
-    if event.resources and OPERATIONS[event.event_name].effect == "use":
-        yield (
-            "Events do not record whether the caller used a name of the key. "
-            "If a policy tests kms:RequestAlias, put that name after --key."
-        )
+    return Explanation(remark, commands[:_MAX_COMMANDS])
 
 
 def _list_checks(event: DeniedEvent) -> Iterator[_Check]:
@@ -97,6 +90,10 @@ def _list_checks(event: DeniedEvent) -> Iterator[_Check]:
     contexts = parameters.encryption_contexts or [parameters.encryption_context]
     for action in _list_actions(event.event_name):
         yield from (_Check(action, key, context) for key in keys for context in contexts)
+    if event.event_name == "CreateKey" and (parameters.tags or "tags" in parameters.omitted):
+        yield _Check("kms:TagResource", ANY_KEY_WILDCARD, {})
+        if parameters.multi_region:
+            yield _Check("kms:TagResource", WILDCARD_FOR_MULTI_REGION_KEY_IDS, {})
 
 
 def _list_actions(operation: str) -> list[str]:
@@ -118,7 +115,7 @@ def _can_be_typed(context: Mapping[str, str]) -> bool:
 
 
 def _format_command(event: DeniedEvent, check: _Check) -> str:
-    words = ["--principal", event.user_identity.arn, "--action", check.action]
+    words = ["--was-denied", "--principal", event.user_identity.arn, "--action", check.action]
     if check.key:
         words += ["--key", check.key, "--region", event.aws_region]
     conditions = {"aws:SourceIp": event.source_ip, "kms:ViaService": event.user_identity.invoked_by}

@@ -21,6 +21,10 @@ OPTIONAL_CONDITION_KEYS: Final = frozenset(
     }
 )
 """A plain request lacks these, so they count as absent unless they are given. Other missing values are unknown."""
+RECORDED_CONDITION_KEYS: Final = frozenset(
+    {"aws:username", "kms:encryptioncontext:", "kms:encryptioncontextkeys", "kms:viaservice"}
+)
+"""Those optional keys whose values an event shows. A request in the audit trail may have had any of the others."""
 
 
 def find_rejection(key: KeyFacts, request: EvaluationRequest) -> str:
@@ -56,7 +60,7 @@ def list_open_questions(
         own = [grant for grant in grants if match_grantee(grant, request.principal)]
         best_grants = [replace(grant, constraint=None) for grant in own]
         limits = list(describe_grant_limits(request.action, own))
-    has_key = request.resource != "*"
+    has_key = not request.resource.endswith("*")
     at_best = decide(replace(request, new_grant=SMALLEST_GRANT), best[0] if has_key else None, best[1:], best_grants)
     at_worst = decide(request, worst[0] if has_key else None, worst[1:], grants)
     if is_allowed(at_best) == is_allowed(at_worst):

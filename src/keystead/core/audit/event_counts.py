@@ -1,8 +1,8 @@
 """Counts audit events by time, key, caller and operation, and validates and sums the counts of event readers."""
 
 from collections import Counter
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Collection, Iterable
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -12,11 +12,18 @@ from keystead.core.audit.event_pages import MAX_MODULE_SIGNATURE_AGE_MS, verify_
 from keystead.core.audit.lookup import parse_user_name
 from keystead.core.audit.unstored_changes import is_correction
 from keystead.core.operations.table import OPERATIONS
+from keystead.core.protocols.aws_json.extension import ENCRYPTING_WRITE_OPERATIONS
 from keystead.core.protocols.event_counts import TIME_SLOT_DURATION_MS, AuditTrailCounts, CountQuery
 from keystead.core.protocols.proof import decode_caller_claims
 from keystead.errors import FormatError
 from keystead.identifiers import ModuleId
 from keystead.primitives.cache import cache_results
+
+CORRECTED_OPERATIONS: Final = frozenset(
+    name
+    for name, operation in OPERATIONS.items()
+    if operation.effect == "change" and name not in ENCRYPTING_WRITE_OPERATIONS
+)
 
 
 class CounterKey(NamedTuple):
@@ -50,9 +57,8 @@ def count_records(records: AuditRecordsForAccount) -> Counter[CounterKey]:
 
 
 def is_change(encoded_claims: bytes) -> bool:
-    """Return whether the request of an audit record may change a key."""
-    operation = OPERATIONS.get(_parse_caller_and_operation(encoded_claims)[-1])
-    return operation is not None and operation.effect == "change"
+    """Return whether an audit record is that of a change, which gets a correction if it is not stored."""
+    return _parse_caller_and_operation(encoded_claims)[-1] in CORRECTED_OPERATIONS
 
 
 @cache_results("claims", lambda _names, encoded: 700 + len(encoded))
@@ -65,12 +71,10 @@ def _parse_caller_and_operation(encoded: bytes) -> tuple[str, str, str, str]:
     return claims.account, name or f"account:{claims.account}", "", claims.action
 
 
-def list_counted_operations(query: CountQuery) -> list[str]:
-    """Return the names of the API operations that ``query`` counts.
-
-    ``query.effects`` selects operations by whether they use key material, read stored data or change it.
-    """
-    return [name for name, operation in OPERATIONS.items() if operation.effect in query.effects]
+def list_counted_operations(effects: Collection[str]) -> list[str]:
+    """Return the operations that use key material, read stored data or change it, as ``effects`` selects."""
+    also = ENCRYPTING_WRITE_OPERATIONS if "use" in effects else frozenset()
+    return [name for name, operation in OPERATIONS.items() if operation.effect in effects or name in also]
 
 
 class ValidatedEventCounts(msgspec.Struct, frozen=True):

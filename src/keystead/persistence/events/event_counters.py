@@ -126,9 +126,9 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
         "key": _hash_key(query.key),
         "user_name": query.user_name,
         "has_error": query.has_error,
-        "operations": msgspec.json.encode(list_counted_operations(query)).decode() if query.effects else None,
+        "operations": msgspec.json.encode(list_counted_operations(query.effects)).decode() if query.effects else None,
     }
-    counted_operations = frozenset(list_counted_operations(query))
+    counted_operations = frozenset(list_counted_operations(query.effects))
     periods = [[0, 0] for _ in range(query.periods)]
     callers, operations = Counter[str](), Counter[str]()
     limit = MAX_COUNTERS_PER_QUERY // modules

@@ -35,13 +35,13 @@ class EventReaderClient:
         ``permit`` is a security module's signed authorization to read these events. Raises PeerUnavailable if no reader
         responds, and ServiceError if the region has no event reader.
         """
-        return await self._query_readers(permit, RESPONSE_CODEC)
+        return [trail for response in await self._query_readers(permit, RESPONSE_CODEC) for trail in response]
 
-    async def fetch_counts(self, permit: bytes) -> list[AuditTrailCounts]:
-        """Query all event readers for counts of audit events; otherwise like ``fetch_events``."""
+    async def fetch_counts(self, permit: bytes) -> list[tuple[AuditTrailCounts, ...]]:
+        """Return the counts of audit events from each event reader; otherwise like ``fetch_events``."""
         return await self._query_readers(permit, AUDIT_EVENT_COUNTS_CODEC)
 
-    async def _query_readers(self, permit: bytes, codec: StrictCodec[tuple[T, ...]]) -> list[T]:
+    async def _query_readers(self, permit: bytes, codec: StrictCodec[tuple[T, ...]]) -> list[tuple[T, ...]]:
         if not self._addresses:
             raise ServiceError(
                 "UnsupportedOperationException",
@@ -52,7 +52,7 @@ class EventReaderClient:
         found = [response for response in responses if response is not None]
         if not found:
             raise PeerUnavailable("no event reader responded")
-        return [trail for response in found for trail in response]
+        return found
 
     async def _query_reader(
         self, address: str, permit: bytes, codec: StrictCodec[tuple[T, ...]]

@@ -67,3 +67,11 @@ def test_a_change_that_was_stored_only_at_the_second_attempt_counts_as_a_success
     record(index, SECOND, 1, operation="DisableKey")
     record(index, FIRST, 1, operation="DisableKey", code="NotStored:KMSInternalException")
     assert count(index) == [(0, 1), (1, 0)]
+
+
+@pytest.mark.parametrize("operation", ["Keystead.Encrypt", "Keystead.ReKey", "Keystead.ReKeyBatch"])
+def test_an_encryption_that_may_change_its_key_counts_once_and_as_a_use(index, operation):
+    record(index, FIRST, 1, operation=operation)
+    record(index, SECOND, 1, operation=operation)
+    assert count(index) == [(1, 0), (0, 0)]
+    assert index.count_events(FIRST, CountQuery(CLAIMS.account, 0, 1, 1, effects=("use",)), 2).periods == ((1, 0),)

@@ -40,6 +40,7 @@ const OPERATION_NAMES = [
     ...["GenerateDataKeyPair", "GenerateDataKeyPairWithoutPlaintext", "Sign", "Verify", "GenerateMac", "VerifyMac"],
     ...["DeriveSharedSecret", "Encapsulate", "Decapsulate", "GetKmipObject"],
 ];
+const REPEATS_REMARK = "These are sums over several hosts: a request that was repeated on another host counts twice.";
 const FILTER_NAMES = ["key", "caller", "accessKey", "kind", "operation", "since", "until"];
 const REQUEST_KINDS = new Map([
     ["", "Uses and changes"],
@@ -208,12 +209,14 @@ async function loadList(filter, times, query, signal) {
 }
 
 async function loadCallers(query, signal) {
-    const { callers, gaps, other_uses: otherUses } = await fetchReport("callers", query, signal);
+    const report = await fetchReport("callers", query, signal);
+    const { callers, gaps, other_uses: otherUses, may_include_repeats: mayIncludeRepeats } = report;
     const others = Object.keys(otherUses).join(", ");
     const rows = callers.map(({ name, succeeded, failed }) => [name, formatNumber(succeeded), formatNumber(failed)]);
     return [
         gaps.length > 0 && notice("warning", "Callers may be missing", gaps.join("; ")),
         rows.length ? table("Callers", ["Caller", "Succeeded", "Failed"], rows) : mutedParagraph("None were found."),
+        mayIncludeRepeats && mutedParagraph(REPEATS_REMARK),
         others !== "" && mutedParagraph(`The key was also used with ${others}.`),
     ];
 }
@@ -259,6 +262,7 @@ function renderCounts(counts, typed, showEvents) {
     const keysRemark = counts.KeysCompleteSince && `since ${formatTime(counts.KeysCompleteSince)}`;
     return [
         renderGapWarnings(counts, hours[0].startTime),
+        counts.MayIncludeRepeats && mutedParagraph(REPEATS_REMARK),
         card("By hour", chart, renderLegend(hours)),
         h(
             "div",

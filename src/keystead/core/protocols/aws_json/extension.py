@@ -53,6 +53,8 @@ REKEY_BATCH_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}ReKeyBatch"
 BATCH_OPERATIONS: Final = frozenset(
     {ENCRYPT_BATCH_OPERATION, DECRYPT_BATCH_OPERATION, GENERATE_DATA_KEY_BATCH_OPERATION, REKEY_BATCH_OPERATION}
 )
+ENCRYPTING_WRITE_OPERATIONS: Final = frozenset({ENCRYPT_OPERATION, REKEY_OPERATION, REKEY_BATCH_OPERATION})
+"""Operations that may change a key, but usually only encrypt. The modules check that their key material is durable."""
 _BATCH_SIZE_LIMITS: Final = Meta(min_length=1, max_length=1_000)
 
 ShreddingStatus: TypeAlias = Literal["NONE", "SHRED_PENDING", "SHRED_COMPLETE"]
@@ -772,6 +774,8 @@ class CountEventsResponse(Shape, frozen=True, kw_only=True):
     """The ten operations with the most events."""
     keys_complete_since: Timestamp | None = None
     """The counts of keys may omit events before this time; absent if they cover all periods."""
+    may_include_repeats: bool | None = None
+    """True if several hosts have such events. A request that was repeated on another host then counts twice."""
     complete_since: Timestamp | None = None
     """Events before this time may be missing; absent if no older events are missing."""
     complete_until: Timestamp | None = None

@@ -45,13 +45,16 @@ class CountEventsStage(EventStage):
         await ensure_task()
         permit = _permit_decoder.decode(outcome.body).permit
         query = SIGNED_COUNT_QUERY_CODEC.decode(permit).query
-        found = select_one_result_per_module(
-            self._iter_valid_event_counts(await self._readers.fetch_counts(permit), query)
-        )
-        return ExecutedRequest(replace(outcome, body=encode_response_body(self._build_response(found, query))))
+        by_host = await self._readers.fetch_counts(permit)
+        found = select_one_result_per_module(self._iter_valid_event_counts(chain.from_iterable(by_host), query))
+        response = self._build_response(found, query)
+        # An event reader recognizes a repeated request only if it has both records.
+        if sum(any(module.operations for module in modules) for modules in by_host) > 1:
+            response = replace(response, may_include_repeats=True)
+        return ExecutedRequest(replace(outcome, body=encode_response_body(response)))
 
     def _iter_valid_event_counts(
-        self, responses: Sequence[AuditTrailCounts], query: CountQuery
+        self, responses: Iterable[AuditTrailCounts], query: CountQuery
     ) -> Iterator[ValidatedEventCounts]:
         """Validate the event counts from each security module's audit trail, and yield the valid ones.
 
