@@ -14,7 +14,7 @@ class EarlierBackup(msgspec.Struct, frozen=True):
     """A backup of the domain that a restore has found."""
 
     secrets: BackupSecrets
-    """Its path in the target and its time, with the secrets that the restore has used."""
+    """Its path in the target and its time, with the secrets that the restore has used; none if it could not open it."""
     target: str
     last_segment: int
     """Where its stream ended then. A later segment shows that the original went on."""

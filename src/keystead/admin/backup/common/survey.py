@@ -139,6 +139,12 @@ class Survey(msgspec.Struct, frozen=True):
     rejected: dict[str, str] = {}
     """Why each other file that is named like a backup cannot be used, by path."""
     closed: dict[str, ClosedDirectory] = {}
+    claimed_domains: dict[str, str] = {}
+    """By path, the prefix of the domain ID that each rejected file with an intact header names. Not authentic."""
+
+    def list_unopened_backups(self, domain: str) -> list[str]:
+        """Return the paths of the backups that may be of this domain, and that the recovery key does not open."""
+        return [path for path, prefix in self.claimed_domains.items() if domain.startswith(prefix)]
 
     def find_followers(self, stream_id: str) -> dict[str, int]:
         """Return the last segment of each directory that names a stream as its predecessor."""
@@ -175,11 +181,11 @@ def survey_target(source: ReplayOptions, identity: age.Identity, dialog: Dialog 
     return survey
 
 
-def survey_surroundings(source: ReplayOptions, identity: age.Identity, dialog: Dialog) -> list[Stream]:
-    """Return the streams of the target that a single file is in, if there is one."""
+def survey_surroundings(source: ReplayOptions, identity: age.Identity, dialog: Dialog) -> Survey:
+    """Return the backups in the target that a single file is in, if there is one."""
     with suppress(OSError):  # the operator has asked only for the file
-        return survey_target(ReplayOptions(str(find_surrounding_target(source))), identity, dialog).streams
-    return []
+        return survey_target(ReplayOptions(str(find_surrounding_target(source))), identity, dialog)
+    return Survey()
 
 
 def find_surrounding_target(source: ReplayOptions) -> Path:
@@ -236,7 +242,10 @@ def _open_backup(
         survey.rejected[path] = str(directory.errors.get(name, refusal))
     if parent and name in directory.errors:
         survey.closed[parent].reason = f"has backups that cannot be read ({directory.errors[name]})"
-    if parent and (claims := encrypted_file.read_claims(header)) is not None:
+    if (claims := encrypted_file.read_claims(header)) is None:
+        return None
+    survey.claimed_domains[path] = claims.domain_prefix
+    if parent:
         closed = survey.closed[parent]
         closed.reason = "has backups that need another recovery key"
         closed.predecessors.update(claims.predecessors)

@@ -40,6 +40,15 @@ def record_earlier_backups(
     write_state_file(restored, EARLIER_BACKUPS_FILE, list(recorded.values()))
 
 
+def record_unopened_backups(restored: Path, target: str, paths: Sequence[str]) -> None:
+    """Add backups that the restore could not open. They never expire, but must be named; raises OSError."""
+    recorded = {backup.path: backup for backup in read_earlier_backups(restored)}
+    for path in paths:
+        secrets = BackupSecrets(path, 0, has_way_back=False)
+        recorded.setdefault(path, EarlierBackup(secrets, target, 0, is_superseded=False))
+    write_state_file(restored, EARLIER_BACKUPS_FILE, list(recorded.values()))
+
+
 def _locate(stream: Stream, backup: FoundBackup) -> str:
     """Return the authentic path of a backup, which is also right if the operator has named a copy of the file."""
     name = backup.description.name

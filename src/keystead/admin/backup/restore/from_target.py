@@ -126,7 +126,8 @@ def restore_regions(
         found = survey.survey_target(source, identity, dialog)
     except (OSError, PeerUnavailable) as error:
         raise survey.build_target_error(source.target, error) from None
-    surroundings = survey.survey_surroundings(source, identity, dialog) if survey.is_single_file(source) else []
+    is_single_file = survey.is_single_file(source)
+    surroundings = survey.survey_surroundings(source, identity, dialog) if is_single_file else survey.Survey()
     with ExitStack() as stack:
         reports: list[RestoreReport] = []
         results = {}

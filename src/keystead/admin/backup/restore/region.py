@@ -57,9 +57,9 @@ class RegionRestore:
     """One attempt to restore one domain. Its methods raise OperatorError, and OSError if a local disk is full."""
 
     def __init__(
-        self, survey: Survey, domain: str, options: RestoreOptions, unpacker: Unpacker, surroundings: Sequence[Stream]
+        self, survey: Survey, domain: str, options: RestoreOptions, unpacker: Unpacker, surroundings: Survey
     ) -> None:
-        """Unpack the region's histories. ``surroundings`` are streams that are only compared with."""
+        """Unpack the region's histories. ``surroundings`` has streams that are only compared with."""
         self._survey = survey
         self._options = options
         self._unpacker = unpacker
@@ -67,7 +67,8 @@ class RegionRestore:
         self._selected = options.select_backups(self._streams)
         self._is_named = any(options.is_named(backups[0]) for backups in self._selected.values())
         self._candidates = self._restore_candidates()
-        self._compared = [stream for stream in [*self._streams, *surroundings] if stream.newest.domain == domain]
+        self._compared = [*self._streams, *(one for one in surroundings.streams if one.newest.domain == domain)]
+        self._unopened = [*survey.list_unopened_backups(domain), *surroundings.list_unopened_backups(domain)]
         self._evidence = [found for stream in self._compared for found in unpacker.collect_evidence(stream)]
         self._known = [found.inventory for found in self._evidence]
         self._proofs: dict[str, ProofResult] = {}
@@ -355,9 +356,11 @@ class RegionRestore:
         openers: list[tuple[str, ...]] = [(ROOT_SECRETS,)] if proof is Proof.PROVED else []
         openers += ways.list_openers(ways_back, result.summary.state)
         recipients = (compute_fingerprint(self._unpacker.identity.recipient),)
+        target = str(find_surrounding_target(source)) if is_single_file(source) else source.absolute_target
+        earlier_backups.record_unopened_backups(result.scratch.directory, target, self._unopened)
         earlier_backups.record_earlier_backups(
             result.scratch.directory,
-            str(find_surrounding_target(source)) if is_single_file(source) else source.absolute_target,
+            target,
             self._compared,
             () if proof is Proof.FAILED else superseded,
             BackupSecrets("", 0, has_way_back=True, recipients=recipients, openers=tuple(openers)),

@@ -1,9 +1,13 @@
 """The backups from before a restore expire, but only those that the restored host has replaced."""
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.admin.backup.status.earlier_status import describe_earlier_backups
 from keystead.backup.state import copy_mark
+from keystead.backup.state.continuous_files import write_state_file
+from keystead.backup.state.earlier_backups import EARLIER_BACKUPS_FILE, read_earlier_backups
+from keystead.backup.state.state_files import PREDECESSORS_FILE
 from keystead.output.formatting import format_time
 from tests.simulators.backup_host import site
 
@@ -113,3 +117,31 @@ def test_extra_copies_expire_with_keep_once_the_host_has_taken_over(site):
     later = max(site.target.iterdir())
     host.run_job("--keep", "1")
     assert (earlier.exists(), later.exists()) == (False, True)
+
+
+@pytest.mark.parametrize("is_single_file", [False, True])
+def test_those_for_a_replaced_recovery_key_stay_and_are_named_whatever_the_new_target(site, is_single_file):
+    original = site.create_host()
+    original.run_job(recovery_key="old.key")
+    original.set_up("old.key")
+    for_old_key = set(site.target.rglob("*.age"))
+    write_state_file(original.data, PREDECESSORS_FILE, {original.stream.name: 1_000})
+    (newest,) = original.set_up().stream.glob("*.age")
+    site.create_host("stranger").run_job(recovery_key="stranger.key")
+    host = site.restore_host("restored", *["--from", newest] * is_single_file)
+    copy_mark.take_over(host.data)
+    lines = [line for line in describe_earlier_backups(host.data) if "could not open it" in line]
+    assert {line.partition(" ")[0] for line in lines} == set(map(str, for_old_key))
+
+    expire(host.set_up())
+    assert all(file.exists() for file in for_old_key)
+    site.run_command("backup", "list", "--data", host.data)
+    assert site.messages.count("stays until you delete it, because the restore could not open it") == 2
+
+
+def test_those_in_a_bucket_that_the_host_does_not_use_are_named(site, original):
+    host = site.restore_host("restored")
+    earlier = [replace(backup, target="s3://kept/backups") for backup in read_earlier_backups(host.data)]
+    write_state_file(host.data, EARLIER_BACKUPS_FILE, earlier)
+    named = {line.partition(" ")[0] for line in describe_earlier_backups(host.data)}
+    assert named == {f"s3://kept/backups/{file.relative_to(site.target)}" for file in original.stream.glob("*.age")}
