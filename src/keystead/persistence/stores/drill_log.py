@@ -1,7 +1,9 @@
 """The database rows about drills, extra copies and replaced recovery keys. They are not authenticated."""
 
+import os
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, TypeVar
 
 import msgspec
@@ -16,6 +18,8 @@ T = TypeVar("T")
 
 _LOG_ROW: Final = "drills"
 _REPLACED_KEYS_ROW: Final = "replaced-recovery-keys"
+_DIRECTORY_ROWS: Final = "copy-directory"
+_SELECT_NAMES: Final = "SELECT name FROM registers WHERE name LIKE ?"
 _SELECT_ROWS: Final = "SELECT CAST(content AS BLOB) FROM registers WHERE name LIKE ?"
 _LOCK_ROW: Final = "UPDATE registers SET generation = 0 WHERE name = ?"
 _REPLACE_ROW: Final = """
@@ -63,11 +67,24 @@ async def read_backups_of_all_jobs(database: Queries) -> list[BackupSecrets]:
     return [backup for backups in jobs for backup in backups]
 
 
-async def write_job_backups(database: Database, job: str, backups: Sequence[BackupSecrets]) -> None:
+async def read_backups_by_directory(database: Queries) -> dict[str, list[BackupSecrets]]:
+    """Return every recorded file by its directory, which is empty if that is not recorded; raises RepositoryError."""
+    found: dict[str, list[BackupSecrets]] = {}
+    for (row,) in await database.fetch(_SELECT_NAMES, ("job/%",)):
+        job = row.removeprefix("job/")
+        paths = await _read_rows(database, f"{_DIRECTORY_ROWS}/{job}", bytes)
+        found.setdefault(os.fsdecode(b"".join(paths)), []).extend(await read_job_backups(database, job))
+    return found
+
+
+async def write_job_backups(database: Database, job: str, directory: Path, backups: Sequence[BackupSecrets]) -> None:
     """Replace the record of a job's files; raises RepositoryError."""
-    values = (f"job/{job}", msgspec.json.encode(backups))
-    # No failpoint: a job deletes nothing until this has succeeded.
-    await database.write(lambda transaction: transaction.execute(_REPLACE_ROW, values))
+
+    async def write(transaction: Transaction) -> None:
+        await transaction.execute(_REPLACE_ROW, (f"job/{job}", msgspec.json.encode(backups)))
+        await transaction.execute(_REPLACE_ROW, (f"{_DIRECTORY_ROWS}/{job}", msgspec.json.encode(bytes(directory))))
+
+    await database.write(write)  # no failpoint: a job deletes nothing until this has succeeded
 
 
 async def read_replaced_keys(database: Queries | Transaction) -> set[str]:

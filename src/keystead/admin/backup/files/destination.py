@@ -77,6 +77,13 @@ def _is_locked_by_another(descriptor: int) -> bool:
     return False
 
 
+def is_temporary_place(destination: Destination, data: Path) -> bool:
+    """Whether a single file is yet to be carried off, from the data's disk or from where ``backup keygen`` has run."""
+    if destination.file_name is None:
+        return False
+    return destination.directory.samefile(".") or volumes.is_lost_with(destination.directory, data)
+
+
 def refuse_recovery_key_inside(directory: Path, keys: recovery_keys.WriterKeys) -> None:
     """Raise UsageError if a directory for backups holds a recovery key that would open them."""
     # A whole disk is not searched: only the directory's entries, and the deeper places from which a key was read.

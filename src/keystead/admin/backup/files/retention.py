@@ -5,6 +5,7 @@ replaced by a backup of this one. Neither is a file that the database has forgot
 because it may have the only copy of a key.
 """
 
+import os
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -166,7 +167,16 @@ async def _write_records(files: BackupFiles, new: BackupSecrets, database: Datab
     # Files that are absent now may only be on another disk.
     needed = present.union(backup.file for backup in select_last_backups(recorded, files.drills))
     needed.update(backup.file for backup in recorded[-_MAX_RECENT_RECORDS:])
-    await drill_log.write_job_backups(database, files.job_id, [backup for backup in recorded if backup.file in needed])
+    needed.update(_select_single_files(recorded, files.directory))
+    kept = [backup for backup in recorded if backup.file in needed]
+    await drill_log.write_job_backups(database, files.job_id, files.directory.resolve(), kept)
+
+
+def _select_single_files(recorded: Sequence[BackupSecrets], directory: Path) -> list[str]:
+    """Return the present and recent files that an operator has named, or that have failed. They never expire."""
+    by_age = sorted(recorded, key=lambda backup: backup.taken)
+    names = [backup.file for backup in by_age if job_names.parse_name(backup.file) is None]
+    return [*names[-_MAX_RECENT_RECORDS:], *(name for name in names if os.path.lexists(directory / name))]
 
 
 def apply_retention(files: BackupFiles, new: BackupSecrets, state: DomainState, builder: ResultBuilder) -> None:

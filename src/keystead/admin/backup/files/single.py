@@ -18,6 +18,7 @@ from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.files import retention
 from keystead.admin.backup.files.destination import (
     Destination,
+    is_temporary_place,
     parse_destination,
     refuse_recovery_key_inside,
     wait_for_turn,
@@ -100,7 +101,7 @@ def _choose_keys(data: Path, keys_file: Path | None, destination: Destination) -
             f"nothing was written, because the recovery key {' and '.join(replaced)} has been replaced",
             f"with the current recovery key, run {keygen}, and then use --encrypt-with new.keys",
         )
-    if destination.file_name is None:
+    if not is_temporary_place(destination, data):
         refuse_recovery_key_inside(destination.directory, keys)
     return keys
 
@@ -140,12 +141,12 @@ def _copy_region(
     if copy.entry.proof is Proof.FAILED:
         problem = f"{target} is written, but failed its test: {copy.entry.problem}"
         builder.add(_describe_problem(problem, automatic_status.FAILED_TEST_ADVICE, ExitStatus.FAILED))
-        return report
-    builder.add(Result(lines=[setup.describe_stored_backup(report)]))
-    if copy.can_replace_earlier:
-        builder.add_remarks(advice.describe_further_needs(copy.ways_back))
     else:
-        builder.add(_describe_missing_way_back(target, copy.ways_back))
+        builder.add(Result(lines=[setup.describe_stored_backup(report)]))
+        if copy.can_replace_earlier:
+            builder.add_remarks(advice.describe_further_needs(copy.ways_back))
+        else:
+            builder.add(_describe_missing_way_back(target, copy.ways_back))
     _record_and_expire(files, copy, target, builder)
     return report
 
@@ -163,10 +164,11 @@ def _encrypt_and_test(data: Path, scratch: Scratch, keys: WriterKeys, name: str,
 
 
 def _record_and_expire(files: retention.BackupFiles, copy: _TestedCopy, target: Path, builder: ResultBuilder) -> None:
-    secrets = replace(copy.entry.secrets, file=target.name)
+    secrets = replace(copy.entry.secrets, file=target.name, has_way_back=copy.can_replace_earlier)
     try:
         files = retention.record_file(files, secrets)
-        create.record_backup(files.data, copy.manifest, copy.entry.proof, has_way_back=copy.entry.has_way_back)
+        if copy.entry.proof is not Proof.FAILED:
+            create.record_backup(files.data, copy.manifest, copy.entry.proof, has_way_back=copy.entry.has_way_back)
     except RepositoryError as error:  # a database on a full disk needs its backup all the more
         problem = f"{target} is written, but not recorded, so no earlier file is deleted: {error}"
         builder.add(_describe_problem(problem, "check the database, and try again", ExitStatus.FAILED))

@@ -154,6 +154,17 @@ def test_a_recovery_key_that_keygen_has_created_deeper_in_the_directory_is_refus
     copy(host, "copies", "--encrypt-with", "copy.keys")
 
 
+def test_a_single_file_is_not_written_beside_its_recovery_key_on_another_disk(site, host, monkeypatch):
+    monkeypatch.setattr(volumes, "is_lost_with", lambda *_: False)
+    copy(host, "copy.age")
+    Path("disk").mkdir()
+    Path("recovery.key").rename("disk/recovery.key")
+    copy(host, "disk/copy.age", status=ExitStatus.USAGE)
+    assert "move it to your safe place" in site.messages
+    Path("disk/recovery.key").rename("safe.key")
+    copy(host, "disk/copy.age")
+
+
 @pytest.mark.parametrize("name", ["", "copy.age", "nightly"])
 def test_nothing_is_written_below_a_mount_point_without_its_volume(site, host, monkeypatch, name):
     share = site.folder / "share"
