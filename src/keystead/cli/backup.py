@@ -211,7 +211,8 @@ def drill(  # noqa: PLR0913, options of a command
         typer.Option(
             metavar="NAME",
             help="Record that a drill on another machine has just passed with this recovery key's fingerprint, "
-            "or with this member. Releases no backup. Can be repeated.",
+            "or with this member. With stored-objects, record a test of your own copy of the embedded object store. "
+            "Releases no backup. Can be repeated.",
         ),
     ] = None,
     interval_days: Annotated[

@@ -3,7 +3,9 @@
 import json
 import re
 import shlex
+import sqlite3
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -74,6 +76,33 @@ def test_the_check_needs_automatic_backups_on_another_disk_and_a_drill(tmp_path:
         advised = run("keystead status --check || true").rpartition(": ")[2]
         run(advised.replace("FILE", "new.key"))
         assert run("keystead status --check") == "check passed"
+
+
+def test_the_check_fails_until_a_copy_of_the_embedded_object_store_is_recorded(
+    tmp_path: Path, other_disk: Path
+) -> None:
+    key = ("--recovery-key", "recovery.key")
+    with running_keystead(tmp_path / "keystead-data", "--storage", "--storage-port", "0"):
+        run_keystead_command("backup", "setup", "--to", str(other_disk), *key, cwd=tmp_path).check_returncode()
+        run_keystead_command("backup", "drill", *key, cwd=tmp_path).check_returncode()
+        wait_until(lambda: list_failing_codes(tmp_path) == {"objects-not-backed-up"})
+        advised = run_keystead_command("status", "--check", cwd=tmp_path).stdout.rpartition("and run keystead ")[2]
+        run_keystead_command(*shlex.split(advised), cwd=tmp_path).check_returncode()
+        assert run_keystead_command("status", "--check", cwd=tmp_path).stdout == "check passed\n"
+
+
+def test_status_says_when_it_relies_on_an_earlier_reading_of_a_large_backup(tmp_path: Path, other_disk: Path) -> None:
+    def read_status() -> str:
+        return run_keystead_command("status", cwd=tmp_path).stdout
+
+    with running_keystead(tmp_path / "keystead-data") as service:
+        setup = ("backup", "setup", "--to", str(other_disk), "--recovery-key", "recovery.key")
+        run_keystead_command(*setup, cwd=tmp_path).check_returncode()
+        wait_until(lambda: "can be restored" in read_status())
+        with closing(sqlite3.connect(service.data / "repository.sqlite")) as database, database:
+            database.execute("INSERT INTO registers VALUES ('padding', 0, randomblob(21000000))")
+        run_keystead_command("backup", "now", cwd=tmp_path).check_returncode()
+        wait_until(lambda: "intact when it was read back" in read_status())
 
 
 def test_the_check_reads_the_target_as_it_is_now(tmp_path: Path, other_disk: Path) -> None:

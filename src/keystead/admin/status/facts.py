@@ -532,20 +532,23 @@ async def _read_backups(
     directory: Path, endpoint: Endpoint, services: ServiceFacts, database: DatabaseFacts
 ) -> BackupFacts:
     continuous = continuous_status.summarize_continuous_backup(services.get_report(service_names.COORDINATOR_SERVICE))
-    is_read_back = await read_back.refresh_comparison(directory, continuous)
+    asked = HostClock().now()
+    listing = read_target_report(directory) if await read_back.refresh_comparison(directory, continuous) else None
     automatic, problems, warnings = automatic_status.check_automatic_backups(
         directory, continuous, database.version_dates, database.drills
     )
-    if automatic is not None and automatic.restorable and not is_read_back:
-        automatic = msgspec.structs.replace(automatic, restorable=False, is_unread=True)
+    if automatic is not None:
+        automatic = automatic_status.limit_to_reading(automatic, listing, asked)
     next_step = suggest_proved_backup(directory)
     regions = await _read_backups_of_further_regions()
+    if automatic is not None and database.drills is not None:
+        warnings += coverage.find_object_store_warnings(directory, database.drills.log, HostClock().now())
     if endpoint.storage:
         warnings += stored_objects.find_outdated_copies(directory, HostClock().now())
     return BackupFacts(
         continuous=continuous,
         automatic=automatic,
-        listing=read_target_report(directory) if is_read_back else None,
+        listing=listing,
         problems=[
             *continuous_status.find_continuous_backup_problems(continuous, directory, next_step),
             *problems,

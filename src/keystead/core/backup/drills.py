@@ -6,8 +6,11 @@ from typing import Annotated, Final
 import msgspec
 
 DEFAULT_INTERVAL_DAYS: Final = 180
+_DAY_MS: Final = 86_400_000
 NO_MEMBER: Final = "none"
 """The member of a drill that has tried only the recovery key."""
+STORED_OBJECTS: Final = "stored-objects"
+"""In place of a recovery key: an operator has declared a test of their own copy of the embedded object store."""
 
 
 class Drill(msgspec.Struct, frozen=True):
@@ -35,6 +38,15 @@ class DrillLog(msgspec.Struct, frozen=True):
     """The operators' limit on the age of a drill; 0 if they have set none."""
     domain_reverted_at: int = 0
     """When a backup target last showed that the domain had gone back in time."""
+
+    def is_due(self, tried: int | None, now: int) -> bool:
+        """Whether a drill is needed. The distance counts in both directions, because the clock may have been ahead."""
+        return tried is None or abs(now - tried) >= (self.interval_days or DEFAULT_INTERVAL_DAYS) * _DAY_MS
+
+    @property
+    def objects_tried(self) -> int | None:
+        """When a copy of the embedded object store was last declared to work."""
+        return max((drill.time for drill in self.drills if drill.recipient == STORED_OBJECTS), default=None)
 
 
 def add_drills(earlier: Iterable[Drill], new: Iterable[Drill]) -> tuple[Drill, ...]:

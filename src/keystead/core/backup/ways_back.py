@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.backup.catalog import Proof
-from keystead.core.backup.drills import Drill
+from keystead.core.backup.drills import STORED_OBJECTS, Drill
 from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind
 
 
@@ -166,4 +166,5 @@ def _is_drill_of(way: WayBack, drill: Drill, state: DomainState) -> bool:
 
 
 def _find_last_key_drill(recipients: Sequence[str], drills: Sequence[Drill]) -> int | None:
-    return max((drill.time for drill in drills if not recipients or drill.recipient in recipients), default=None)
+    of_keys = [drill for drill in drills if drill.recipient != STORED_OBJECTS]
+    return max((drill.time for drill in of_keys if not recipients or drill.recipient in recipients), default=None)

@@ -317,6 +317,9 @@ def break_storage() -> Iterator[Finding]:
     yield from judge_report("storage", metrics.INVALID_LIFECYCLE_RULES_METRIC.sample(2))
     yield from judge_services(states=[ServiceState("storage", failed_tests={OBJECT_STORE_TARGET: "AccessDenied"})])
     yield stored_objects.OWN_STORAGE_FINDING
+    if get_layout().name is UP:
+        (DATA / "object-store").mkdir(parents=True)
+        yield from coverage.find_object_store_warnings(DATA, DrillLog(), NOW)
     for resealed in (1, 2):
         store = SimpleNamespace(
             bucket_keys=[SimpleNamespace(generation=2, created_at=NOW)], storage=[SimpleNamespace(generation=resealed)]

@@ -15,6 +15,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
 from keystead.backup.state.drill_facts import DrillFacts
+from keystead.backup.state.full_files import TargetReport
 from keystead.core.backup.catalog import DAY_MS, BackupEntry, BackupPolicy, Proof, count_overdue
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
@@ -75,6 +76,8 @@ class AutomaticBackupReport(msgspec.Struct, frozen=True, kw_only=True):
     ways_back: Sequence[WayBack] = ()
     is_unread: bool = False
     """Whether ``restorable`` is false only because the coordinator did not read the last backup back when asked."""
+    restorable_as_of: int | None = None
+    """The time of the reading that ``restorable`` relies on, if the last backup is too large to be read each time."""
 
 
 class StoredBackupReport(msgspec.Struct, frozen=True):
@@ -233,6 +236,17 @@ def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Findin
         )
 
 
+def limit_to_reading(report: AutomaticBackupReport, listing: TargetReport | None, asked: int) -> AutomaticBackupReport:
+    """Return a report that claims only what the coordinator has read. ``listing`` is None if it has not answered."""
+    if not report.restorable:
+        return report
+    if listing is None:
+        return msgspec.structs.replace(report, restorable=False, is_unread=True)
+    if listing.time >= asked:
+        return report
+    return msgspec.structs.replace(report, restorable_as_of=max(listing.time, report.taken or 0))  # read when stored
+
+
 def describe_automatic_backups(
     report: AutomaticBackupReport, continuous: ContinuousBackupReport | None, now: int
 ) -> str:
@@ -246,6 +260,8 @@ def describe_automatic_backups(
         text += f", last proved {format_elapsed(report.proved_at, now)} ago"
     if report.also_needs is not None:
         return f"{text}, cannot be restored without {report.also_needs}"
+    if report.restorable and report.restorable_as_of is not None:
+        return f"{text}, intact when it was read back {format_elapsed(report.restorable_as_of, now)} ago"
     return f"{text}, {describe_restorability(report, continuous)}"
 
 

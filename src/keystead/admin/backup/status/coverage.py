@@ -9,6 +9,7 @@ from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.settings.value import MIN_FORMAT_LEVEL_FOR_SETTINGS
 from keystead.backup.state.known_keys import find_keys_on_host
+from keystead.core.backup.drills import STORED_OBJECTS, DrillLog
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import production, schema
@@ -16,7 +17,7 @@ from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY
 from keystead.host.endpoint import Endpoint
 from keystead.host.system import HostDisk
-from keystead.output.formatting import format_command
+from keystead.output.formatting import format_command, format_time
 from keystead.persistence.domain.domain_directory import read_data_format_level
 
 
@@ -62,6 +63,17 @@ def find_region_problems(
             status = format_command("status", data=data / REGIONS_DIRECTORY / name)
             what = f"the backups of the region {name} are failing or incomplete"
             yield Finding("region-backups-failing", Severity.PROBLEM, what, status)
+
+
+def find_object_store_warnings(data: Path, log: DrillLog, now: int) -> Iterator[Finding]:
+    """Yield a warning while the embedded object store has no copy that an operator has tested lately."""
+    store, tried = data / OBJECT_STORE_DIRECTORY, log.objects_tried
+    if store.is_dir() and log.is_due(tried, now):
+        since = "" if tried is None else f" since {format_time(tried)}"
+        what = f"no backup has the stored objects in {store}, and no test of your own copy is recorded{since}"
+        record = format_command("backup", "drill", "--record", STORED_OBJECTS, data=data)
+        step = f"copy that directory off this host, test the copy (docs/how-to/store-objects.md), and run {record}"
+        yield Finding("objects-not-backed-up", Severity.WARNING, what, step)
 
 
 def find_key_store_problems(data: Path) -> Iterator[Finding]:

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from keystead.admin.backup.status.drill_status import describe_secret
 from keystead.backup.full import create
 from keystead.backup.state.drill_facts import read_trials
-from keystead.core.backup.drills import DEFAULT_INTERVAL_DAYS, NO_MEMBER, Drill, DrillLog, add_drills
+from keystead.core.backup.drills import DEFAULT_INTERVAL_DAYS, NO_MEMBER, STORED_OBJECTS, Drill, DrillLog, add_drills
 from keystead.core.backup.ways_back import Trial, WayKind
 from keystead.core.domain.state import DomainState
 from keystead.errors import NotFoundError, RepositoryError, UnreachableError
 from keystead.host.advice import format_command
-from keystead.host.data_directory import locate_repository
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, locate_repository
 from keystead.host.system import HostClock
 from keystead.output.formatting import format_time
 from keystead.output.result import Result
@@ -28,6 +28,8 @@ class DrillLogReport(msgspec.Struct, frozen=True):
 
     secrets: list[Trial]
     interval_days: int
+    objects_tried: int | None = None
+    """When a test of the operator's own copy of the embedded object store was last recorded."""
 
 
 def change_drill_log(data: Path, declared: Sequence[str], interval_days: int | None) -> Result:
@@ -45,6 +47,8 @@ def _describe_log(report: DrillLogReport) -> Iterator[str]:
         yield "there is no encrypted backup that a drill could open"
     for trial in report.secrets:
         yield f"{describe_secret(trial)}: {'no drill yet' if trial.tried is None else format_time(trial.tried)}"
+    if report.objects_tried is not None:
+        yield f"your copy of the stored objects: {format_time(report.objects_tried)}"
     yield f"the check fails after {report.interval_days or DEFAULT_INTERVAL_DAYS} days without a drill"
 
 
@@ -57,19 +61,23 @@ async def _change_log(
 
     async with open_database_context(locate_repository(data)) as database:
         trials = await read_trials(data, database, state)
-        drills = [_declare_drill(name, trials, state, HostClock().now()) for name in declared]
+        drills = [_declare_drill(name, trials, state, data) for name in declared]
         await update_drill_log(database, change)
         log, _ = await read_drill_log(database)
-        return DrillLogReport(await read_trials(data, database, state), log.interval_days)
+        return DrillLogReport(await read_trials(data, database, state), log.interval_days, log.objects_tried)
 
 
-def _declare_drill(name: str, trials: Sequence[Trial], state: DomainState, now: int) -> Drill:
+def _declare_drill(name: str, trials: Sequence[Trial], state: DomainState, data: Path) -> Drill:
+    now = HostClock().now()
+    others = [STORED_OBJECTS] if (data / OBJECT_STORE_DIRECTORY).is_dir() else []
+    if name in others:
+        return Drill(NO_MEMBER, state.version, now, name, is_declared=True)
     for trial in trials:
         if name in trial.names and trial.kind is WayKind.BACKUP:
             return Drill(NO_MEMBER, state.version, now, name, is_declared=True)
         if name in trial.names:
             member = next(member for member in state.members if member.name == name)
             return Drill(member.id.hex(), state.version, now, is_declared=True)
-    choices = ", ".join(name for trial in trials for name in trial.names)
+    choices = ", ".join([*(name for trial in trials for name in trial.names), *others])
     step = f"choose among {choices}" if choices else "take an encrypted backup first"
     raise NotFoundError(f"nothing was recorded: no recovery key or member {name} opens the last backup", step)

@@ -6,8 +6,6 @@ from typing import Final
 
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state.drill_facts import DrillFacts
-from keystead.core.backup.catalog import DAY_MS
-from keystead.core.backup.drills import DEFAULT_INTERVAL_DAYS
 from keystead.core.backup.last_backups import ROOT_SECRETS, KeptBackup
 from keystead.core.backup.ways_back import Trial, WayBack, WayKind, has_way, list_trials
 from keystead.core.domain.state import DomainState, MemberRole
@@ -27,9 +25,7 @@ def find_due_drills(facts: DrillFacts, ways: Sequence[WayBack], data: Path, now:
     log = facts.log
     trials = list_trials(ways, facts.recipients, log.drills)
     is_in_doubt = bool(log.domain_reverted_at) and not has_way(ways, WayKind.BACKUP)
-    max_age_ms = (log.interval_days or DEFAULT_INTERVAL_DAYS) * DAY_MS
-    # The distance counts in both directions, so that a clock that was ahead does not put off the next drill.
-    due = [trial for trial in trials if trial.tried is None or abs(now - trial.tried) >= max_age_ms]
+    due = [trial for trial in trials if log.is_due(trial.tried, now)]
     with_members = [trial for trial in due if trial.kind is not WayKind.BACKUP]
     if with_members and len(facts.recipients) <= 1:  # their drills try the only recovery key too
         due = with_members

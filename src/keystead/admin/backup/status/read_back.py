@@ -17,6 +17,8 @@ TIMEOUT_SECONDS: Final = 20
 _POLL_INTERVAL_SECONDS: Final = 0.05
 _BYTES_PER_MINUTE: Final = 10_000_000
 """Monitoring may run the check every minute, and a bucket's provider may charge for each download."""
+_MAX_READING_MINUTES: Final = 120
+"""The coordinator reads the backup every hour by itself, so an older reading shows that it has stopped."""
 _REQUEST_BYTES: Final = 16
 
 
@@ -28,11 +30,11 @@ def request_read_back(data: Path) -> None:
 
 def is_reading_recent(age_ms: int, backup_bytes: int) -> bool:
     """Whether the last reading of a backup still counts. A small backup is read each time."""
-    return 0 <= age_ms < backup_bytes // _BYTES_PER_MINUTE * 60_000
+    return 0 <= age_ms < min(backup_bytes // _BYTES_PER_MINUTE, _MAX_READING_MINUTES) * 60_000
 
 
 async def refresh_comparison(data: Path, continuous: ContinuousBackupReport | None) -> bool:
-    """Return whether the coordinator's files say what the target has now."""
+    """Return whether the coordinator's files say what the target has now, or had at a reading that still counts."""
     # In each of these states, the coordinator would not answer, and a finding says why.
     if continuous is None or continuous.failing or continuous.host_rolled_back:
         return False

@@ -89,3 +89,4 @@ def test_only_a_large_backup_is_not_read_back_for_every_check():
     assert is_reading_recent(59_000, 10_000_000)
     assert not is_reading_recent(60_000, 10_000_000)
     assert not is_reading_recent(-1, 10**12), "the clock was set back"
+    assert not is_reading_recent(2 * 3_600_000, 10**12), "the coordinator has missed its hourly reading"

@@ -252,3 +252,19 @@ def test_a_job_does_not_take_the_record_of_another_that_ran_in_the_same_second(s
     monkeypatch.setattr(retention, "choose_new_name", lambda _: name)
     host.run_job()
     assert not read_facts(host).kept
+
+
+def test_a_test_of_the_stored_objects_is_due_like_a_drill_and_stands_for_no_recovery_key(site, host):
+    def count_warnings(days=0):
+        now = host.clock.now() + days * DAY_MS
+        return len(list(coverage.find_object_store_warnings(host.data, read_facts(host).log, now)))
+
+    record = ("backup", "drill", "--record", "stored-objects", "--data", host.data)
+    site.run_command(*record, status=5)
+    assert count_warnings() == 0
+    (host.data / "object-store").mkdir()
+    site.drill("--data", host.data)
+    assert count_warnings() == 1
+    host.run(record_restore(host.database, host.clock.now()))
+    site.run_command(*record)
+    assert (count_warnings(179), count_warnings(180), list_due(host)) == (0, 1, ["no-drill"])
