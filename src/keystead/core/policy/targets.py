@@ -1,12 +1,14 @@
 """Decides whether any action of a statement can apply to any of its resources (``spec/policy.md``, New policies).
 
-The answer errs towards yes: the actions and resources of other services always count.
+The answer errs towards yes: the actions and resources of other services always count. An action of S3, IAM or STS
+counts for any resource if AWS has it.
 """
 
 import re
 from enum import Flag, auto
 from typing import Final
 
+from keystead.core.policy.aws_actions import AWS_ACTION_PREFIXES, AWS_ACTIONS
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.document import PolicyElementValues
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
@@ -52,11 +54,14 @@ TARGETS_BY_ACTION: Final = {
     "keystead:RewrapObject": Target.OTHER_SERVICE,
 }
 """Every action with one of ``KEY_ACTION_PREFIXES`` that Keystead checks for any request."""
-_TARGETS_BY_LOWER_CASE_ACTION: Final = {action.lower(): targets for action, targets in TARGETS_BY_ACTION.items()}
+_TARGETS_BY_LOWER_CASE_ACTION: Final = {
+    action.lower(): targets for action, targets in (TARGETS_BY_ACTION | dict.fromkeys(AWS_ACTIONS, ANYTHING)).items()
+}
+_CHECKED_PREFIXES: Final = (*KEY_ACTION_PREFIXES, *AWS_ACTION_PREFIXES)
 _VARIABLE: Final = re.compile(r"\$\{[^}]*\}")
 _WILDCARD: Final = re.compile(r"[*?]")
 _PATTERN_OF_KEY_IDS: Final = re.compile(r"(m(r(k-?)?)?)?[0-9a-f-]*[*?][0-9a-fmrk*?-]*")
-_STEPS_TO_SCAN_ACTIONS: Final = 20
+_STEPS_TO_SCAN_ACTIONS: Final = 100
 
 
 def find_resource_targets(resources: PolicyElementValues, budget: PolicyEvaluationBudget) -> Target:
@@ -79,7 +84,7 @@ def has_action_for(actions: PolicyElementValues, targets: Target, budget: Policy
 
 
 def _is_action_for(pattern: str, targets: Target, budget: PolicyEvaluationBudget) -> bool:
-    if not pattern.startswith(KEY_ACTION_PREFIXES):
+    if not pattern.startswith(_CHECKED_PREFIXES):
         return True
     prefix = _WILDCARD.split(pattern)[0]
     if prefix == pattern:

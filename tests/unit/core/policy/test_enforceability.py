@@ -2,9 +2,12 @@
 
 import pytest
 
+from keystead.admin.iam.policy_review import KNOWN_ACTIONS
 from keystead.admin.iam.principals import load_policy
 from keystead.core.identities.policy_validation import validate_new_policy
+from keystead.core.objects.operations import OPERATIONS as S3_OPERATIONS
 from keystead.core.operations.table import OPERATIONS
+from keystead.core.policy.aws_actions import AWS_ACTIONS
 from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.enforceability import require_enforceable_policy
 from keystead.core.policy.request import get_principal_conditions
@@ -121,6 +124,10 @@ def format_deny(action, resource, *others, **elements):
         ("kms:CreateKey", "arn:aws:kms:*:*:key/*"),
         ("*", "arn:aws:kms:*:${aws:PrincipalAccount}:key/ledger"),
         ("s3:GetObject", "arn:aws:s3:::bucket"),
+        ("s3:DeleteObjects", "*"),
+        ("S3:Remove*", "arn:aws:s3:::bucket/*"),
+        ("iam:CreateAccesKey", "*"),
+        (["sts:AsumeRole", "kms:DeleteKey"], "*"),
     ],
 )
 def test_an_attached_deny_that_can_match_nothing_is_refused(action, resource):
@@ -137,6 +144,9 @@ def test_an_attached_deny_that_can_match_nothing_is_refused(action, resource):
         ("kms:Decrypt", "arn:*:kms:*:*:*"),
         ("kms:Decrypt", world.KEY),
         ("iam:CreateGroup", "*"),
+        ("IAM:*mfa*", "*"),
+        ("s3:PutAccessPointPolicy", "*"),
+        (["sts:AsumeRole", "sts:AssumeRoleWithSAML"], "*"),
         ("ec2:RunInstances", "arn:aws:ec2:*:*:instance/*"),
     ],
 )
@@ -155,3 +165,20 @@ def test_a_stored_deny_stays_valid_until_it_changes():
 def test_the_action_of_every_operation_is_known():
     actions = {f"kms:{name}" for name in OPERATIONS if "." not in name} | {"kms:ReEncryptFrom", "kms:ReEncryptTo"}
     assert {action for action in TARGETS_BY_ACTION if action.startswith("kms:")} == actions - {"kms:ReEncrypt"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "elements"),
+    [
+        (PolicyKind.TRUST, {"Action": "sts:AsumeRole", "Resource": None}),
+        (PolicyKind.KEY, {"Action": "s3:GetObjects", "Resource": "arn:aws:s3:::bucket/*"}),
+    ],
+)
+def test_a_misspelt_action_is_refused_in_trust_and_bucket_policies(kind, elements):
+    with pytest.raises(ServiceError, match="no request needs the action"):
+        require_enforceable_policy(parse_policy(format_policy(make_statement("Deny", **elements)), kind))
+
+
+def test_every_served_action_of_s3_iam_and_sts_can_be_denied():
+    on_objects = {name for one in S3_OPERATIONS.values() for name in (one.permission, one.version_permission) if name}
+    assert KNOWN_ACTIONS | on_objects <= {*AWS_ACTIONS, *TARGETS_BY_ACTION}
