@@ -32,7 +32,7 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.errors import RepositoryError
 from keystead.host import cores, service_names, system
 from keystead.host.config import other_hosts, schema
-from keystead.host.newer_users import FirstRoundSignal, NewerUsersMailbox
+from keystead.host.newer_users import FirstRoundLock, FirstRoundSignal, NewerUsersMailbox, RoundCounter, is_in_pod
 from keystead.host.volume_monitor import VolumeMonitor
 from keystead.identifiers import Region
 from keystead.persistence.domain.domain_directory import (
@@ -61,8 +61,6 @@ from keystead.transport import unix
 from keystead.transport.clients.identity_store_client import IdentityStoreClient
 from keystead.transport.modules import connected_modules, session_keeper
 
-_MAX_WAIT_FOR_TARGET_SECONDS: Final = 10.0
-"""How long a hanging backup target, or a stopped coordinator, can delay the start."""
 _GIL_SWITCH_INTERVAL_SECONDS: Final = 0.0001
 """How long the request-serving thread waits for a worker thread to release the GIL. Python's default is 5 ms."""
 
@@ -162,6 +160,7 @@ class _AuthenticationProcess:
             DiskWithIdentityStoreCache(self._file_cache),  # each lock needs its own handle
             _create_domain_change_recorder(trail).record_identity_store_merge,
         )
+        self._first_round = FirstRoundLock(Path(configuration.regions[0].domain_directory))
         self._lag = LagMonitor(
             self._credentials,
             disk,
@@ -182,6 +181,8 @@ class _AuthenticationProcess:
         self._storage_authorizer = self._create_storage_authorizer()
         self._identity_requests = self._create_identity_request_handler()
         self._identity_requests.is_cut_off = self._is_cut_off
+        if configuration.register:
+            self._identity_requests.list_unconfirmed_services = self._lag.list_unconfirmed_services
         self._key_refresher = create_key_refresher(
             self._network,
             configuration.fetcher,
@@ -205,9 +206,10 @@ class _AuthenticationProcess:
                 running += [tasks.create_task(work) for work in self._create_once_per_host_tasks()]
             is_compared: Future[None] = Future()
             running.append(tasks.create_task(run_on_own_thread(partial(self._follow_backup_target, is_compared))))
-            if FirstRoundSignal(Path(configuration.regions[0].domain_directory)).has_target:
+            if is_in_pod() or self._first_round.has_target:
                 # Otherwise a reverted host would accept revoked credentials in its first seconds.
-                await asyncio.wait([asyncio.wrap_future(is_compared)], timeout=_MAX_WAIT_FOR_TARGET_SECONDS)
+                limit = (RoundCounter if is_in_pod() else FirstRoundLock).max_wait_seconds
+                await asyncio.wait([asyncio.wrap_future(is_compared)], timeout=limit)
             if configuration.register:
                 self._lag.resume()
                 running.append(tasks.create_task(self._monitor_lag(process_number)))
@@ -304,13 +306,13 @@ class _AuthenticationProcess:
     async def _follow_backup_target(self, is_compared: Future[None]) -> None:
         """Act on what the coordinator finds in its backup target, and report when its first round is dealt with."""
         documents = Path(self._configuration.regions[0].domain_directory)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(FirstRoundSignal(documents).wait(), _MAX_WAIT_FOR_TARGET_SECONDS)
         async with AsyncExitStack() as stack:
             url = self._configuration.register
-            mailbox = NewerUsersMailbox(
-                await stack.enter_async_context(open_database_context(url)) if url else documents
-            )
+            database = await stack.enter_async_context(open_database_context(url)) if url else None
+            signal: FirstRoundSignal = RoundCounter(database) if database and is_in_pod() else self._first_round
+            with suppress(TimeoutError):
+                await asyncio.wait_for(signal.wait(), signal.max_wait_seconds)
+            mailbox = NewerUsersMailbox(database or documents)
             while True:
                 # Other tasks report a database that fails.
                 with (

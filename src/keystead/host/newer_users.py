@@ -5,9 +5,11 @@ import fcntl
 import os
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from keystead.core.identities.newer_users import NEWER_USERS_CODEC, NewerUsers
+from keystead.errors import RepositoryError
+from keystead.host.config.production import CONFIGURATION_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.persistence.database import Database, Transaction
 from keystead.persistence.stores import shared_store
@@ -16,6 +18,10 @@ NEWER_USERS_NAME: Final = "newer-users"
 FIRST_ROUND_FILE: Final = "backup-compared"
 _GENERATION_BYTES: Final = 8
 _POLL_INTERVAL_SECONDS: Final = 0.05
+_DATABASE_POLL_INTERVAL_SECONDS: Final = 0.25
+_COUNT_ROUND_SQL: Final = """
+INSERT INTO registers (name, generation, content) VALUES (?, 1, ?)
+ON CONFLICT (name) DO UPDATE SET generation = registers.generation + 1"""
 
 
 class NewerUsersMailbox:
@@ -55,11 +61,67 @@ class NewerUsersMailbox:
         return NEWER_USERS_CODEC.decode((content or b"")[_GENERATION_BYTES:])
 
 
-class FirstRoundSignal:
-    """A file that exists while backups are on, and that the coordinator locks once it has tried its target.
+class FirstRoundSignal(Protocol):
+    """Lets a starting authentication service wait until the coordinator has compared the host with its target."""
+
+    max_wait_seconds: float
+    """How long a hanging target, or a stopped coordinator, may delay the start."""
+
+    async def announce(self) -> None:
+        """Say that a round has ended, with or without success."""
+
+    async def switch_off(self) -> None:
+        """Say that there is no target to wait for."""
+
+    async def wait(self) -> None:
+        """Return once backups are off, or the coordinator has tried its target. The caller must set a timeout."""
+
+
+def is_in_pod() -> bool:
+    """Return whether this service runs in a pod of the chart, and so shares no files with the others."""
+    return os.path.lexists(CONFIGURATION_DIRECTORY / "role.toml")
+
+
+class RoundCounter:
+    """The signal in pods: a row that exists while backups are on, and counts the coordinator's rounds.
+
+    A snapshot has the row but does not count on, so a reverted cluster does not take an old comparison for new.
+    """
+
+    max_wait_seconds = 30.0  # the coordinator's pod may start later
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def announce(self) -> None:
+        """Count a round."""
+        await self._execute(_COUNT_ROUND_SQL, FIRST_ROUND_FILE, b"")
+
+    async def switch_off(self) -> None:
+        """Remove the row."""
+        await self._execute("DELETE FROM registers WHERE name = ?", FIRST_ROUND_FILE)
+
+    async def wait(self) -> None:
+        """Return once the count changes, or there is none. Without the database, no round can end."""
+        with suppress(RepositoryError):
+            count = at_start = await shared_store.fetch_generation(self._database, FIRST_ROUND_FILE)
+            while count and count == at_start:
+                await asyncio.sleep(_DATABASE_POLL_INTERVAL_SECONDS)
+                count = await shared_store.fetch_generation(self._database, FIRST_ROUND_FILE)
+
+    async def _execute(self, statement: str, *values: str | bytes) -> None:
+        # No failpoint, and no error: without this write, a starting pod only waits for its limit.
+        with suppress(RepositoryError):
+            await self._database.write(lambda transaction: transaction.execute(statement, values))
+
+
+class FirstRoundLock:
+    """The signal on a host: a file that exists while backups are on, and that the coordinator locks after a round.
 
     A snapshot of the disk has the file but not the lock, so a reverted host does not take an old comparison for new.
     """
+
+    max_wait_seconds = 10.0
 
     def __init__(self, domain_directory: Path) -> None:
         self._path = domain_directory / FIRST_ROUND_FILE
@@ -70,18 +132,18 @@ class FirstRoundSignal:
         """Whether the coordinator had a backup target when it last ran."""
         return os.path.lexists(self._path)
 
-    def announce(self) -> None:
+    async def announce(self) -> None:
         """Lock the file until this process ends."""
         # If this fails, the next round tries again, and the authentication service waits only for a limited time.
         with suppress(OSError):
             if not self.has_target:
-                self.switch_off()
+                await self.switch_off()
                 HostDisk(self._path.parent, public=True).write(FIRST_ROUND_FILE, b"")
             if self._descriptor is None:
                 self._descriptor = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
-    def switch_off(self) -> None:
+    async def switch_off(self) -> None:
         """Remove the file, because there is no target to wait for."""
         with suppress(OSError):
             self._path.unlink()

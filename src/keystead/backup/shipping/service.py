@@ -81,7 +81,7 @@ class ContinuousBackup:
             self._settings = settings
             self.has_compared |= settings is None
             if settings is None and self._first_round is not None:
-                self._first_round.switch_off()
+                await self._first_round.switch_off()
             self._complete_at_start = self._read_last_up_to_date_time()
             self._shipper, self._is_failing = None, False
             self._is_up_to_date = False
@@ -123,7 +123,7 @@ class ContinuousBackup:
                 failure = BackupFailure(sha256(settings), describe_failure(error), classify_backup_error(error))
                 self._report("continuous_backup_failed", reason=failure.reason)
             if self._first_round is not None:
-                self._first_round.announce()
+                await self._first_round.announce()
             self._is_failing = failure is not None
             self._is_up_to_date = failure is None and not has_backlog
             await self._publish_failure(failure)

@@ -256,7 +256,9 @@ class JournalShipper:
     async def _is_chain_intact(self) -> bool:
         if self._last is None or self._last.segment.chain == self._broken_chain:
             return False
-        return await run_in_thread(self._store.exists, self._last.link.number)
+        # A snapshot with memory resumes without a restart, and finds the segments that it has forgotten.
+        is_overtaken = await run_in_thread(self._store.exists, self._next_number)
+        return not is_overtaken and await run_in_thread(self._store.exists, self._last.link.number)
 
     async def _is_full_backup_still_usable(self, record: FullBackupRecord, chain: SegmentChain | None) -> bool:
         if not record.are_encryption_keys_up_to_date(

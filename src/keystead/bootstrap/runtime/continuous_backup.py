@@ -27,7 +27,7 @@ from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import DomainState
 from keystead.errors import RepositoryError
 from keystead.host.config.schema import CoordinatorConfiguration
-from keystead.host.newer_users import FirstRoundSignal, NewerUsersMailbox
+from keystead.host.newer_users import FirstRoundLock, NewerUsersMailbox, RoundCounter, is_in_pod
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Database
@@ -84,7 +84,7 @@ def build_continuous_backup(
         context.report,
         full_backups,
         is_database_shared=is_shared,
-        first_round=FirstRoundSignal(documents),
+        first_round=RoundCounter(database) if is_in_pod() else FirstRoundLock(documents),
     )
 
 

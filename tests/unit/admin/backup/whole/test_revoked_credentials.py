@@ -150,6 +150,26 @@ def test_a_reverted_host_keeps_the_users_of_both_sides(host):
     assert len(history.serving.identities) == 3
 
 
+def test_a_snapshot_with_memory_learns_of_a_revocation_in_its_next_round(host):
+    """The coordinator does not start again, and has nothing to upload for a minute."""
+    history = History(host)
+    key = history.add_user()
+    history.take_snapshot()
+    resumed = host.shipper
+    history.restart()
+    history.end_access()
+    host.ship()
+    shutil.rmtree(history.host.data / "authentication")
+    shutil.copytree(history.snapshots[0] / "authentication", host.data / "authentication")
+    users = open_users(host.data)
+    assert is_accepted(users, key)
+
+    host.shipper = resumed
+    host.ship()
+    host.run(NewerUsersFollower(users, history.disk, lambda _: None).follow(history.mailbox))
+    assert not is_accepted(users, key)
+
+
 @pytest.mark.parametrize("changes_before_start", [0, 5])
 def test_users_under_an_unknown_key_stop_the_host_until_an_operator_decides(host, changes_before_start):
     history = History(host)
