@@ -1,6 +1,7 @@
 """A host that reaches the database, but not the host that has replaced the identity store's key."""
 
 import json
+import re
 from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPConnection
@@ -10,7 +11,7 @@ from botocore.exceptions import ClientError
 
 from keystead.host.exit_status import ExitStatus
 from tests.acceptance.probes import wait_until
-from tests.acceptance.production_hosts import run_two_hosts
+from tests.acceptance.production_hosts import retry_until_success, run_two_hosts
 from tests.acceptance.service import run_keystead_command
 from tests.acceptance.service_processes import find_free_port
 
@@ -91,6 +92,35 @@ def test_it_serves_again_when_it_has_the_change(hosts):
     wait_for_code(second, leaver, "UnrecognizedClientException")
     wait_for_code(second, root, "")
     wait_until(lambda: is_ready(second))
+
+
+def test_a_revocation_through_iam_names_it(monkeypatch, tmp_path):
+    with run_two_hosts(lambda: ("--identity",)) as (first, second, root):
+        iam = first.create_client(root, "iam")
+        retry_until_success(lambda: iam.create_user(UserName="leaver"))
+        variables = {
+            "HOME": str(tmp_path),
+            "AWS_ACCESS_KEY_ID": root["access_key_id"],
+            "AWS_SECRET_ACCESS_KEY": root["secret_access_key"],
+            "AWS_DEFAULT_REGION": root["region"],
+            "AWS_ENDPOINT_URL_KMS": f"http://127.0.0.1:{first.port}",
+            "AWS_ENDPOINT_URL_IAM": iam.meta.endpoint_url,
+        }
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+
+        def revoke():
+            done = run_keystead_command("access", "revoke", "leaver", "--iam")
+            return done.returncode, re.findall(r"not confirmed by ([\w, -]+)", done.stderr)
+
+        iam.create_access_key(UserName="leaver")
+        wait_until(lambda: revoke() == (ExitStatus.DONE, []))
+        second.kill()
+        iam.create_access_key(UserName="leaver")
+        for _ in range(2):  # a repetition changes nothing, and says the same
+            assert revoke() == (ExitStatus.WAITING, ["host-b-authentication"])
+        second.start()
+        wait_until(lambda: revoke() == (ExitStatus.DONE, []))
 
 
 def test_it_serves_with_a_warning_when_the_other_host_is_lost(hosts):

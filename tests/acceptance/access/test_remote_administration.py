@@ -123,7 +123,7 @@ def test_a_profile_works_and_the_trail_names_the_administrator(run, name, become
     assert "PutUserPolicy" in run(f"audit show --principal {administrator}")
     assert "already exists" in run(f"access issue {name} --iam -o {name}.profile", ExitStatus.REFUSED)
     printed = run(f"access revoke {name} --iam")
-    assert "whether every host has the change" in printed
+    assert "whether every host has the change" not in printed
     run(printed.partition("to end them, run on the host: keystead ")[2].splitlines()[0])
     run(f"access grant {name} --key {name} --iam")  # replaces the revoked profile
     advice = run(f"access grant {name} --key {name} --iam").partition("run: keystead ")[2].splitlines()[0]

@@ -14,7 +14,6 @@ from keystead.admin.iam.principals import (
     describe_json_error,
     find_trust_problems,
     list_misplaced_claims,
-    lock_identity_store,
     read_identity_store,
     read_text,
 )
@@ -29,6 +28,7 @@ from keystead.core.text import find_lookalike
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable
 from keystead.host import service_names
 from keystead.host.config import production
+from keystead.host.exit_status import ExitStatus
 from keystead.host.questions import require_yes
 from keystead.host.system import HostClock
 from keystead.identifiers import AccountId
@@ -107,7 +107,8 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, confirmed: bool
             yes=confirmed,
             otherwise="if it is another provider, give it another name",
         )
-    with lock_identity_store(data, "issuer-put") as credentials:
+    change = IdentityChange(data, "issuer-put")
+    with change.lock() as credentials:
         stored, now = credentials.current, HostClock().now()
         before = next((known for known in stored.issuers if known.name == name), None)
         requested = issuer
@@ -126,7 +127,13 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, confirmed: bool
         remarks += describe_next_fetch(issuer, changed.issuers, _read_authentication_metrics(data))
     if before is not None:
         remarks += _report_settings(before, requested, issuer)
-    return Result(report=_build_report(issuer, account, ()), lines=[issuer.format_arn(account)], remarks=remarks)
+    has_ended_sessions = is_new and before is not None
+    return Result(
+        report=_build_report(issuer, account, ()),
+        lines=[issuer.format_arn(account)],
+        remarks=remarks,
+        status=change.status if has_ended_sessions else ExitStatus.DONE,
+    )
 
 
 def _list_inherited_roles(stored: IdentityStore, name: str, url: str) -> list[str]:

@@ -26,16 +26,20 @@ from keystead.core.identities.iam_steps import IamStep, plan_iam_steps
 from keystead.core.identities.last_used import LastUse
 from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
 from keystead.core.identities.store import IdentityStore
+from keystead.core.identities.store_reports import CONFIRMED_WITHIN_PARAMETER, UNCONFIRMED_MEMBER
 from keystead.host.advice import format_command
 from keystead.host.arguments import parse_time
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
+from keystead.host.terminal import ExitStatus, print_message
 from keystead.identifiers import root_arn
 from keystead.output.coverage import Unread
 from keystead.output.progress import show_progress_on_terminal
 
 _KINDS: Final = ("user", "role")
 _CREATE_ACCESS_KEY: Final = IamStep("CreateAccessKey")
+_CONFIRMATION_SECONDS: Final = 5.0
+_CONFIRMATION_POLL_SECONDS: Final = 0.5
 _TRANSIENT_CODES: Final = ("InternalFailure", "ServiceFailure", "ServiceUnavailable", "Throttling")
 _PERMISSION_ADVICE: Final = "get the permissions in docs/how-to/manage-access-remotely.md"
 _ADVICE_BY_CODE: Final = {
@@ -154,7 +158,42 @@ class IamStore:
             steps.append(_CREATE_ACCESS_KEY)  # last, so that no later failure loses its secret
         created = self._send_steps(before, steps).get("AccessKey", {})
         key = AccessKey(created.get("AccessKeyId", ""), created.get("SecretAccessKey", "").encode())
-        return Outcome(before, key, self._iam.endpoint, has_asked_other_hosts=False)
+        outcome = Outcome(before, key, self._iam.endpoint, is_remote=True, has_asked_other_hosts=False)
+        # Also if nothing has changed: an administrator may repeat a command to see whether it has arrived.
+        return self._confirm(outcome) if change.is_revocation else outcome
+
+    def _confirm(self, outcome: Outcome) -> Outcome:
+        """Name the hosts that do not confirm a revocation in time, and return the outcome with its status."""
+        try:
+            lacking = self._wait_for_hosts(outcome.before)
+        except (errors.ServiceError, errors.OperatorError) as error:
+            # The service is 0.11, or the caller has ended its own access. The result says what was not checked.
+            if not isinstance(_convert_error(error), errors.UnreachableError):
+                return outcome
+            print_message(f"warning: the change is stored, but whether every host has it is unknown: {error}")
+            return replace(outcome, status=ExitStatus.WAITING)
+        if lacking:
+            print_message(
+                f"warning: the change is stored, but not confirmed by {', '.join(sorted(lacking))}",
+                "what it revokes may still work there. A stopped host gets the change after it starts; "
+                "on a running one, see keystead status",
+            )
+        return replace(outcome, has_asked_other_hosts=True, status=ExitStatus.WAITING if lacking else ExitStatus.DONE)
+
+    def _wait_for_hosts(self, identity: Identity) -> set[str]:
+        """Return the authentication services that do not confirm in time all that has been stored until now."""
+        stored_at = time.monotonic()
+
+        def ask() -> set[str]:
+            age = {CONFIRMED_WITHIN_PARAMETER: int((time.monotonic() - stored_at) * 1000)}
+            response = self._iam.request(f"Get{identity.kind.title()}", **_name_principal(identity), **age)
+            return set(response[UNCONFIRMED_MEMBER])
+
+        lacking = ask()
+        while lacking and time.monotonic() - stored_at < _CONFIRMATION_SECONDS:
+            time.sleep(_CONFIRMATION_POLL_SECONDS)
+            lacking &= ask()  # a service that has confirmed may lack a later change by now
+        return lacking
 
     def _send_steps(self, identity: Identity, steps: Sequence[IamStep]) -> dict[str, Any]:
         """Return the last response."""

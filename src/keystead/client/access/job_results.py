@@ -174,9 +174,9 @@ def _does_access_remain(
 
 
 def _may_keep_certificates(revocation: Revocation) -> bool:
-    # IAM neither shows nor deletes certificates, only the policy that comes with them.
+    # Through IAM, only the policy that comes with certificates shows that there are any.
     outcome = revocation.outcome
-    return revocation.is_total and not outcome.has_asked_other_hosts and KMIP_POLICY_NAME in outcome.before.policy_names
+    return revocation.is_total and outcome.is_remote and KMIP_POLICY_NAME in outcome.before.policy_names
 
 
 def _list_other_removals(revocation: Revocation) -> list[str]:

@@ -33,6 +33,11 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     adds_access_key: bool = False
     ends_sessions: bool = False
 
+    @property
+    def is_revocation(self) -> bool:
+        """Whether it only takes access away, which must reach every host."""
+        return not (self.may_create or self.adds_access_key)
+
 
 class Outcome(msgspec.Struct, frozen=True):
     """The result of a change."""
@@ -43,6 +48,8 @@ class Outcome(msgspec.Struct, frozen=True):
     installation: str
     """Where the change was made: a URL, a data directory or a namespace."""
     has_ended_sessions: bool = False
+    is_remote: bool = False
+    """Whether the change went through IAM, which neither shows nor deletes KMIP certificates."""
     has_asked_other_hosts: bool = True
     """Whether the command has named any host that lacks the change."""
     status: ExitStatus = ExitStatus.DONE

@@ -25,6 +25,9 @@ MAX_SILENCE_SECONDS: Final = 8.0
 """A host whose report has not changed for this long counts as lost."""
 MAX_LAG_SECONDS: Final = 10.0
 """Longer than ``MAX_SILENCE_SECONDS``, so that a host that is lost right after its change interrupts no other."""
+CONFIRMED_WITHIN_PARAMETER: Final = "ConfirmedWithinMilliseconds"
+UNCONFIRMED_MEMBER: Final = "UnconfirmedServices"
+"""How a client of IAM asks which hosts may lack its change (``spec/aws-query.md``)."""
 MISSING_STORE_PROBLEM: Final = "this host has no users, because no other host has sent it the identity store"
 OUTDATED_STORE_PROBLEM: Final = (
     "another host serves with newer users, so revocations may be missing here: check the link to it"

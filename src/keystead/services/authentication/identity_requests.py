@@ -5,6 +5,7 @@ evaluates the caller's policies, runs the operation, stores any change and rende
 """
 
 import asyncio
+import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
@@ -36,6 +37,7 @@ from keystead.core.identities.request_quotas import (
 )
 from keystead.core.identities.session import StsSession, describe_access_keys, format_iso_time
 from keystead.core.identities.size_quotas import check_size_quota
+from keystead.core.identities.store_reports import CONFIRMED_WITHIN_PARAMETER, UNCONFIRMED_MEMBER
 from keystead.core.identities.web_tokens import RejectedToken, UnknownIssuerKey
 from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy, estimate_cached_policy_bytes
@@ -90,6 +92,7 @@ _ACCESS_DENIED_CODE: Final = "AccessDenied"
 _EMPTY_CONDITION_CONTEXT: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
 _MAX_AUDITED_ARN_CHARACTERS: Final = 200
 """The ARN in a denied request is truncated in the audit trail, because the caller can choose it freely."""
+_MILLISECONDS_PATTERN: Final = re.compile(r"[0-9]{1,9}")
 _TARGET_HEADER: Final = "x-amz-target"
 _USER_AGENT_POSITION_IN_HEADERS: Final = -1
 """The position of the User-Agent value among the headers that signature verification extracts."""
@@ -144,6 +147,8 @@ class IdentityRequestHandler:
         """Fetches the keys of the identity provider with this URL, and returns whether they may have changed."""
         self.is_cut_off: Callable[[], bool] = lambda: False
         """Returns whether this host would not learn of other hosts' changes, so that it must refuse every request."""
+        self.list_unconfirmed_services: Callable[[float], list[str]] = lambda _: []
+        """Returns the services that may lack a change that was stored this many seconds ago."""
 
     async def handle(self, request: IdentityRequest, now: int) -> IdentityResponse:
         """Return the response; ``now`` is in milliseconds. Raises FormatError if the body does not match its digest."""
@@ -158,7 +163,11 @@ class IdentityRequestHandler:
             await self._credentials.load_newest()
             self._require_current_store()
             quota_charge = RequestQuotaMeter(self._limiter)
+            form, confirmed_within = _take_confirmation_parameter(form)
             result = await self._run_operation_with_jwks_retry(form, request.signed, request_id, now, quota_charge)
+            if confirmed_within is not None:
+                unconfirmed = self.list_unconfirmed_services(confirmed_within)
+                result = replace(result, content={**(result.content or {}), UNCONFIRMED_MEMBER: unconfirmed})
             body = rendering.render_response(service, form.action, self._render_result(result), text_id)
             quota_charge.count_response_bytes(len(body))
             self.verdict_counts[AUTHENTIC_VERDICT] += 1
@@ -419,6 +428,17 @@ class IdentityRequestHandler:
 
 async def _skip_key_refresh(_: str) -> bool:
     return False
+
+
+def _take_confirmation_parameter(
+    form: decoding.DecodedQueryRequest,
+) -> tuple[decoding.DecodedQueryRequest, float | None]:
+    """Split off the age of a change, in seconds, about which a caller asks. A misplaced one stays, and is rejected."""
+    parameters = dict(form.parameters)
+    age = parameters.pop(CONFIRMED_WITHIN_PARAMETER, None)
+    if form.action in {"GetUser", "GetRole"} and isinstance(age, str) and _MILLISECONDS_PATTERN.fullmatch(age):
+        return replace(form, parameters=parameters), int(age) / 1000
+    return form, None
 
 
 def _reject_ambiguous_request(request: IdentityRequest) -> None:

@@ -1,6 +1,7 @@
 """Exchanges reports on the identity store through the database, which hosts may reach without reaching each other."""
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -50,10 +51,23 @@ class LagMonitor:
         self._missed_generation = int(stored) if stored.isdigit() else 0
         self._detector = store_reports.LagDetector()
         self._contact = PrimaryContact()
+        self._reports: store_reports.StoreReports = {}
+        self._last_poll = (-math.inf, 0)
+        """When the last answered poll of the primary began, and the generation that it found."""
 
     def is_cut_off(self) -> bool:
         """Return whether other hosts may have made changes for over a minute without this process learning of them."""
         return self._contact.is_lost(self._clock.monotonic()) and self._has_other_hosts()
+
+    def list_unconfirmed_services(self, seconds_ago: float) -> list[str]:
+        """Return the authentication services that are not known to have every change that was stored by then."""
+        if not self._has_other_hosts():
+            return []
+        polled_at, generation = self._last_poll
+        is_recent = polled_at >= self._clock.monotonic() - seconds_ago
+        confirmed = {one.operator for one in self._reports.values() if is_recent and one.generation >= generation}
+        services = self._state().get_operators_with_permission(Permission.VOUCH)
+        return sorted(service.name for operator, service in services.items() if operator not in confirmed)
 
     def resume(self) -> None:
         """Go on refusing requests if the host did so before this start. Call it before the service listens."""
@@ -79,6 +93,7 @@ class LagMonitor:
             polled_at = self._clock.monotonic()
             with report_errors(self._report_error), suppress(RepositoryError):  # other tasks report that
                 generation = await fetch_generation(database, IDENTITY_STORE_NAME)
+                self._last_poll = polled_at, generation
                 self._contact.observe(polled_at, is_behind=generation > self._credentials.file.generation)
             await asyncio.sleep(_READ_INTERVAL_SECONDS)
 
@@ -89,7 +104,8 @@ class LagMonitor:
             return
         if self._has_other_hosts():
             with suppress(RepositoryError):  # other tasks report that. The known reports still have to grow old
-                self._detector.observe(await read_store_reports(database, self._state()), self._clock.monotonic())
+                self._reports = await read_store_reports(database, self._state())
+                self._detector.observe(self._reports, self._clock.monotonic())
         generation = self._credentials.file.generation
         self._credentials.is_lagging = self._detector.check_lag(generation, self._clock.monotonic())
 

@@ -207,6 +207,18 @@ def test_another_provider_gets_the_roles_of_a_name_only_after_a_yes(shell: Shell
     assert shell.read_identity_store().ended[0].before > before.ended[0].before
 
 
+def test_a_new_url_ends_sessions_and_so_needs_every_host(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    class UnconfirmedChange(issuers.IdentityChange):
+        def __init__(self, data: Path, subcommand: str) -> None:
+            super().__init__(data, subcommand)
+            self.status = ExitStatus.WAITING
+
+    monkeypatch.setattr(issuers, "IdentityChange", UnconfirmedChange)
+    urls = ("https://old.example", "https://old.example", "https://new.example")
+    statuses = [shell.put("login", "--audience", "keys", "--url", url)[0] for url in urls]
+    assert statuses == [ExitStatus.DONE, ExitStatus.DONE, ExitStatus.WAITING]
+
+
 def test_replacing_an_issuer_reports_each_setting_that_changes(shell: Shell) -> None:
     shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")
     assert shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")[2] == ""

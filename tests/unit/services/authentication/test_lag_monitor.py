@@ -28,7 +28,7 @@ class Host:
         self.reaches_primary = True
         self.stored_generation = 1
         self.file = SimpleNamespace(generation=1, ciphertext=b"store")
-        services = dict.fromkeys(range(host_count))
+        services = {bytes([number]): SimpleNamespace(name=f"host-{number}") for number in range(host_count)}
         state: Any = SimpleNamespace(get_operators_with_permission=lambda _: services)
         self.credentials: Any = SimpleNamespace(file=self.file)
         loop: Any = asyncio.get_running_loop()
@@ -131,4 +131,25 @@ def test_a_host_that_has_lacked_a_change_refuses_requests_from_its_next_start_on
         assert (restarted.credentials.is_lagging, running.done()) == (False, False)
 
     monkeypatch.setattr(lag_monitor, "read_store_reports", report_newer_store)
+    run_story(story)
+
+
+def test_a_change_is_confirmed_only_by_a_later_poll_and_a_report_that_has_it(run_story, monkeypatch):
+    generations = [1, 1]  # the third host has never reported
+
+    async def read_reports(*_: object) -> StoreReports:
+        reports = [
+            StoreReport(OperatorId(bytes([n])), one, is_serving=True, time=0) for n, one in enumerate(generations)
+        ]
+        return {report.operator: report for report in reports}
+
+    async def story(host: Host) -> None:
+        await asyncio.sleep(2.5)
+        assert host.monitor.list_unconfirmed_services(2) == ["host-2"]
+        host.stored_generation = generations[0] = 2
+        assert host.monitor.list_unconfirmed_services(0) == ["host-0", "host-1", "host-2"]
+        await asyncio.sleep(2)
+        assert host.monitor.list_unconfirmed_services(2) == ["host-1", "host-2"]
+
+    monkeypatch.setattr(lag_monitor, "read_store_reports", read_reports)
     run_story(story)
