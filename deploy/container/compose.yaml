@@ -222,6 +222,7 @@ services:
     ports: ["${KEYSTEAD_LISTEN_ADDRESS:-127.0.0.1}:${KEYSTEAD_IDENTITY_PORT:-7690}:7690"]
     environment:
       KEYSTEAD_PORT_MAPPING: "${KEYSTEAD_IDENTITY_PORT:-7690}:7690"
+      KEYSTEAD_FRONT_END_PORT: ${KEYSTEAD_PORT:-7600} # it refuses requests that were signed for this port
     user: "7623:7623"
     group_add: ["7613"]
     command: [serve, identity, --config, /etc/keystead/identity.toml]

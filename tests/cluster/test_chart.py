@@ -197,7 +197,22 @@ def test_the_job_that_deletes_the_first_files_may_touch_nothing_else() -> None:
     ]
     (job,) = [one["spec"]["template"] for (kind, _), one in found.items() if kind == "Job"]
     assert job["spec"]["containers"][0]["args"] == [",".join(pods), ",".join(secrets)]
-    assert not {"Job", "Role"} & {kind for kind, _ in render_chart("serviceAccount.create=false")}
+    assert not {"Job", "Role"} & {kind for kind, _ in render_chart("rbac.create=false")}
+
+
+def test_the_job_that_deletes_the_first_files_can_use_an_existing_account() -> None:
+    found = render_chart("serviceAccount.create=false,serviceAccount.name=own")
+    assert "ServiceAccount" not in {kind for kind, _ in found}
+    assert [subject["name"] for subject in found["RoleBinding", "keystead-first-files"]["subjects"]] == ["own"]
+    (job,) = [one["spec"]["template"]["spec"] for (kind, _), one in found.items() if kind == "Job"]
+    assert (job["serviceAccountName"], job["automountServiceAccountToken"]) == ("own", True)
+
+
+@pytest.mark.parametrize(("own_port", "told"), [(7690, ["8443"]), (8443, [])])
+def test_the_identity_service_learns_the_port_of_the_front_ends_service(own_port: int, told: list[str]) -> None:
+    found = render_chart(f"identity.enabled=true,identity.service.port={own_port},cryptography.service.port=8443")
+    container = found["Deployment", "keystead-identity"]["spec"]["template"]["spec"]["containers"][0]
+    assert [one["value"] for one in container["env"] or () if one["name"] == "KEYSTEAD_FRONT_END_PORT"] == told
 
 
 def read_last_egress_rule(policy: str, *values: str) -> dict[str, Any]:

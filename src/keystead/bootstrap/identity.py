@@ -1,6 +1,7 @@
 """Entry point of the identity service."""
 
 import asyncio
+import os
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -41,6 +42,8 @@ _METRICS_OPERATION_LABEL: Final = "identity"
 """The ``operation`` label of all request metrics. The real operation is in the body, which is not parsed here."""
 _CUT_OFF_PROBLEM: Final = "this host reaches neither the database's primary nor a host that does"
 _FRONT_END_POLL_SECONDS: Final = 5.0
+_FRONT_END_PORT_VARIABLE: Final = "KEYSTEAD_FRONT_END_PORT"
+"""The port at which Compose, or a Service of the chart, publishes the front end."""
 
 
 class _FrontEndSettings(msgspec.Struct, frozen=True):
@@ -50,21 +53,28 @@ class _FrontEndSettings(msgspec.Struct, frozen=True):
     tls_cert: str | None = None
 
 
-def _read_front_end_address(config_path: Path, own_port: int) -> FrontEndAddress | None:
-    """Return the address in the front end's configuration, which a pod lacks; None if it has this service's port."""
+def _read_front_end_address(config_path: Path, own: schema.IdentityConfiguration) -> FrontEndAddress:
+    """Return the address in the front end's configuration, which a pod lacks, with the port that publishes it."""
     settings = _FrontEndSettings()
-    names: tuple[str, ...] = ()
     with suppress(OperatorError, OSError, FormatError):
         settings = toml_io.load(config_path.with_name(f"{service_names.FRONT_END_SERVICE}.toml"), _FrontEndSettings)
-        if settings.tls_cert:
-            names = read_subject_names(read_certificate_file(Path(settings.tls_cert)))
-    return None if settings.port == own_port else FrontEndAddress(settings.port, names)
+    published = os.environ.get(_FRONT_END_PORT_VARIABLE, "")
+    ports = {settings.port, int(published) if published.isdecimal() else settings.port} - {own.port}
+    return FrontEndAddress(frozenset(ports), _read_names(settings.tls_cert), _read_names(own.tls_cert))
 
 
-async def _follow_front_end(application: IdentityApplication, config_path: Path, own_port: int) -> None:
+def _read_names(certificate: str | None) -> tuple[str, ...]:
+    with suppress(OperatorError, OSError, FormatError):
+        return read_subject_names(read_certificate_file(Path(certificate))) if certificate else ()
+    return ()
+
+
+async def _follow_front_end(
+    application: IdentityApplication, config_path: Path, own: schema.IdentityConfiguration
+) -> None:
     while True:
         await asyncio.sleep(_FRONT_END_POLL_SECONDS)
-        application.front_end = _read_front_end_address(config_path, own_port)
+        application.front_end = _read_front_end_address(config_path, own)
 
 
 def serve(config_path: Path) -> int:
@@ -90,7 +100,7 @@ def serve(config_path: Path) -> int:
         application = IdentityApplication(
             client, is_listed, clock, RequestIdGenerator(SystemRandomness()), configuration.names
         )
-        application.front_end = _read_front_end_address(config_path, configuration.port)
+        application.front_end = _read_front_end_address(config_path, configuration)
         server = HttpServer(
             application,
             clock,
@@ -120,7 +130,7 @@ def serve(config_path: Path) -> int:
             )
 
         background_tasks = [
-            _follow_front_end(application, config_path, configuration.port),
+            _follow_front_end(application, config_path, configuration),
             poll_for_new_domain_tokens(domain, log.create_throttled_logger("domain_directory_not_followed")),
             service_config.watch_module_addresses(
                 config_path,

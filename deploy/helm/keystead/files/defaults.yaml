@@ -24,8 +24,9 @@ database:
   # Without authoritySecret, the authority's certificate itself: --set-file takes a file.
   authority: ""
 
-# With create, the chart also has an account and a Role for the job that deletes the Secrets with the first files.
 serviceAccount: {create: true, name: keystead, annotations: {}, labels: {}}
+# The job that deletes the Secrets with the first files needs a Role. Without it, you must delete them yourself.
+rbac: {create: true}
 
 # For all pods. Each workload below, from modules to kmip, can have its own value instead. Labels are merged.
 priorityClassName: ""

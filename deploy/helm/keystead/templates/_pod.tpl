@@ -155,6 +155,10 @@ spec:
       {{- if eq .component "coordinator" }}{{/* for operators' commands */}}
       {{- $env = append $env (dict "name" "KEYSTEAD_DATA" "value" "/run/keystead/data") }}
       {{- end }}
+      {{- $frontEndPort := toString .root.Values.cryptography.service.port }}
+      {{- if and (eq .component "identity") (ne $frontEndPort (toString .root.Values.identity.service.port)) }}
+      {{- $env = append $env (dict "name" "KEYSTEAD_FRONT_END_PORT" "value" $frontEndPort) }}
+      {{- end }}
       env: {{- toYaml $env | nindent 8 }}
       {{- if .port }}
       ports: [{name: {{ .portName }}, containerPort: {{ .port }}}]

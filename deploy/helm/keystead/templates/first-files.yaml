@@ -15,12 +15,16 @@
 {{- end }}
 {{- $secrets = append $secrets (printf "%s-first-files" $host) }}
 {{- end }}
-{{- if and $mayRemain .Values.serviceAccount.create }}
+{{- if and $mayRemain .Values.rbac.create }}
+{{- /* The other pods of a shared account get no token. */}}
+{{- $account := .Values.serviceAccount.create | ternary "keystead-first-files" (.Values.serviceAccount.name | default "keystead") }}
 # A copy of the Secrets with the first files decrypts keys, so a job deletes them once the volumes have those files.
+{{- if .Values.serviceAccount.create }}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: keystead-first-files}
 ---
+{{- end }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: keystead-first-files}
@@ -32,11 +36,11 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {name: keystead-first-files}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: keystead-first-files}
-subjects: [{kind: ServiceAccount, name: keystead-first-files, namespace: {{ .Release.Namespace | quote }}}]
+subjects: [{kind: ServiceAccount, name: {{ $account | quote }}, namespace: {{ .Release.Namespace | quote }}}]
 ---
 # This is no hook, because Helm would wait for one, while a restored pod may be waiting for its admission.
 # A job cannot be changed, so its name depends on its content.
-{{- $pod := include "keystead.firstFiles.pod" (dict "root" . "pods" $pods "secrets" $secrets) }}
+{{- $pod := include "keystead.firstFiles.pod" (dict "root" . "account" $account "pods" $pods "secrets" $secrets) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -49,7 +53,7 @@ spec:
 {{/* Without the labels of the other pods, whose network policies would keep it from the API server. */}}
 {{- define "keystead.firstFiles.pod" -}}
 {{- $placement := include "keystead.placement" . | fromYaml -}}
-{{- $_ := set $placement "serviceAccountName" "keystead-first-files" -}}
+{{- $_ := set $placement "serviceAccountName" .account -}}
 {{- $_ := set $placement "automountServiceAccountToken" true -}}
 metadata:
   labels: {{- merge (dict "app.kubernetes.io/name" "keystead-first-files") (.root.Values.podLabels | default dict) | toYaml | nindent 4 }}

@@ -1,5 +1,6 @@
 """Forwards each HTTP request to the authentication service, and returns that service's response."""
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable
 from http import HTTPStatus
@@ -30,6 +31,8 @@ RESPONSES_TO_INVALID_HTTP: Final = build_rejection_responses(
 _API_PATH: Final = b"/"
 _CONTENT_TYPE: Final = decoding.CONTENT_TYPE.encode()
 _HTTPS_PORT: Final = 443
+_PUBLIC_NAME_PATTERN: Final = re.compile(r".+\.[A-Za-z][A-Za-z0-9-]*")
+"""Neither an IP address, nor a name such as localhost."""
 _MAX_SHOWN_HOST_BYTES: Final = 260
 
 
@@ -45,15 +48,26 @@ class IdentityServiceHealth(msgspec.Struct, frozen=True):
 class FrontEndAddress(msgspec.Struct, frozen=True):
     """What tells a request that was signed for a front end from one for this service."""
 
-    port: int
+    ports: frozenset[int]
     names: tuple[str, ...] = ()
     """The names in its certificate. They count only on port 443, which a load balancer of this service may have too."""
+    own_names: tuple[str, ...] = ()
+    """The names in this service's certificate."""
 
     def is_host(self, host: bytes) -> bool:
         """Return whether a normalized Host header is this address."""
-        if self.port == _HTTPS_PORT:
-            return host.strip(b"[]") in {name.lower().encode() for name in self.names}
-        return host.endswith(b":%d" % self.port)
+        has_port = any(host.endswith(b":%d" % port) for port in self.ports)
+        return has_port or host.strip(b"[]") in {name.lower().encode() for name in self._list_names_on_https_port()}
+
+    def _list_names_on_https_port(self) -> Iterable[str]:
+        """Return the names that lead to a front end on port 443, whether directly or through a load balancer."""
+        if _HTTPS_PORT in self.ports:
+            return self.names
+        public = [name for name in self.names if _PUBLIC_NAME_PATTERN.fullmatch(name)]
+        if len(public) == 1:
+            return public
+        # Any of several names that both certificates have may be that of this service's load balancer.
+        return set(public) - set(self.own_names or public)
 
 
 class AuthenticationServiceClient(Protocol):

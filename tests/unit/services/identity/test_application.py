@@ -229,7 +229,9 @@ def test_a_request_signed_for_another_host_is_not_passed_on(host, is_signed, sta
         (7600, "keys.example:7600", 403),
         (7600, "192.0.2.1:7600", 403),
         (7600, "keys.example:7690", 200),
-        (7600, "keys.example", 200),
+        (7600, "keys.example", 403),
+        (7600, "login.example", 200),
+        (7600, "localhost", 200),
         (443, "Keys.example", 403),
         (443, "keys.example:443", 403),
         (443, "login.example", 200),
@@ -238,6 +240,15 @@ def test_a_request_signed_for_another_host_is_not_passed_on(host, is_signed, sta
 )
 def test_without_names_a_request_signed_for_the_front_end_is_not_passed_on(port, host, status):
     world = World()
-    world.application.front_end = FrontEndAddress(port, ("keys.example",))
+    world.application.front_end = FrontEndAddress(frozenset({port}), ("keys.example", "localhost", "192.0.2.1"))
     headers = FORM | {"Authorization": "AWS4-HMAC-SHA256 ...", "Host": host}
     assert asyncio.run(world.send_request(headers=headers)).status == status
+
+
+@pytest.mark.parametrize(
+    ("own_names", "refused"),
+    [(("login.example",), [b"keys.example"]), (("keys.example", "login.example"), []), ((), [])],
+)
+def test_a_name_that_may_be_that_of_its_own_load_balancer_is_accepted(own_names, refused):
+    address = FrontEndAddress(frozenset({7600}), ("keys.example", "login.example"), own_names)
+    assert list(filter(address.is_host, (b"keys.example", b"login.example"))) == refused
