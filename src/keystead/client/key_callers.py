@@ -31,7 +31,7 @@ class CallersQuery(msgspec.Struct, frozen=True):
 
 
 class Period(msgspec.Struct, frozen=True):
-    """What a query covers. Times are in seconds since the Unix epoch."""
+    """The time that a query covers. Times are in seconds since the Unix epoch."""
 
     start: int
     end: int | None

@@ -51,7 +51,7 @@ def find_missing_volume(path: Path, system: Path = Path("/")) -> Path | None:
     above = [mount for mount in mounts if real.is_relative_to(mount.point)]
     volumes = [mount.point for mount in above if not _repeats_own_place(mount, above)]
     missing = [point for point in _list_unmounted_points(mounts, system) if real.is_relative_to(point)]
-    return min((point for point in missing if not any(one.is_relative_to(point) for one in volumes)), default=None)
+    return min((point for point in missing if not any(path.is_relative_to(point) for path in volumes)), default=None)
 
 
 def find_mount_point(path: Path, system: Path = Path("/")) -> Path:
@@ -98,7 +98,7 @@ def _is_on_same_disks(copy: str, original: str, *, system: Path) -> bool:
 def _list_disks(device: Path) -> set[str]:
     """Return the disks below a partition, a logical volume or an array in sysfs. Anything else stands for itself."""
     if lower := list(device.glob("slaves/*")):
-        return {disk for one in lower for disk in _list_disks(one)}
+        return {disk for member in lower for disk in _list_disks(member)}
     real = Path(os.path.realpath(device))
     return {real.parent.name if os.path.lexists(real / "partition") else real.name}
 

@@ -155,7 +155,7 @@ def _conclude(client: StorageClient, position: RewrapProgress) -> int:
 
 
 def _check_default_key(client: StorageClient, bucket: str, key_id: str) -> list[Unread]:
-    """Return what is left to do unless the bucket gives the new key to new objects, or has no key of its own."""
+    """Return the step that is left if the bucket still gives another key to new objects."""
     status, body = client.request("GET", f"/{bucket}", "encryption=", {})
     if status >= HTTPStatus.MULTIPLE_CHOICES:
         problem = f"the default key of {bucket} cannot be read: {_parse_error(body)[1]}"

@@ -35,7 +35,7 @@ def select_expired_earlier_backups(
     now: int,
     measure_age: AgeMeter,
 ) -> list[EarlierBackup]:
-    """Return those to delete, oldest first. Only the restored host's own ``entries`` count towards ``keep``."""
+    """Return the backups to delete, oldest first. Only the restored host's own ``entries`` count towards ``keep``."""
     own = [entry.secrets for entry in entries if entry.is_usable]
     if len(own) < policy.keep or not own[-1].has_way_back:
         return []

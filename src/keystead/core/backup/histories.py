@@ -13,7 +13,7 @@ from keystead.core.identities.store import IdentityStore
 
 
 class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """What decides about access to keys, apart from their own records."""
+    """The settings that decide about access to keys, apart from the keys' own records."""
 
     domain_digests: Sequence[bytes] = ()
     """One for each stored version of the domain, oldest first."""

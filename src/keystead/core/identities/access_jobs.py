@@ -151,7 +151,7 @@ def find_unguarded_prefix(identity: Identity) -> str:
 
 
 def build_naming_statement(creator: str, until: str) -> dict[str, Any]:
-    """Return what a key policy must allow the job create: to name the new key, or else to discard it.
+    """Return the statement of a key policy that lets the job create name the new key, or else discard it.
 
     ``until`` is a time in ISO 8601. Without it, the creator could take the key back whenever it loses its name.
     """

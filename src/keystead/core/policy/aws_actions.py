@@ -1,7 +1,7 @@
 """The names of AWS's actions for S3, IAM and STS, as in its Service Authorization Reference of October 2026.
 
 Keystead serves only some of them. The others tell a policy that was written for AWS from a misspelt one. The names of
-operations would not do: ``s3:ListBucket`` is none, and ``s3:HeadObject`` is no action.
+operations would not do: ``s3:ListBucket`` is only an action, and ``s3:HeadObject`` only an operation.
 """
 
 from typing import Final

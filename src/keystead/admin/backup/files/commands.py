@@ -121,7 +121,7 @@ def replay_changes_and_find_losses(
     lost += [*omissions.describe(), *omissions.describe_uncertain()]
     if source is not None and source.until is None:
         # What belongs to an earlier epoch was given up by the restore or the accepted loss that ended it.
-        expected = [one for one in (*known, *replaced) if one.checkpoint.epoch >= database.checkpoint.epoch]
+        expected = [backup for backup in (*known, *replaced) if backup.checkpoint.epoch >= database.checkpoint.epoch]
         gaps += [f"the result lacks {name}" for name in keys.find_omissions(expected).describe()]
     gaps += _find_closed_keys(copy, summary, dialog)
     return replace(summary, lost=tuple(dict.fromkeys(lost)), lost_revocations=tuple(sorted(revocations)), gaps=gaps)

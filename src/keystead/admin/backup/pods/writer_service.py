@@ -127,7 +127,7 @@ class WriterService:
     def _apply_settings(self, settings: BackupSettings, secret: keys.WriterSecret) -> None:
         former = continuous_files.read_state_file(self._data, state_files.SETTINGS_FILE, BackupSettings)
         remarks: list[Remark] = []
-        if settings.s3 is None:  # a pod starts only with its volumes, so this is no empty mount point
+        if settings.s3 is None:  # a pod starts only with its volumes, so this one is mounted
             coordinator = self._data / service_names.COORDINATOR_SERVICE
             create_stream_directory(Path(settings.target), settings.place.stream_id, coordinator)
         if former is not None:

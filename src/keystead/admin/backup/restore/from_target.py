@@ -202,7 +202,7 @@ def _suggest_start(reports: Mapping[Path, RestoreReport], data: Path, recovery_k
 
 
 def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: Path) -> Remark:
-    # The directory of an extra copy is no target for automatic backups.
+    # Automatic backups must not go to the directory of an extra copy.
     if "/" not in report.backup:
         return Remark("backups are off on the restored host; see docs/how-to/back-up-and-restore.md")
     words = ["backup", "setup", "--to", options.source.target, "--recovery-key", str(options.recovery_key)]
