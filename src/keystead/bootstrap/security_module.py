@@ -25,6 +25,7 @@ from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.bootstrap.runtime.trust_anchors import TrustedRegions, load_trusted_key, watch_partner_domains
 from keystead.core import emergency_mode
+from keystead.core.audit.breaks import create_empty_extent
 from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -140,6 +141,8 @@ async def _serve(
         hsm_monitor = monitoring.HsmMonitor(slot, disk, clock, event_log)
         module = SecurityModule(state_store, pin, host, event_log, rsa_keys, trust_anchors)
         module.resume()
+        with suppress(OSError):  # a module also starts on a full disk
+            create_empty_extent(log.parent, log.name)
         volume.poll()
         started = partial(
             event_log.log,

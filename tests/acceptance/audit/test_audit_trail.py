@@ -2,7 +2,9 @@
 
 import json
 import shlex
+import shutil
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -51,6 +53,19 @@ def test_each_request_is_found_by_its_request_id(service: Service) -> None:
     verified = run_keystead_command("audit", "verify", "--data", str(service.data), "--json")
     assert verified.returncode == 0, verified.stderr
     assert sum(trail["uses"] for trail in json.loads(verified.stdout)) >= len((made, sealed, failed))
+
+
+def test_the_deleted_trail_of_a_stopped_module_does_not_pass_as_unused(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with running_keystead(data) as service:
+        service.create_client().create_key()
+    verifying = ("audit", "verify", "--data", str(data))
+    assert run_keystead_command(*verifying).returncode == 0
+    trail = next(data.glob("module-*/audit"))
+    shutil.rmtree(trail)
+    trail.with_name(".audit.extent.json").unlink()
+    verified = run_keystead_command(*verifying)
+    assert (verified.returncode, "verdict: partial" in verified.stdout) == (6, True)
 
 
 def test_the_events_of_a_grant_name_its_id_but_not_its_token(service: Service) -> None:

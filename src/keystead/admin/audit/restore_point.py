@@ -9,9 +9,10 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.audit.breaks import RESTORE_TIME_FILE
+from keystead.core.audit.breaks import RESTORE_TIME_FILE, create_empty_extent
 from keystead.core.identities.store import AuditTrailPosition
 from keystead.errors import OperatorError
+from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.data_directory import REGIONS_DIRECTORY
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock, HostDisk
@@ -39,6 +40,7 @@ def record_restore_point(data: Path) -> None:
     """Mark a data directory as just restored; raises OSError."""
     for module in filter(Path.is_dir, [*data.glob("module-*"), *data.glob(f"{REGIONS_DIRECTORY}/*/module-*")]):
         HostDisk(module).write(RESTORE_TIME_FILE, b"%d" % HostClock().now())
+        create_empty_extent(HostDisk(module), AUDIT_DIRECTORY)
     positions: tuple[AuditTrailPosition, ...] = ()
     with suppress(OperatorError):  # an unreadable identity store must not prevent the restore of the keys
         positions = read_trail_positions(data)

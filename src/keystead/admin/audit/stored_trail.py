@@ -112,6 +112,11 @@ class StoredTrail:
         """The ID of the module or service that wrote the trail; empty if it is unknown."""
         return self.reader.module or self.extent.author
 
+    def has_extent(self) -> bool:
+        """Return whether a writer or a restore has recorded what the trail's directory holds; raises OperatorError."""
+        with self._convert_errors():
+            return self.directory is not None and call_at(self.directory, _has_extent)
+
     @property
     def gaps(self) -> dict[breaks.Gap, bool]:
         """The gaps that pruning cannot explain, and whether each is excused."""
@@ -342,6 +347,10 @@ class StoredTrail:
 def _read_state(directory: Path) -> tuple[breaks.TrailExtent, breaks.AcknowledgedBreaks]:
     parent = HostDisk(directory.parent)
     return breaks.read_extent(parent, directory.name), breaks.read_acknowledged_breaks(parent, directory.name)
+
+
+def _has_extent(directory: Path) -> bool:
+    return breaks.has_extent(HostDisk(directory.parent), directory.name)
 
 
 def _write_acknowledged_breaks(directory: Path, acknowledged: breaks.AcknowledgedBreaks) -> None:

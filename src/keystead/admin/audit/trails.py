@@ -54,7 +54,7 @@ from keystead.host.config.pods import parse_pod_name
 from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.coverage import Coverage, Unread, report_unfinished
 from keystead.output.formatting import format_command, format_time, parse_time_or_age
-from keystead.persistence.domain.domain_directory import GENESIS_FILE
+from keystead.persistence.domain.domain_directory import GENESIS_FILE, read_data_format_level
 from keystead.services.archiver.archives import Archive, list_expected_trail_names
 
 _INTERNAL_OPERATIONS: Final = (
@@ -78,6 +78,9 @@ _TRAIL_PATTERNS: Final = (
 )
 """Where a data directory has its trails."""
 _EMPTY_ARCHIVE_ADVICE: Final = "use the value of --audit-archive; the archiver copies new records within about a minute"
+_VANISHED_TRAIL_ADVICE: Final = "if the module has never run, start it; otherwise, look in your audit archives"
+_MIN_FORMAT_LEVEL_FOR_EMPTY_EXTENTS: Final = 12
+"""Below it, a module of an earlier version may run, which records nothing until its first request."""
 _DATE_PATTERN: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _ACCESS_KEY_PATTERN: Final = re.compile("A[KS]IA[A-Z0-9]{16}")
 _PLAIN_WORDING_BY_PATTERN: Final = {
@@ -436,9 +439,6 @@ class AuditSearch:
 
     def _lacks_start_of_period(self, trail: StoredTrail) -> bool:
         """Return whether the absence of a trail's older files makes the answer incomplete."""
-        # Identities can go unchanged for months, and earlier versions have not recorded the age of what they deleted.
-        if _is_identity_trail(trail.name) and not trail.extent.removed.part:
-            return False
         # An earlier trail of the same writer can have those files, or go on until after the period.
         own = [other for other in self._trails if other.writer == trail.writer]
         earlier = [other for other in own if 0 < other.first_time < trail.first_time]
@@ -526,15 +526,13 @@ def verify_trails(
 
     Raises OperatorError if a trail is broken. Returns WAITING if something could not be verified.
     """
+    if archive and source.directory and not source.is_data_named:
+        # The trails of an installation that happens to be here would make up for files that the archive lacks.
+        source = msgspec.structs.replace(source, data=source.directory)
     digests = frozenset(map(_parse_head_digest, heads))
     accepted = list(map(gaps.parse_gap, accepted_breaks))
     ends = [] if directories else list(_read_known_ends(source.data))
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end, _ in ends]))
-    if archive and source.directory and not directories and _is_initialized_data_directory(source.data):
-        terminal.print_message(
-            f"warning: the trails in {source.data} are read too, and make up for files that the archive lacks",
-            "to verify the archive alone, name an empty directory with --data",
-        )
     has_documents = _has_domain_documents(source, directories, archive)
     _read_whole_trails(trails)
     if has_documents:
@@ -548,7 +546,11 @@ def verify_trails(
         _acknowledge_breaks(trails, archive, accepted)
         gaps.judge_trails(trails, archive, accepted)
     _settle_unarchived_blocks(trails, acknowledge=acknowledge)
-    absent = _find_absent_writers(trails, source) if has_documents and (archive or source.directory) else {}
+    empty = [] if directories else [trail for trail in trails if trail.directory and not trail.first_part]
+    vanished = [trail.name for trail in empty if _may_be_deleted(trail, source.data)]
+    absent: dict[str, str] = {}
+    if has_documents and (archive or source.directory):
+        absent = _find_absent_writers(trails, source, [trail.name for trail in empty if trail.name not in vanished])
     options: list[object] = [word for directory in directories for word in ("--trail", directory)]
     options += ["--archive", archive] if archive else []
     options += ["--allow-missing-start"] if allow_missing_start else []
@@ -559,40 +561,29 @@ def verify_trails(
             # On its own disk, a trail lacks the files that its writer deleted once they were archived.
             _require_first_files([trail for trail in trails if archive or (directories and not trail.extent.author)])
         _require_heads(trails, digests)
-        conclusion = conclude(trails, [*absent.values(), *UNREAD_PODS.get()])
+        conclusion = conclude(trails, [*dict.fromkeys([*absent.values(), *vanished]), *UNREAD_PODS.get()])
     finally:
         _print_reports(trails, absent, conclusion, as_json=as_json)
     is_installation = not directories and _is_initialized_data_directory(source.data)
     _name_other_places(source.data if is_installation else None, archive, "verified")
     unverified = [*list_unverified(trails), *list_unread_pods()]
-    unverified += _describe_absent_writers(trails, absent, accepted, source)
+    unverified += [
+        Unread(f"no trail of {name} was read", f"if it was never used, add --accept-break {writer}:all")
+        for writer, name in absent.items()
+        if Gap(writer, 0, 0) not in accepted
+    ]
+    unverified += [Unread(f"the trail of {name} may have been deleted", _VANISHED_TRAIL_ADVICE) for name in vanished]
     # Breaks are also acknowledged in a writer's container, where no domain can be named.
     unverified += [] if has_documents or acknowledge else [_describe_unchecked_signers(source)]
     return report_unfinished(unverified)
 
 
-def _describe_absent_writers(
-    trails: Sequence[StoredTrail], absent: Mapping[str, str], accepted: Collection[Gap], source: DomainDocumentLocation
-) -> list[Unread]:
-    idle = _find_idle_local_writers(trails, absent, source) if absent else set()
-    return [
-        Unread(f"no trail of {name} was read", f"if it was never used, add --accept-break {writer}:all")
-        for writer, name in absent.items()
-        if Gap(writer, 0, 0) not in accepted and writer not in idle
-    ]
-
-
-def _find_idle_local_writers(
-    trails: Sequence[StoredTrail], absent: Collection[str], source: DomainDocumentLocation
-) -> set[str]:
-    """Return the absent writers that run on this host, whose own directories show that they have no records."""
-    states, idle = [read_domain(source).state], set()
-    for trail in trails:
-        if trail.directory and not trail.first_part:
-            candidates = {signer.hex() for signer in _find_allowed_signers(states, trail.name)}.intersection(absent)
-            if len(candidates) == 1:  # other hosts have directories of the same name
-                idle |= candidates
-    return idle
+def _may_be_deleted(trail: StoredTrail, data: Path) -> bool:
+    """Return whether nothing shows that a local trail without files has never had any."""
+    if _is_identity_trail(trail.name):  # the identity store shows that
+        return False
+    level = read_data_format_level(system.HostDisk(data / data_directory.DOMAIN_DIRECTORY))
+    return level >= _MIN_FORMAT_LEVEL_FOR_EMPTY_EXTENTS and not trail.has_extent()
 
 
 def _has_domain_documents(source: DomainDocumentLocation, directories: Collection[Path], archive: str) -> bool:
@@ -628,14 +619,22 @@ def _print_reports(
         terminal.print_lines(*chain.from_iterable(map(_format_summary, trails)), *warnings, *conclusion.format_lines())
 
 
-def _find_absent_writers(trails: Sequence[StoredTrail], source: DomainDocumentLocation) -> dict[str, str]:
-    """Name by ID each past or present module and authentication service of which no file was read."""
+def _find_absent_writers(
+    trails: Sequence[StoredTrail], source: DomainDocumentLocation, unused: Sequence[str]
+) -> dict[str, str]:
+    """Name by ID each past or present module and authentication service of which no file was read.
+
+    The writers of this host's ``unused`` trails are left out.
+    """
     view = read_domain(source)
     names: dict[bytes, str] = {}
     for state in chain((before for before, _ in view.iter_verified_tokens()), [view.state]):
         names.update((party.id, party.name) for party in state.members if party.id in state.active_member_ids)
         names.update((party.id, party.name) for party in state.operators if Permission.VOUCH in party.permissions)
     found = {trail.writer for trail in trails if trail.first_part}
+    candidates = [{*_find_allowed_signers([view.state], name)} - found for name in unused]
+    # Other hosts have directories of the same name.
+    found.update(*(signers for signers in candidates if len(signers) == 1))
     return {writer.hex(): name for writer, name in names.items() if writer not in found}
 
 

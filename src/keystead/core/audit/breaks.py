@@ -85,6 +85,17 @@ def read_extent(parent: Disk, directory: str) -> TrailExtent:
     return _decode(parent.read(format_file_name(directory, EXTENT_FILE_SUFFIX)), TrailExtent)
 
 
+def has_extent(parent: Disk, directory: str) -> bool:
+    """Return whether anything is recorded about the trail in a subdirectory of ``parent``; raises OSError."""
+    return parent.read(format_file_name(directory, EXTENT_FILE_SUFFIX)) is not None
+
+
+def create_empty_extent(parent: Disk, directory: str) -> None:
+    """Unless a trail has an extent, record that it has no files, which tells it from a deleted one; raises OSError."""
+    if not has_extent(parent, directory):
+        parent.write(format_file_name(directory, EXTENT_FILE_SUFFIX), b"{}")
+
+
 def read_acknowledged_breaks(parent: Disk, directory: str) -> AcknowledgedBreaks:
     """Return the acknowledged breaks of the trail in a subdirectory of ``parent``; raises OSError."""
     return _decode(parent.read(format_file_name(directory, ACKNOWLEDGED_FILE_SUFFIX)), AcknowledgedBreaks)

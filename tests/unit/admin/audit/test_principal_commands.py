@@ -164,3 +164,13 @@ def test_a_position_in_an_expired_file_is_no_truncation(shell: Shell) -> None:
     trail.remove_oldest_file(1, compute_file_digest(log.read(1)))
     log.close()
     shell("audit", "verify")
+
+
+def test_a_search_is_partial_if_the_oldest_file_has_vanished(shell: Shell) -> None:
+    shell("principal", "put", "user/ada")
+    folder = shell.data / "authentication" / format_audit_trail_directory_name(SERVICE.operator.id)
+    log = HostLog(folder)
+    MultiProcessAuditTrail(log, OperatorKeySigner(SERVICE.key)).rotate_file_if_old(2**53)
+    log.close()
+    (folder / "1.log").unlink()
+    assert "older records of authentication are not here" in shell("audit", "show", ending=ExitStatus.WAITING)

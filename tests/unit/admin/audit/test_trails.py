@@ -20,15 +20,17 @@ from keystead.admin.audit.stored_trail import StoredTrail
 from keystead.admin.audit.trails import AuditFilterOptions, parse_filter
 from keystead.bootstrap.archiver import open_archive
 from keystead.cli.app import run_cli
+from keystead.core.audit.breaks import create_empty_extent
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 from keystead.host.data_directory import INSTALLATION_FILE, DataDirectory, Installation
+from keystead.host.directory_stamp import write_stamp
 from keystead.host.system import HostDisk, HostLog
 from keystead.host.terminal import ExitStatus
 from keystead.output.formatting import format_time
-from keystead.persistence.domain.domain_directory import publish_genesis_document
+from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE, publish_genesis_document
 from keystead.services.archiver.archives import Archive, format_audit_file_name
 from tests.simulators.audit_trails import (
     ACCOUNT,
@@ -305,6 +307,18 @@ def test_a_module_that_did_nothing_has_no_trail(shell: Shell, data: Path) -> Non
     assert "module-2: no records yet" in shell("verify")
 
 
+def test_a_deleted_trail_is_told_from_that_of_an_unused_module(shell: Shell, data: Path, archive: Path) -> None:
+    """From format level 12, every module has recorded at its start that it has no files yet."""
+    HostDisk(data / "domain").write(DATA_FORMAT_LEVEL_FILE, b"12")
+    (data / "module-2" / "audit" / "1.log").unlink()
+    (data / "module-2" / "audit").rmdir()
+    for options in ((), ("--archive", str(archive))):
+        assert "the trail of module-2 may have been deleted" in shell("verify", *options, ending=ExitStatus.WAITING)
+    create_empty_extent(HostDisk(data / "module-2"), "audit")
+    for options in ((), ("--archive", str(archive))):
+        assert "verdict: intact" in shell("verify", *options)
+
+
 def test_a_truncated_trail_is_detected_with_a_recorded_head_digest(shell: Shell, data: Path) -> None:
     """The remaining trail is valid. Only a recorded head shows that its end is missing."""
     head = shell.verify_trails()[0]["head"]
@@ -449,14 +463,15 @@ def test_audit_files_removed_from_the_disk_are_read_from_the_archive(shell: Shel
     assert shell.list_shown_requests("--archive", str(archive), "--since", "2027-01-15T08:00:07") == [8]
 
 
-def test_an_auditor_on_the_host_learns_that_its_trails_count_too(archive, data, tmp_path, capsys):
+def test_an_auditor_on_the_host_reads_its_trails_only_on_request(archive, data, monkeypatch, capsys):
+    """They would make up for files that the archive lacks, as it does those of module-2."""
+    monkeypatch.chdir(data.parent)
+    data = data.rename("keystead-data")
+    write_stamp(data)
     options = ["--archive", str(archive), "--domain-directory", str(data / "domain"), "--domain", DOMAIN]
-    (tmp_path / "empty").mkdir()
-    for directory in (data, tmp_path / "empty"):
-        assert run_cli(["audit", "verify", *options, "--data", str(directory)]) == (
-            ExitStatus.DONE if directory == data else ExitStatus.WAITING  # the archive lacks module-2
-        )
-        assert ("are read too" in capsys.readouterr().err) == (directory == data)
+    assert run_cli(["audit", "verify", *options]) == ExitStatus.WAITING
+    assert "no trail of module-2 was read" in capsys.readouterr().err
+    assert run_cli(["audit", "verify", *options, "--data", str(data)]) == ExitStatus.DONE
 
 
 def test_an_archive_is_verified_without_the_service(
