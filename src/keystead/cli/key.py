@@ -54,7 +54,7 @@ app = typer.Typer(
 
 @app.command()
 @add_connection_options
-def create(
+def create(  # noqa: PLR0913 - one for each option
     name: Annotated[str, typer.Argument(help="Name of the key, which becomes the alias alias/NAME.")],
     *,
     description: DescriptionOption = None,
@@ -65,6 +65,7 @@ def create(
     ] = None,
     usage: UsageOption = None,
     policy: PolicyOption = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Accept a --policy that risks a lockout.")] = False,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
@@ -79,7 +80,7 @@ def create(
         tags=parse_unique_pairs(tag, "--tag"),
         policy=None if policy is None else read_policy_file(policy),
     )
-    raise typer.Exit(create_key(connection, key, as_json=as_json))
+    raise typer.Exit(create_key(connection, key, yes=yes, as_json=as_json))
 
 
 @app.command("import")
@@ -98,7 +99,7 @@ def import_(  # noqa: PLR0913 - one for each option
     rotate: Annotated[
         bool, typer.Option("--rotate", help="Rotate an imported symmetric key to this material.")
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Import even a key that is obviously not random.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Accept a key that is not random, or a risky --policy.")] = False,
     policy: PolicyOption = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,

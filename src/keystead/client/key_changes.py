@@ -17,14 +17,13 @@ import msgspec
 
 from keystead import errors
 from keystead.client.connection import connect
-from keystead.client.key_labels import require_valid_tags
+from keystead.client.key_labels import confirm_needed_labels, require_valid_tags
 from keystead.client.key_names import build_new_alias, resolve_key
 from keystead.client.key_reports import (
     KeyReport,
     build_report,
     describe_loss_of_data,
     warn_if_terraform_refuses_id,
-    warn_of_fragile_policy,
     warn_of_recent_use,
     warn_of_related_keys,
 )
@@ -83,11 +82,11 @@ def read_policy_file(path: Path) -> str:
         raise errors.ForbiddenError(f"cannot read {path} as text: {error}", "save the file as UTF-8") from None
 
 
-def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bool) -> int:
+def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, yes: bool = False, as_json: bool) -> int:
     """Check the options, connect, and create a key."""
     key = complete_key_options(key)
     with connect(options) as client:
-        return create_named_key(client, key, as_json=as_json)
+        return create_named_key(client, key, yes=yes, as_json=as_json)
 
 
 def complete_key_options(key: CreateKeyOptions) -> CreateKeyOptions:
@@ -102,12 +101,13 @@ def create_named_key(
     key: CreateKeyOptions,
     *,
     import_material: Callable[[str], None] | None = None,
+    yes: bool,
     as_json: bool,
 ) -> int:
     """Create a key with an alias, and print its ARN."""
-    report = add_named_key(client, key, print_message, import_material)
     if key.policy:
-        warn_of_fragile_policy(client, report.arn)
+        confirm_needed_labels(client, key.policy, build_new_alias(key.name), key.tags, yes=yes)
+    report = add_named_key(client, key, print_message, import_material)
     return _print_new_key(report, as_json=as_json)
 
 

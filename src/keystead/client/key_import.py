@@ -62,7 +62,7 @@ def import_key(
             _require_random_material(file, material, yes=yes)
             send = partial(_send_material, client, material)
             key = key_changes.complete_key_options(replace(key, spec=spec))
-            return key_changes.create_named_key(client, key, import_material=send, as_json=as_json)
+            return key_changes.create_named_key(client, key, import_material=send, yes=yes, as_json=as_json)
         _send_material(client, material, existing["Arn"])
         metadata = client.request("DescribeKey", KeyId=existing["Arn"])["KeyMetadata"]
     print_message(f"imported without an expiry into the existing key {key.name}, whose state is {metadata['KeyState']}")

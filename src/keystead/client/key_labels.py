@@ -157,6 +157,22 @@ def _format_list(items: Sequence[str] | None) -> str:
     return "(you may not read this)" if items is None else ", ".join(items) or "(none)"
 
 
+def confirm_needed_labels(client: KmsClient, policy: str, alias: str, tags: Mapping[str, str], *, yes: bool) -> None:
+    """Ask before a new key gets a policy that any client could put beyond repair, by removing a name or tag."""
+    arn = f"arn:aws:kms:{client.region}:{client.get_caller_identity().account}:key/new"
+    try:
+        needed = find_needed_labels(KeyFacts(arn=arn, policy=policy, aliases=(alias,), tags=tags))
+    except errors.ServiceError:  # the policy is malformed, which CreateKey reports
+        return
+    if labels := _name_labels(needed):
+        question = f"Whoever removes {labels} may lock everybody out of the key's policy for ever. Create it anyway?"
+        require_yes(question, yes=yes, outcome="no key was created", otherwise=_LOCKOUT_ADVICE)
+
+
+def _name_labels(labels: Labels) -> str:
+    return ", ".join([*labels.aliases, *(f"the tag {name}" for name in labels.tags)])
+
+
 def warn_of_needed_labels(key: KeyFacts) -> None:
     """Warn if the right to change a key's policy depends on its names or tags."""
     for remark in describe_needed_labels(find_needed_labels(key)):
@@ -165,9 +181,9 @@ def warn_of_needed_labels(key: KeyFacts) -> None:
 
 def describe_needed_labels(needed: Labels) -> Iterator[Remark]:
     """Yield a warning if the right to change a key's policy depends on any names or tags."""
-    if labels := [*needed.aliases, *(f"the tag {name}" for name in needed.tags)]:
+    if labels := _name_labels(needed):
         yield Remark(
-            f"warning: the right to change the key's policy depends on {', '.join(labels)}; "
+            f"warning: the right to change the key's policy depends on {labels}; "
             "removing that may lock everybody out for ever",
             [_LOCKOUT_ADVICE],
         )

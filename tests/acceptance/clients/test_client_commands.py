@@ -29,6 +29,7 @@ from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, Service, running_keystead
+from tests.unit.core.access.label_policies import allow, build_policy, require_tag
 
 pytestmark = pytest.mark.slow
 
@@ -149,6 +150,20 @@ def test_show_omits_what_the_caller_may_not_read(shell: Shell) -> None:
     shell.run("key", "create", name, "--spec", "ECC_NIST_P256", "--usage", "SIGN_VERIFY", "--policy", "policy")
     shown = shell.read_json("key", "show", name)
     assert (shown["spec"], shown["tags"], shown["rotations"]) == ("ECC_NIST_P256", None, [])
+
+
+def test_a_policy_that_needs_a_tag_needs_confirmation(shell: Shell) -> None:
+    name = f"key-{uuid.uuid4().hex}"
+    Path("policy").write_text(build_policy(allow(require_tag("team"))))
+    refusal = shell.run("key", "create", name, "--tag", "team=red", "--policy", "policy", status=ExitStatus.REFUSED)
+    assert "Whoever removes the tag team may lock everybody out" in refusal
+    shell.follow_advice()
+    assert shell.read_json("key", "show", name)["tags"] == {"team": "red"}
+
+
+def test_a_malformed_policy_is_reported_by_the_service(shell: Shell) -> None:
+    Path("policy").write_text("{")
+    assert "MalformedPolicy" in shell.run("key", "create", "malformed", "--policy", "policy", status=ExitStatus.REFUSED)
 
 
 def test_shred_explains_the_permission_and_asks_first(shell: Shell, client, name: str, monkeypatch) -> None:

@@ -35,7 +35,7 @@ ASKING_COMMANDS = {
     "client/key_changes.py": ["key shred", "key suspend"],
     "client/key_deletion.py": ["key delete"],
     "client/key_import.py": ["key import"],
-    "client/key_labels.py": ["key tag", "key name"],
+    "client/key_labels.py": ["key tag", "key name", "key create", "key import"],
 }
 """The files that ask through ``host.questions``, and their commands."""
 
