@@ -1,6 +1,7 @@
 """The commands for files and pipes in the format of the AWS Encryption SDK."""
 
 import re
+import sys
 from typing import Annotated
 
 import typer
@@ -131,6 +132,8 @@ def reencrypt(  # noqa: PLR0913 - one for each option
 
     if mode is not None and not re.fullmatch(r"0?[0-7]{3}", mode):
         raise UsageError(f"--mode {mode} is not a file mode", "use three octal digits, such as 640")
+    if mode is not None and sys.platform == "win32":
+        raise UsageError("--mode has no effect on Windows", "omit it; the files keep their access control lists")
     if not source_profile and (source_profile, source_region) != (None, None):
         raise UsageError("no source profile is named", "add --source-profile NAME")
     if source_profile and not key:

@@ -66,9 +66,8 @@ BoundedHistoryOption = Annotated[
         show_default="bounded",
     ),
 ]
-ListenAddressOption = Annotated[
-    str, typer.Option("--host", help="The address to listen on. Any address but loopback requires TLS.")
-]
+_LISTEN_ADDRESS_HELP: Final = "The address to listen on. Any address but loopback requires TLS."
+ListenAddressOption = Annotated[str, typer.Option("--host", help=_LISTEN_ADDRESS_HELP)]
 Port = Annotated[int, typer.Option(min=1, max=65535, help="The port to listen on.")]
 TlsCert = Annotated[Path | None, typer.Option(help="Certificate chain, PEM.")]
 TlsKey = Annotated[
@@ -361,7 +360,7 @@ def up(  # noqa: PLR0913, options of a command
     context: typer.Context,
     *,
     data: UpDataOption = DEFAULT_DATA_DIRECTORY,
-    host: ListenAddressOption = "127.0.0.1",
+    host: Annotated[str, typer.Option(envvar="KEYSTEAD_LISTEN_ADDRESS", help=_LISTEN_ADDRESS_HELP)] = "127.0.0.1",
     port: Annotated[
         int, typer.Option(min=0, max=65535, help="The port to listen on; 0 picks a free port.")
     ] = DEFAULT_PORT,

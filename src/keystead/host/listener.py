@@ -174,9 +174,14 @@ def require_current_certificate(file: Path) -> None:
         raise ForbiddenError(problem, "use a current certificate, or correct this host's clock")
 
 
-def warn_unless_current_certificate(file: Path | None) -> None:
-    """Warn instead, where a refusal would keep an installation from starting or from being restored."""
-    if file is not None and (problem := _describe_invalid_period(file)):
+def check_certificate_period(file: Path, *, is_new: bool) -> None:
+    """Refuse a new certificate that is not current; raises ForbiddenError.
+
+    One that is already in use only gets a warning, because a refusal would stop a restart or a restore.
+    """
+    if is_new:
+        require_current_certificate(file)
+    elif problem := _describe_invalid_period(file):
         print_message(f"warning: {problem}", f"replace the file; {_DOCUMENTATION_HINT}")
 
 

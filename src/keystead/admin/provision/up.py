@@ -33,10 +33,10 @@ from keystead.host.data_directory import (
 from keystead.host.endpoint import warn_of_uncertain_name, warn_of_unreadable_ca_bundle
 from keystead.host.listener import (
     bind_listener,
+    check_certificate_period,
     choose_public_host_name,
     is_name_covered,
     require_tls_unless_loopback,
-    warn_unless_current_certificate,
 )
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.host.restore_marker import require_no_unfinished_restore
@@ -303,7 +303,8 @@ def build_plan(
     names = options.tls_names if options.tls_cert is None else read_certificate_names(options.tls_cert)
     warn_of_unreadable_ca_bundle(options.tls_cert)
     for certificate in (options.tls_cert, *(server.tls_cert for server in select_tls_servers(options).values())):
-        warn_unless_current_certificate(certificate)
+        if certificate is not None:
+            check_certificate_period(certificate, is_new=installation is None)
     check_public_name(options.public_name, names)
     warn_of_uncertain_name(options.host, names, options.public_name)
     checked: dict[str, Any] = {

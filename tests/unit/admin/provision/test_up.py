@@ -270,6 +270,25 @@ def test_a_restored_directory_without_root_secrets_is_not_started(tmp_path: Path
     check_root_secrets_exist(plan)
 
 
+def test_an_expired_certificate_stops_only_the_first_start(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    certificate, key = create_localhost_certificate(tmp_path, x509.DNSName("localhost"), ends=1_600_000_000)
+    directory, options = DataDirectory(tmp_path), make_options(tmp_path, tls_cert=certificate, tls_key=key)
+    with pytest.raises(ForbiddenError, match="expired at"):
+        build_plan(directory, options, 3, 7600)
+    directory.complete_initialization(Installation("111122223333", "eu-central-1", "ab" * 32))
+    build_plan(directory, options, 3, 7600)
+    assert "expired at" in capfd.readouterr().err
+
+
+def test_the_address_of_the_trial_image_gives_way_to_an_option(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts: list[str] = []
+    monkeypatch.setattr("keystead.admin.provision.up.run_all_services", lambda options: hosts.append(options.host) or 0)
+    monkeypatch.setenv("KEYSTEAD_LISTEN_ADDRESS", "127.0.0.2")
+    for options in ((), ("--host", "::1")):
+        assert run_cli(["up", "--data", str(tmp_path), *options]) == 0
+    assert hosts == ["127.0.0.2", "::1"]
+
+
 def test_a_missing_archive_stops_no_service(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Its disk may not be mounted yet. What can never be an archive is refused."""
     directory, place = DataDirectory(tmp_path), str(tmp_path / "archive")

@@ -107,6 +107,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         production_host.check_certificates_readable(
             replace(options, tls_key=None) if _find_private_tls_key(host) else options
         )
+        production_host.check_certificate_periods(options)
         desired = _plan_configurations(host, service, options)
         is_running = not is_in_containers and service_restarts.is_host_running(host.root)
         if is_running:

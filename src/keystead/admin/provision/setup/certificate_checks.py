@@ -44,7 +44,6 @@ def check_certificate_files(certificate: Path, key: Path, root: Path) -> None:
             "give absolute paths for the certificate and key",
         )
     listener.load_tls_context(str(prepend_root_directory(root, certificate)), str(prepend_root_directory(root, key)))
-    listener.warn_unless_current_certificate(prepend_root_directory(root, certificate))
     warn_of_unreadable_ca_bundle(prepend_root_directory(root, certificate))
 
 

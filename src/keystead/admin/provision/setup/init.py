@@ -126,7 +126,9 @@ def _install_host(
 ) -> ProvisionedHost:
     """Install the staged data, or else that of a new domain."""
     production_host.check_certificates_readable(options)
-    if (installation := incoming.read_installation()) is None:
+    installation = incoming.read_installation()
+    production_host.check_certificate_periods(options, is_restored=installation is not None)
+    if installation is None:
         require_no_unfinished_restore(incoming.path)
         require_no_unfinished_restore(options.state_directory)
         production_host.check_database(options)

@@ -377,6 +377,7 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
             production_host.start_services(options)
             return ExitStatus.DONE
         production_host.check_certificates_readable(options)
+        production_host.check_certificate_periods(options)
         if incoming.read_installation() is None:
             if options.root == Path("/"):  # while an image is built, the database may be unreachable
                 production_host.check_database(options, invitation.domain)

@@ -125,6 +125,19 @@ def check_certificates_readable(options: HostOptions) -> None:
         certificate_checks.require_readable_by_service(service, paths, options.root)
 
 
+def check_certificate_periods(options: HostOptions, *, is_restored: bool = False) -> None:
+    """Raise ForbiddenError if an option names a certificate that is not current, unless the host is restored."""
+    files = {
+        "--tls-cert": options.tls_cert,
+        "--identity-tls-cert": options.identity_tls_cert,
+        **{f"--{name}-tls-cert": server.tls_cert for name, server in select_tls_servers(options).items()},
+    }
+    for option, file in files.items():
+        if file is not None:
+            path = install_files.prepend_root_directory(options.root, file)
+            listener.check_certificate_period(path, is_new=option in options.given and not is_restored)
+
+
 def warn_about_unencrypted_disks(options: HostOptions) -> None:
     """Warn if a copy of the disk would yield the host's secrets. The secrets of pods are in the cluster instead."""
     if DEPLOYMENT_TARGETS[options.layout].has_pods:

@@ -209,14 +209,14 @@ def _build_report(levels: FormatLevelStatus) -> UpgradeReport:
 
 
 def _require_confirmation(report: UpgradeReport, data: Path) -> None:
-    """Ask the operator to confirm; raises OperatorError without a confirmation."""
+    """Ask the operator to confirm; raises ForbiddenError without a confirmation."""
     warning = (
         f"Version {report.oldest_version} will no longer start on this data. The only way to roll back is to restore a "
         "backup, which loses all later changes."
     )
     if confirm(f"{warning} Finish the upgrade?"):
         return
-    raise errors.OperatorError(
+    raise errors.ForbiddenError(
         f"the upgrade was not finished, because it needs your confirmation. {warning}",
         f"to confirm, run {format_command('upgrade', 'finish', '--yes', data=data)}",
     )

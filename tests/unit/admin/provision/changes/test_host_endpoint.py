@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 
 import pytest
 from cryptography import x509
@@ -68,6 +69,24 @@ def test_every_command_names_an_expired_certificate(tmp_path, capsys):
     host.run(f"host trust add {certificate}")
     assert "expired at 2020-09-13" in capsys.readouterr().err
     assert "expired at 2020-09-13" in expect_refusal(host, f"{OWN} --replace-authority", capsys)
+
+
+def test_an_expired_certificate_sets_up_no_host_and_no_service(tmp_path, capsys):
+    host = TlsHost(tmp_path / "a").init()
+    create_localhost_certificate(host.root, x509.DNSName(NAME), ends=PAST)
+    adding = f"host add-service identity {OWN.replace('--', '--identity-')} --output {tmp_path}/request"
+    host.run(adding, ExitStatus.REFUSED)
+    assert "expired at 2020-09-13" in capsys.readouterr().err
+    assert not (host.etc / "identity.toml").exists()
+    create_localhost_certificate(host.root, x509.DNSName(NAME))
+    host.run(adding)
+
+    new = TlsHost(tmp_path / "b")
+    shutil.rmtree(new.incoming)
+    create_localhost_certificate(new.root, x509.DNSName(NAME), ends=PAST)
+    new.run(f"init --operator-key {new.root}/ada {OWN}", ExitStatus.REFUSED)
+    assert "expired at 2020-09-13" in capsys.readouterr().err
+    assert not (new.root / "ada").exists()
 
 
 def test_a_running_service_does_not_follow_an_expired_certificate(tmp_path):

@@ -120,12 +120,12 @@ def test_finishing_an_upgrade_requires_confirmation(
     """Who asks without a terminal is told the cost, and what to add."""
     assert run_upgrade_command(data, "status") == ExitStatus.WAITING
     assert "version 0.1.0 can still be started on this data" in capsys.readouterr().out
-    assert run_upgrade_command(data, "finish") == ExitStatus.FAILED
+    assert run_upgrade_command(data, "finish") == ExitStatus.REFUSED
     told = capsys.readouterr().err
     assert "loses all later changes" in told
     assert "keystead upgrade finish --yes" in told
     monkeypatch.setattr(sys, "stdin", Terminal("no\n"))
-    assert run_upgrade_command(data, "finish") == ExitStatus.FAILED
+    assert run_upgrade_command(data, "finish") == ExitStatus.REFUSED
     assert FakeCoordinator.level == 1
     monkeypatch.setattr(sys, "stdin", Terminal("yes\n"))
     assert run_upgrade_command(data, "finish") == ExitStatus.DONE
