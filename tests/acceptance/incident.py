@@ -18,7 +18,6 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.core.domain.state import Permission
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.exit_status import ExitStatus
-from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.persistence.domain.domain_directory import parse_file_version
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
@@ -35,13 +34,6 @@ def read_step(heading: str) -> list[str]:
     text = (pages.REPOSITORY / "docs/how-to" / PAGE).read_text()
     (whole,) = [line.lstrip("# ") for line in text.splitlines() if line.lstrip("#").startswith(f" {heading}")]
     return pages.read_commands(PAGE, whole)
-
-
-def choose_service(service: str) -> str:
-    """Return the line that sets the page's variables for a service. The page shows it for the coordinator."""
-    if service == "coordinator":
-        return pages.find_commands(PAGE, "On one host", "service=")[0]
-    return f"service={service} permission={OPERATOR_PERMISSION_BY_SERVICE[service].name.lower()}"
 
 
 class Report:

@@ -69,6 +69,17 @@ def replace_modules(operator: Operator) -> None:
     operator.type_with_new_files(*read_last_steps_with_recovery_member())
 
 
+def replace_service_keys(operator: Operator) -> None:
+    begin, restart, finish = (command.replace("TIME", operator.time) for command in read_step("Under Compose"))
+    (advised,) = set(operator.read_report().list_commands("service-key"))
+    assert advised.replace("OPERATOR_KEY", "operator_key") == begin
+    for command in (f"{begin} --yes", finish):  # no key is removed while a service runs with it
+        printed = operator.type(f'{command} 2>&1 || echo "status $?"')
+        assert f"next: {restart}" in printed
+        assert "status 6" in printed
+    operator.type(restart, finish)
+
+
 def test_a_restore_with_a_recovery_member_shuts_the_copy_out(engine: Engine, tmp_path: Path) -> None:
     start(engine)
     operator = Operator(engine)
@@ -94,6 +105,8 @@ def test_a_restore_with_a_recovery_member_shuts_the_copy_out(engine: Engine, tmp
     operator.type(*read_step("4."), "cp cy operator_key")
     assert operator.list_kinds()[0] == "module"
     replace_modules(operator)
+    assert operator.list_kinds()[0] == "service-key"
+    replace_service_keys(operator)
     assert operator.list_kinds()[0] == "domain-key"
 
     begin, drop = read_step("6.")
@@ -110,7 +123,8 @@ def test_a_restore_with_a_recovery_member_shuts_the_copy_out(engine: Engine, tmp
     (rotate,) = operator.read_report().list_commands("kms-keys")
     operator.type("keystead access grant admin --job admin", "keystead access import admin.profile")
     operator.type(f"{rotate} --profile admin")
-    assert not operator.list_kinds()
+    assert not operator.read_report().kinds
+    operator.type(f"keystead status --exposed-at {operator.time}")
 
     later = operator.encrypt(". ./root.env")
     operator.back_up()
@@ -123,3 +137,4 @@ def test_a_restore_with_a_recovery_member_shuts_the_copy_out(engine: Engine, tmp
     copy = KeptCopy(tmp_path / "stolen", {"region_name": "us-east-1", **stolen})
     assert copy.decrypt_alone(*earlier, *later) == [True, True, False, False]
     assert copy.decrypt_with(tmp_path / "later", *later) == [False, False]
+    copy.require_shut_out(tmp_path / "later")

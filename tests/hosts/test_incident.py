@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.acceptance.incident import Ciphertexts, KeptCopy, Report, choose_service, read_step
+from tests.acceptance.incident import Ciphertexts, KeptCopy, Report, read_step
 from tests.acceptance.probes import get_outcome
 from tests.hosts import joining, one_host, own_database, pages
 from tests.hosts.machines import Disk, Machine, can_lock_memory
@@ -127,26 +127,34 @@ def set_up_first_host(site: Site, host: Machine, options: str = "") -> None:
     retry_slowly(lambda: host.run("keystead domain status"))
 
 
+def replace_first_module_by_hand(host: Machine) -> None:
+    add, _, *stopping = pages.read_commands("add-and-remove-modules.md", "With systemd or another service manager")
+    host.run(one_host.start_module(host, f"{add} --sign-with operator_key"))
+    host.run("\n".join(("keystead module remove module-1 --sign-with operator_key", "number=1", *stopping)))
+
+
 def test_one_host_replaces_its_modules_and_keys_in_place(image: Disk, tmp_path: Path) -> None:
     with ExitStack() as stack:
         site = create_site(stack, image)
         host = site.create_machine("host-a")
         set_up_first_host(site, host)
+        replace_first_module_by_hand(host)
         theft = Incident(site, host, tmp_path)
+        (advised,) = set(theft.read_report(host).list_commands("module"))
+        (time,) = re.findall(r"--exposed-at (\S+)", advised)
+        listing = host.try_run(f"keystead status --exposed-at {time}").stdout
+        assert 0 < len(re.findall(r"(?m)^ {6}\S", listing)) <= 15, listing
         theft.begin(host)
-        data, save, add, remove, _, *swapping, change_rules, restart, remove_key = read_step("On one host")
-        _, _, *stopping = pages.read_commands("add-and-remove-modules.md", "With systemd or another service manager")
-        host.run(f"{data}\n{save}")
-        for number in re.findall(r"module-(\d+)", host.run("ls /etc/keystead")):
-            host.run(one_host.start_module(host, add))
-            host.run(remove.replace("module-1", f"module-{number}"))
-            host.run("\n".join((f"number={number}", *stopping)))
-        for service in ("coordinator", "authentication", "cryptography"):
-            rules = change_rules if service == "coordinator" else ""
-            choice = choose_service(service)
-            host.run("\n".join((data, choice, *swapping, rules, restart)))
-            retry_slowly(lambda: host.run("keystead status"))
-            host.run(f"{choice}\n{remove_key}")
+        (replace_keys,) = (command.replace("TIME", time) for command in read_step("On one host"))
+        assert advised.replace("OPERATOR_KEY", "operator_key") == replace_keys
+        host.run(f"{replace_keys} --yes")
+        configurations = host.run("cat /etc/keystead/*.toml /var/lib/keystead/modules.toml")
+        assert set(re.findall(r"module-(\d+)", configurations)) == {"4", "5"}
+        assert "module-2/audit/1.log" in host.run("tar --list --file *-audit-trails.tar")
+        host.run("systemctl restart keystead.target")
+        retry_slowly(lambda: host.run("keystead status"))
+        running = host.run("systemctl list-units --state=active 'keystead-module@*'")
+        assert set(re.findall(r"module@(\d+)", running)) == {"4", "5"}
         theft.finish(host, host)
         host.run("keystead host declare-encryption 'by the provider' && rm operator_key cy recovery.key new.key")
         retry_slowly(lambda: host.run("keystead audit verify && keystead status --check"))

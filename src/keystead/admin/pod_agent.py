@@ -85,6 +85,7 @@ def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> No
         case "ReplacedKeysRequest":
             pipe.send(replaced_keys.list_predecessors_of(data, request["current"]))
         case "KeyChangeRecord":
+            replaced_keys.record_dates(data, request["dates"])
             replaced_keys.record_change(data, removed=request["removed"], trusted=request["trusted"])
             pipe.send(message=True)
         case "DrillRequest":

@@ -23,6 +23,7 @@ from keystead.cli import (
     host,
     host_admission,
     host_emergency,
+    host_keys,
     host_service,
     host_trust,
     key,
@@ -154,6 +155,7 @@ app.command()(signatures.verify)
 app.command()(host.up)
 app.command()(host.init)
 app.command()(host.join)
+host.app.command("replace-keys")(host_keys.replace_keys)
 host.app.add_typer(host_admission.app)
 host.app.add_typer(host_service.app)
 host.app.add_typer(host_emergency.app)
@@ -222,17 +224,8 @@ def show_host_status(
             help="Instead, list the secrets in use that an intruder knows whose access ended then: 2027-01-31T12:00Z.",
         ),
     ] = None,
-    not_exposed: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="NAME",
-            help="A host, module, operator or recovery key that the intruder never had. Can be repeated.",
-        ),
-    ] = None,
-    backup_keys: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", help="A file of backup keygen, which dates its recovery keys for --exposed-at."),
-    ] = None,
+    not_exposed: host_keys.NotExposedOption = None,
+    backup_keys: host_keys.BackupKeysOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Show whether keys can be used, and what needs attention.
@@ -245,11 +238,11 @@ def show_host_status(
     if exposed_at is None and (not_exposed or backup_keys):
         raise UsageError("--not-exposed and --backup-keys need --exposed-at", "add --exposed-at TIME")
     if exposed_at is not None:
-        from keystead.admin.status.exposure.command import check_exposure
+        from keystead.admin.status.exposure.command import Question, check_exposure
 
         if check:
             raise UsageError("--check and --exposed-at ask different questions", "run the command once for each")
-        result = check_exposure(data, exposed_at, not_exposed or [], backup_keys, as_json=as_json)
+        result = check_exposure(data, Question(exposed_at, not_exposed or [], backup_keys), as_json=as_json)
         raise typer.Exit(print_result(result, as_json=as_json))
     from keystead.admin.status.host_status import check_status
 
@@ -402,6 +395,7 @@ HELP_PANELS_BY_GROUP: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
         "Add and remove hosts": ("grow", "add", "fingerprints", "remove", "admit"),
         "Change this host": ("add-service", "endpoint", "trust", "cores", "password"),
         "Prepare for production": ("remove-operator-key", "declare-encryption"),
+        "After a theft": ("replace-keys",),
         "While most hosts are down": ("emergency",),
         "Add hosts without SSH": ("invite", "accept", "settings"),
     },

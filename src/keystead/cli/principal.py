@@ -219,15 +219,15 @@ def end_sessions(
 
 @app.command()
 def revoke(
-    access_key_id: Annotated[str, typer.Argument(help="The ID of a long-term access key.")],
+    access_key_id: Annotated[list[str], typer.Argument(help="The IDs of long-term access keys.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Delete an access key."""
-    from keystead.admin.iam.principals import revoke_access_key
+    """Delete access keys."""
+    from keystead.admin.iam.principals import revoke_access_keys
 
-    raise typer.Exit(revoke_access_key(data, access_key_id, as_json=as_json))
+    raise typer.Exit(revoke_access_keys(data, access_key_id, as_json=as_json))
 
 
 @app.command()

@@ -9,7 +9,7 @@ from typing import Any, Final
 from keystead.cli import shell_selection
 from keystead.cli.ignored_options import parse_levels
 from keystead.errors import UsageError
-from keystead.host.advice import Selection, is_among
+from keystead.host.advice import HOST_COMMANDS_WITH_DATA, Selection, is_among
 from keystead.host.config import production
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
 from keystead.host.data_directory import CREDENTIALS_FILE, REGIONS_DIRECTORY, find_main_data_directory
@@ -52,9 +52,10 @@ def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: A
         return _select_identity_service(options)
     named = options.get("--data") or os.environ.get("KEYSTEAD_DATA")
     data = Path(named) if named else None
-    if "host" in path[:2] and path[1:] and not options.get("--root") and not {"-h", "--help"} & {*arguments}:
+    is_for_production = "host" in path and "--data" not in options
+    if is_for_production and path[1:] and not options.get("--root") and not {"-h", "--help"} & {*arguments}:
         shell_selection.check_host_command(" ".join(path))
-    if "--root" in options or "host" in path:
+    if "--root" in options or is_for_production:
         data = _select_production_host(options.get("--root"), data or shell_selection.read_shell_selection())
     elif data is None and path == ("restore",) and shell_selection.read_shell_selection():
         data = DEFAULT_DATA_DIRECTORY  # advice without it would follow the shell
@@ -76,7 +77,8 @@ def check_clone(root: Any, arguments: Sequence[str], selection: Selection) -> No
         return
     from keystead.admin.common import clone_checks
 
-    default = STATE_DIRECTORY if path[0] in {"host", "init", "join"} else shell_selection.choose_default_directory()
+    is_for_production = path[0] in {"host", "init", "join"} and not is_among(command, HOST_COMMANDS_WITH_DATA)
+    default = STATE_DIRECTORY if is_for_production else shell_selection.choose_default_directory()
     clone_checks.check_command(command, selection.data or default)
 
 

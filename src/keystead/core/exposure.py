@@ -62,6 +62,8 @@ class RegionFacts(msgspec.Struct, frozen=True, kw_only=True):
     dates: Mapping[int, VersionDate]
     """Pruned versions have none, and neither have those that a restore has replayed."""
     operators: Sequence[OperatorTerm]
+    domain_key_dates: Mapping[bytes, int] = {}
+    """When the modules were told to install each domain key. These are never pruned."""
     keys: Sequence[KmsKey] = ()
 
     def find_version_at(self, time: int) -> int:
@@ -74,6 +76,11 @@ class RegionFacts(msgspec.Struct, frozen=True, kw_only=True):
         """Return the first time at which all modules are known to have had this version."""
         dated = min((later for later in self.dates if later >= version), default=None)
         return NEVER if dated is None else self.dates[dated].installed
+
+    def find_time_of_domain_key(self, key: bytes, version: int) -> int:
+        """Return from when the modules used the domain key that a version added."""
+        installed = self.find_time_of(version)
+        return installed if version in self.dates else min(installed, self.domain_key_dates.get(key, NEVER))
 
 
 class AccessKey(NamedTuple):
@@ -102,6 +109,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     regions: Sequence[RegionFacts]
     recovery_keys: Mapping[str, int] = {}
     """When each recovery key that opens new backups was created, by fingerprint."""
+    former_recovery_keys: Mapping[str, int] = {}
+    """The same for the keys that were removed, as far as it was recorded."""
     backups: Sequence[Backup] = ()
     first_backup: int = NEVER
     """When the first encrypted backup was taken."""
@@ -110,8 +119,6 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """When the oldest of the identity store's keys that still count was created."""
     identity_store_replacements: Sequence[int] = ()
     access_keys: Sequence[AccessKey] = ()
-    has_fixed_service_keys: bool = False
-    """Whether the layout can neither replace its services' keys, nor connect to another host."""
     has_fixed_link_keys: bool = False
     """Whether new pods start with the link keys that the domain had when it was installed."""
     unexposed_ids: frozenset[str] = frozenset()
@@ -167,10 +174,11 @@ def find_exposure(facts: Facts, time: int) -> Exposure:
 
 def _find_last_readable_backup(facts: Facts, time: int) -> int:
     """Return until when backups may have been written for an exposed recovery key, which has since been removed."""
-    unexposed = facts.recovery_keys.keys() | facts.unexposed_ids
+    known = {**facts.former_recovery_keys, **facts.recovery_keys}
+    unexposed = facts.unexposed_ids.union(key for key, created in known.items() if created > time)
     readable = [backup.taken for backup in facts.backups if not unexposed.issuperset(backup.recipients)]
-    # Records of backups expire, but the backups from before the oldest present key must have had another one.
-    oldest_key = min(facts.recovery_keys.values(), default=0)
+    # Records of backups expire, but the backups from before the oldest unexposed key must have had another one.
+    oldest_key = min((created for key, created in known.items() if key in unexposed), default=0)
     return max(time, *readable, oldest_key if facts.first_backup < oldest_key else 0)
 
 
@@ -187,8 +195,7 @@ def _find_operators(facts: Facts, region: RegionFacts, time: int, cutoff: int) -
             is_person = operator.permissions == (Permission.GOVERN,)  # a coordinator may govern too
             kind = Kind.OPERATOR_KEY if is_person else Kind.SERVICE_KEY
             is_fixed_link = facts.has_fixed_link_keys and Permission.LINK in operator.permissions
-            is_replaceable = is_person or not (facts.has_fixed_service_keys or is_fixed_link)
-            yield Secret(kind, operator.name, operator.id.hex(), region.name, added > version, is_replaceable)
+            yield Secret(kind, operator.name, operator.id.hex(), region.name, added > version, not is_fixed_link)
 
 
 def _find_modules_and_domain_keys(
@@ -206,8 +213,9 @@ def _find_modules_and_domain_keys(
         if member.id in exposed
     ]
     last_departure = max((entry.until or NEVER for entry in state.holders if entry.module in exposed), default=0)
-    new_versions = [key.added_version for key in state.all_domain_keys if key.added_version > last_departure]
-    new_key_time = region.find_time_of(min(new_versions, default=NEVER))
+    new_keys = [key for key in state.all_domain_keys if key.added_version > last_departure]
+    first = min(new_keys, key=lambda key: key.added_version, default=None)
+    new_key_time = NEVER if first is None else region.find_time_of_domain_key(first.id, first.added_version)
     secrets += [
         Secret(Kind.DOMAIN_KEY, key.id.hex()[:8], key.id.hex(), region.name, key.added_version > version)
         for key in state.domain_keys
@@ -226,11 +234,10 @@ def _count_kms_keys(region: RegionFacts, cutoff: int) -> Iterator[Secret]:
 
 def _find_identity_secrets(facts: Facts, time: int, cutoff: int) -> Iterator[Secret]:
     region = facts.regions[0]
-    if not facts.has_fixed_service_keys:
-        # Authentication services send each other the identity store with its keys.
-        for term in _list_exposed_operators(facts, region, cutoff):
-            if Permission.VOUCH in term.operator.permissions:
-                cutoff = max(cutoff, region.find_time_of(term.removed))
+    # Authentication services send each other the identity store with its keys.
+    for term in _list_exposed_operators(facts, region, cutoff):
+        if Permission.VOUCH in term.operator.permissions:
+            cutoff = max(cutoff, region.find_time_of(term.removed))
     if facts.identity_store_date <= cutoff:
         yield Secret(Kind.IDENTITY_STORE, "its keys", is_newer=facts.identity_store_date > time)
         yield from _find_access_keys(facts, time, NEVER)

@@ -38,7 +38,12 @@ _COMMANDS_THAT_SIGN: Final = (
 )
 """Their default is a key in the data directory, which a cluster never has."""
 _HOST_COMMANDS: Final = ("host", "init")
-COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "objects repair", "principal", "signer", "up")
+HOST_COMMANDS_WITH_DATA: Final = ("host replace-keys",)
+"""Unlike the others of their group, these also work under ``keystead up``."""
+COMMANDS_FOR_ALL_REGIONS: Final = (
+    *("access", "env", "kmip", "objects repair", "principal", "signer", "up"),
+    *HOST_COMMANDS_WITH_DATA,
+)
 _COMMANDS_THAT_READ_DOCUMENTS: Final = (
     *("audit verify", "domain history", "domain request", "domain show", "operator gather", "operator show"),
     *("operator sign", "recovery attest", "recovery make", "recovery offer", "shred verify"),
@@ -233,7 +238,7 @@ def _choose_options(command: str, selection: Selection, data: Path | None, root:
         return ()
     if is_among(command, _CLIENT_COMMANDS):
         return selection.client_options
-    if is_among(command, _HOST_COMMANDS):
+    if is_among(command, _HOST_COMMANDS) and not is_among(command, HOST_COMMANDS_WITH_DATA):
         root = root or selection.root
         return () if root == Path("/") else ("--root", root)
     if data is None and selection.document_options and is_among(command, _COMMANDS_THAT_READ_DOCUMENTS):

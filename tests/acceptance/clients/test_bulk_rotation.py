@@ -88,7 +88,8 @@ def test_the_exposure_covers_all_regions_and_leaves_out_what_the_operator_names(
     assert all(
         f"{name} in {region}" in printed for name in ("module-1", "operator") for region in ("us-east-1", "eu-west-1")
     )
-    assert "module-1" not in run(f"{status} --not-exposed module-1", ExitStatus.WAITING).out.partition("work from")[2]
+    narrowed = run(f"{status} --not-exposed module-1", ExitStatus.WAITING).out.partition("work from")[2]
+    assert narrowed.count("module-1") == narrowed.count("--not-exposed module-1 --key OPERATOR_KEY") == 1
     run(f"{status} --not-exposed module-9", ExitStatus.NOT_FOUND)
     run(f"{status} --backup-keys missing.keys", ExitStatus.NOT_FOUND)
 

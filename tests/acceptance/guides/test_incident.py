@@ -85,28 +85,6 @@ class Host:
         assert "proved" in retry_until_success(lambda: self.type(drill))
 
 
-def replace_module(host: Host, old: str) -> None:
-    add, remove = pages.find_commands(incident.PAGE, "On one host", "module add", "module remove")
-    add_module(host, add)
-    host.type(remove.replace("module-1", old))
-
-
-def add_module(host: Host, command: str) -> None:
-    fingerprint = re.findall(r"--fingerprint (\S+)", host.type(f"{command} 2>&1 || true"))[0]
-    host.type(f"{command} --fingerprint {fingerprint}")
-
-
-def replace_service_key(host: Host, service: str) -> None:
-    commands = read_step("On one host")
-    start = next(index for index, command in enumerate(commands) if command.startswith("service="))
-    *swapping, change_rules, _restart, remove = commands[start + 1 :]
-    choice = incident.choose_service(service)
-    host.type(choice, *swapping, change_rules if service == "coordinator" else "")
-    host.stop()
-    host.start()
-    host.type(choice, remove)
-
-
 def list_accepted_keys(host: Host, copy: KeptCopy, module: str) -> list[str]:
     """Return whose keys in the copy still work: at the coordinator, or for a session with a module."""
     keys = {name: copy.data / name / "operator_key" for name in ACCEPTED_KEYS}
@@ -160,10 +138,11 @@ def test_the_copy_outlasts_a_rotation_but_not_the_procedure(tmp_path: Path, othe
             assert get_outcome(host.connect(credentials).list_keys) not in {"served", "none"}
         assert not list_accepted_keys(host, copy, "module-3")
         assert get_outcome(host.connect(stolen, copy.data / "cryptography/tls.pem").list_keys) == "none"
+        newest = max((tmp_path / "backups").glob("*/full-*.age"), key=lambda file: file.stat().st_mtime)
+        assert host.run(f"restore --from {newest} --recovery-key recovery.key --data opened").returncode
+        incident.restore(newest, tmp_path / "new.key", tmp_path / "opened")
+        show_that_routine_work_lists_nothing_again(host)
 
-    newest = max((tmp_path / "backups").glob("*/full-*.age"), key=lambda file: file.stat().st_mtime)
-    assert host.run(f"restore --from {newest} --recovery-key recovery.key --data opened").returncode
-    incident.restore(newest, tmp_path / "new.key", tmp_path / "opened")
     assert copy.decrypt_alone(*earlier, *later) == [True, True, False, False]
     assert copy.decrypt_with(restored, *later) == [False, False]
     copy.require_shut_out(restored)
@@ -182,6 +161,9 @@ def show_that_rotations_are_not_enough(host: Host, copy: KeptCopy, stolen: dict[
     later = Ciphertexts.create(host.connect(stolen), "alias/payroll")
     assert copy.decrypt_with(host.restore("too-early"), *later) == [True, True]
     assert host.read_report().kinds == KINDS
+    commands = re.findall(r"(?m)^ {6}(\S.*)", host.run(f"status --exposed-at {host.exposed_at}").stdout)
+    assert len(commands) <= 15, commands
+    assert sum("host replace-keys" in command for command in commands) == 1
 
 
 def follow_procedure(host: Host, old_key_id: str) -> None:
@@ -198,12 +180,8 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     host.type(*read_step("4."), "cp cy operator_key")
     host.require_left("module")
 
-    host.type(pages.find_commands(incident.PAGE, "On one host", "tar --create")[0])
-    for module in ("module-1", "module-2"):
-        replace_module(host, module)
-    host.require_left("service-key")
-    for service in ("coordinator", "authentication", "cryptography", "identity"):
-        replace_service_key(host, service)
+    (replace_keys,) = read_step("On one host")
+    host.type(f"{replace_keys.replace('TIME', host.exposed_at)} --yes")
     host.require_left("domain-key")
 
     begin, drop = read_step("6.")
@@ -242,6 +220,16 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     host.type("keystead audit verify && keystead status --check")
 
 
+def show_that_routine_work_lists_nothing_again(host: Host) -> None:
+    """The drops prune the version that added the first new domain key, and with it its date."""
+    begin, drop = read_step("6.")
+    for _ in range(2):
+        host.type(begin, f"{drop} --yes")
+    host.type("keystead backup recipient replace --recovery-key newest.key")
+    assert host.read_report().kinds == ["unrotatable-keys"]
+    assert host.run(f"status --exposed-at {host.exposed_at}").returncode == ExitStatus.DONE
+
+
 def test_the_advice_alone_replaces_all_secrets_of_two_regions_without_an_outage(tmp_path: Path) -> None:
     with ExitStack() as stack:
         host = Host(tmp_path, stack, "--region", "us-east-1", "--region", "eu-west-1")
@@ -263,7 +251,7 @@ def test_the_advice_alone_replaces_all_secrets_of_two_regions_without_an_outage(
         host.start()
         printed = host.run(f"status --exposed-at {host.exposed_at}").stdout
         host.type(re.findall(r"keystead audit show .*", printed)[0].replace("START", host.exposed_at))
-        assert re.search(r"module add .* &&\n +keystead module remove", printed)
+        assert re.search(r"rotation begin .* &&\n +keystead shred finish", printed)
 
         followed = []
         while steps := host.read_report().replaceable:
@@ -279,16 +267,11 @@ def test_the_advice_alone_replaces_all_secrets_of_two_regions_without_an_outage(
 
 def follow_advice(host: Host, step: dict, operator_key: str) -> None:
     advice = step["next_step"]
-    if ", first stop Keystead" in advice:
-        host.stop()
-        host.start()
     for command in (line.replace("OPERATOR_KEY", operator_key).replace("NAME", "cy") for line in step["commands"]):
-        if "module add" in command:
-            add_module(host, command)
-        elif "remove-operator" in command:
+        if "remove-operator" in command:
             host.type(f"{command} || [ $? = {ExitStatus.WAITING:d} ]")  # the other region may still list it
         else:
-            host.type(f"{command} --yes" if "shred finish" in command else command)
+            host.type(f"{command} --yes" if re.search("shred finish|host replace-keys", command) else command)
     if "then stop Keystead" in advice:
         host.stop()
         host.start()

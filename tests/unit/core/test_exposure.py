@@ -189,6 +189,29 @@ def test_routine_rotations_after_the_procedure_list_nothing() -> None:
     assert not installation.list_kinds()
 
 
+@pytest.mark.parametrize(("is_too_early", "expected"), [(False, []), (True, [Kind.KMS_KEYS])])
+def test_pruning_the_version_of_the_new_domain_key_changes_nothing(is_too_early, expected) -> None:
+    installation = follow_without("rotate_domain_key", later=True) if is_too_early else Installation().follow(*STEPS)
+    (key,) = installation.state.domain_keys
+    installation.follow("wait_a_month", "rotate_domain_key", "rotate_domain_key")
+    admitted = installation.dates.pop(key.added_version).accepted
+    del installation.dates[key.added_version + 1]
+    assert installation.list_kinds() == [Kind.KMS_KEYS]
+    region = replace(installation.build_region(), domain_key_dates={key.id: admitted})
+    assert installation.list_kinds(regions=[region]) == expected
+
+
+@pytest.mark.parametrize(("is_too_late", "expected"), [(False, []), (True, list(Kind)[1:-1])])
+def test_a_routine_change_of_the_recovery_key_changes_nothing(is_too_late, expected) -> None:
+    installation = follow_without("replace_recovery_key", later=True) if is_too_late else Installation().follow(*STEPS)
+    former = {"old": 30, **installation.facts.recovery_keys}
+    installation.wait_a_month()
+    backups = [Backup(next(installation.clock), ["new"])]
+    changes = {"recovery_keys": {"newest": next(installation.clock)}, "former_recovery_keys": former}
+    assert installation.list_kinds(backups=backups, **changes) == expected
+    assert installation.list_kinds(**changes) == expected  # the backups have expired
+
+
 def test_renewals_and_two_rotations_do_not_shut_a_module_out() -> None:
     installation = follow_without("replace_modules").follow("renew_modules", "rotate_domain_key", "rotate_kms_key")
     assert installation.list_kinds() == [Kind.MODULE, Kind.DOMAIN_KEY, Kind.KMS_KEYS]
@@ -242,11 +265,6 @@ def test_modules_that_the_intruder_never_had_need_no_replacement() -> None:
     assert not installation.list_kinds(
         unexposed_ids=frozenset(module.hex() for module in installation.state.members_by_id)
     )
-
-
-def test_under_compose_the_services_keys_stay_and_expose_nothing_further() -> None:
-    secrets = follow_without("replace_services").decide(has_fixed_service_keys=True).secrets
-    assert {(secret.kind, secret.is_replaceable) for secret in secrets} == {(Kind.SERVICE_KEY, False)}
 
 
 def test_on_kubernetes_only_the_link_keys_stay() -> None:

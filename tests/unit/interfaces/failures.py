@@ -32,6 +32,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "host trust retire": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host declare-encryption": (("", "--root", "nowhere"), ExitStatus.USAGE),
     "host remove-operator-key": (("none", "--copy-sha256", "0", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host replace-keys": (("--exposed-at", "2020-01-31T12:00Z", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "host admit": (("--key", "none"), ExitStatus.USAGE),
     "host cores": (("4", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service storage": (

@@ -28,6 +28,7 @@ OWN_WRITERS = {
     "admin/cluster/pod_command.py": "a temporary directory in the pod",
     "admin/pod_agent.py": "standard output",
     "admin/provision/changes/operator_keys.py": "overwrites a key that is being erased",
+    "admin/provision/key_replacement/command.py": "a tar stream into an output file",
     "admin/provision/setup/compose_host.py": "appends to .env",
     "admin/provision/setup/init.py": "a temporary directory",
     "client/import_profile.py": "a temporary directory",

@@ -2,7 +2,7 @@
 
 import json
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -201,15 +201,17 @@ def add_signer_key(data: Path, name: str, public_key_text: str, *, as_json: bool
     return ExitStatus.DONE
 
 
-def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
-    """Delete an access key."""
+def revoke_access_keys(data: Path, key_ids: Sequence[str], *, as_json: bool) -> int:
+    """Delete access keys, either all or none."""
     usage = read_access_key_usage(data)
     change = IdentityChange(data, "revoke")
     with change.lock() as credentials:
-        deleted = [key for identity in credentials.identities for key in identity.keys if key.id == access_key_id]
-        remaining = principals.remove_access_key(credentials.identities, access_key_id)
+        deleted = [key for identity in credentials.identities for key in identity.keys if key.id in key_ids]
+        remaining = credentials.identities
+        for key_id in dict.fromkeys(key_ids):
+            remaining = principals.remove_access_key(remaining, key_id)
         root_credentials = endpoint.read_credentials(data)
-        if root_credentials is not None and root_credentials.access_key_id == access_key_id:
+        if root_credentials is not None and root_credentials.access_key_id in key_ids:
             raise errors.ForbiddenError(
                 f"this access key is still in use: clients get it from {format_command('env')}",
                 f"first create a new access key for the root user by running "
@@ -218,7 +220,7 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
         credentials.replace_identities(remaining)
     warn_of_keys_in_use(usage, deleted)
     if as_json:
-        print_json({"revoked": access_key_id})
+        print_json({"revoked": key_ids if len(key_ids) > 1 else key_ids[0]})
     return change.status
 
 

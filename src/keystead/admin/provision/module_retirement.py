@@ -26,14 +26,15 @@ def destroy_sealing_key(source: documents.DomainDocumentLocation, name: str, opt
     module = client.fetch_module_public_keys(address, name).id
     if not any(holder.module == module and holder.may_still_exist for holder in state.holders):
         return ExitStatus.DONE
-    attestation = _request_destruction(client, address)
+    attestation = request_destruction(client, address)
     print_message(f"{name} has destroyed the key with which it received domain keys")
     # The JSON output of a removal is one document.
     with keep_output_clear() if options.as_json and options.sign_with else nullcontext():
         return request_change(source, lambda *_: MarkSealingKeysDestroyed(attestation), options)
 
 
-def _request_destruction(client: peers.LocalServicesClient, address: str) -> bytes:
+def request_destruction(client: peers.LocalServicesClient, address: str) -> bytes:
+    """Have a removed module destroy its key, and return its attestation; raises PeerUnavailable or Refusal."""
     for _ in range(_MAX_POLLS):
         try:
             return client.request_sealing_key_destruction(address)

@@ -4,6 +4,7 @@ A module is started before the domain adds it and stopped after the domain remov
 """
 
 import asyncio
+from contextlib import chdir
 from pathlib import Path
 from typing import Final
 
@@ -12,12 +13,12 @@ from msgspec import structs
 from keystead import errors
 from keystead.admin.domain import changes, documents, peers
 from keystead.admin.domain.requests import RequestOptions, create_request_to_add_module, request_change
-from keystead.admin.provision.changes.add_module import start_module
+from keystead.admin.provision.changes.add_module import start_module, take_module_down
 from keystead.admin.provision.changes.add_service import find_host_name
 from keystead.admin.provision.module_retirement import destroy_sealing_key
 from keystead.admin.provision.setup.production_host import lock_state_directory
 from keystead.core.domain.change_request import RemoveMember
-from keystead.core.domain.state import DomainState, MemberRole, compute_module_fingerprint
+from keystead.core.domain.state import DomainState, Member, MemberRole, compute_module_fingerprint
 from keystead.core.protocols.module_session.messages import (
     Identify,
     ModulePublicKeysResponse,
@@ -65,14 +66,7 @@ def add_module(
     )
     source, options = _make_paths_absolute(data, options)
     state = documents.read_domain(source).state
-    directory = production.find_configuration_directory(data)
-    if directory is not None and endpoint.is_production_directory(data):
-        with lock_state_directory(source.data):
-            name, member = start_module(directory.parents[1], state, root_slot, hardware)
-        address, log = production.format_socket_address(name), get_layout().locate_log(name)
-    else:
-        name = member = _start_supervised_module(source.data, state, root_slot, hardware)
-        address, log = format_socket_address(name), str(_get_log_path(name))
+    name, member, address, log = _start_module(source.data, state, root_slot, hardware)
     actual_fingerprint = asyncio.run(_wait_for_fingerprint(name, address, log))
     print_message(f"{name} is running; its fingerprint is {actual_fingerprint}")
     _confirm_fingerprint(name, actual_fingerprint, fingerprint, log)
@@ -80,11 +74,49 @@ def add_module(
     return create_request_to_add_module(source, member, address, MemberRole.ACTIVE, confirmed_options)
 
 
+def start_named_module(data: Path, state: DomainState, name: str, root_slot: str) -> Member:
+    """Start a module unless it runs, and return the entry that adds it to the domain; raises OperatorError."""
+    with chdir(data):
+        name, member, address, log = _start_module(data, state, root_slot, None, name)
+        asyncio.run(_wait_for_fingerprint(name, address, log))
+    return peers.LocalServicesClient(data).fetch_module_public_keys(address, member)
+
+
+def stop_module(data: Path, name: str) -> None:
+    """Stop a module that is not a member and has no HSM, for good; raises OperatorError."""
+    if root := _find_production_root(data):
+        with lock_state_directory(data):
+            take_module_down(root, name)
+    else:
+        write_module_list(data, [other for other in read_module_list(data) if other != name])
+
+
+def _find_production_root(data: Path) -> Path | None:
+    directory = production.find_configuration_directory(data)
+    return directory.parents[1] if directory is not None and endpoint.is_production_directory(data) else None
+
+
+def _start_module(
+    data: Path,
+    state: DomainState,
+    root_slot: str | None,
+    hardware: schema.HardwareSecurityModule | None,
+    name: str = "",
+) -> tuple[str, str, str, str]:
+    """Return the module's names on this host and in the domain, its address, and where its log is."""
+    if root := _find_production_root(data):
+        with lock_state_directory(data):
+            name, member = start_module(root, state, root_slot, hardware, name)
+        return name, member, production.format_socket_address(name), get_layout().locate_log(name)
+    name = _start_supervised_module(data, state, root_slot, hardware, name)
+    return name, name, format_socket_address(name), str(_get_log_path(name))
+
+
 def _start_supervised_module(
-    data: Path, state: DomainState, root_slot: str | None, hardware: schema.HardwareSecurityModule | None
+    data: Path, state: DomainState, root_slot: str | None, hardware: schema.HardwareSecurityModule | None, name: str
 ) -> str:
     _chdir_to_data_directory(data)
-    name = _choose_module_name(state)
+    name = name or _choose_module_name(state)
     system.HostDisk(locate_domain_id_file_of_module(name).parent).write(
         locate_domain_id_file_of_module(name).name, state.domain.hex().encode()
     )
@@ -135,7 +167,7 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> int:
         print_message(f"this command does not stop {name}", "to stop it, see docs/how-to/add-and-remove-modules.md")
         return status
     _chdir_to_data_directory(source.data)
-    write_module_list(Path(), [other for other in read_module_list(Path()) if other != name])
+    stop_module(source.data, name)
     print_message(f"keystead up will stop {name}, if it runs; its audit trail stays in {source.data / name}")
     return status
 
@@ -243,7 +275,7 @@ def _confirm_fingerprint(name: str, actual: str, expected: str | None, log: str)
     advice = f"compare it with the one in {log}, and run the same command again"
     if expected is None:
         if not confirm(f"Is that the fingerprint in {log}?"):
-            raise errors.OperatorError("the fingerprint was not confirmed", f"{advice} with --fingerprint {actual}")
+            raise errors.ForbiddenError("the fingerprint was not confirmed", f"{advice} with --fingerprint {actual}")
     elif "".join(expected.split()) != "".join(actual.split()):
         raise errors.ForbiddenError(
             f"the expected fingerprint does not match the one that {name} reports", f"{advice}, or remove the module"

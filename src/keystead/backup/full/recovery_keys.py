@@ -69,6 +69,11 @@ class WriterKeys(msgspec.Struct, frozen=True):
         return tuple(recipient.fingerprint for recipient in self.recipients)
 
     @property
+    def dates(self) -> dict[str, int]:
+        """When each recipient was created, by fingerprint; 0 if that is not known."""
+        return {recipient.fingerprint: recipient.created for recipient in self.recipients}
+
+    @property
     def digest(self) -> str:
         """A value that changes with the settings that affect a backup."""
         recipients = [asdict(recipient) for recipient in self.recipients]

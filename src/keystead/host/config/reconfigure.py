@@ -93,11 +93,13 @@ def reconfigure(current: Mapping[str, Any], overrides: Mapping[str, Any], **chan
 
 
 def _merge_value(own: Any, old: Any, new: Any) -> Any:  # noqa: ANN401 - of any field
-    """Apply the difference between two generated values to a host's own. An edited list or table gains entries."""
+    """Apply the difference between two generated values to a host's own. Lists and tables keep their edits."""
     if own == old:
         return new
     if isinstance(own, dict):
-        return {key: item for key, item in new.items() if key not in old} | own
+        kept = {key: item for key, item in own.items() if key in new or key not in old}
+        return {key: item for key, item in new.items() if key not in old} | kept
     if isinstance(own, list):
-        return [*own, *(item for item in new if item not in old and item not in own)]
+        remaining = [item for item in own if item in new or item not in old]
+        return [*remaining, *(item for item in new if item not in old and item not in own)]
     return own

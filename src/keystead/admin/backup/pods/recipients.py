@@ -62,6 +62,8 @@ class KeyChangeRecord(Message, frozen=True):
 
     removed: Sequence[str]
     trusted: Sequence[str]
+    dates: dict[str, int]
+    """When the former recipients were created."""
 
 
 def set_up_backups(cluster: Cluster, options: SetupOptions, dialog: Dialog, *, as_json: bool) -> Result:
@@ -167,7 +169,7 @@ def _use_keys(
     # First, because a command that is repeated after an interruption may no longer see what was removed.
     removed = sorted(set(former.keys.fingerprints) - set(chosen.fingerprints))
     with cluster.connect(coordinator.name, service_names.COORDINATOR_SERVICE) as pipe:
-        pipe.call(KeyChangeRecord(removed, chosen.fingerprints), bool)
+        pipe.call(KeyChangeRecord(removed, chosen.fingerprints, former.keys.dates), bool)
     if is_changing:
         cluster.apply([objects.build_writer_secret(dataclasses.replace(former, is_changing=True))])
     try:

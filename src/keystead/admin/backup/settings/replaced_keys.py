@@ -3,7 +3,7 @@
 The record is only a reason to refuse. No recipient is ever taken from it.
 """
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import TypeVar
 
@@ -15,7 +15,7 @@ from keystead.errors import RepositoryError, UnreachableError
 from keystead.host.data_directory import locate_repository
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import run_on_database
-from keystead.persistence.stores import drill_log
+from keystead.persistence.stores import drill_log, recovery_key_dates
 
 T = TypeVar("T")
 
@@ -24,6 +24,11 @@ def record_change(data: Path, *, removed: Collection[str], trusted: Collection[s
     """Record the fingerprints that an operator has just removed, or given as recipients; raises UnreachableError."""
     if removed or not read_recorded_keys(data).isdisjoint(trusted):
         _use_database(data, lambda database: drill_log.update_replaced_keys(database, removed, trusted))
+
+
+def record_dates(data: Path, dates: Mapping[str, int]) -> None:
+    """Keep the creation times of recipients, so that their later removal does not look like a theft."""
+    _use_database(data, lambda database: recovery_key_dates.write_dates(database, dates))
 
 
 def read_recorded_keys(data: Path) -> set[str]:

@@ -398,6 +398,7 @@ def _use_keys(
     settings = _require_settings(data)
     removed = _list_recipients(data) - set(keys.fingerprints)
     former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    replaced_keys.record_dates(data, former.dates)
     store_keys(data, keys)
     choices = notices.build_choices(settings.target, keys, policy)
     if removed:

@@ -1,4 +1,4 @@
-"""Sets up a further security module on a systemd host. An interrupted command can be repeated."""
+"""Sets up a further security module on a systemd host, or takes one down. An interrupted command can be repeated."""
 
 from pathlib import Path
 from typing import Final
@@ -8,7 +8,7 @@ from keystead.admin.domain.files import read_document
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes import service_files
 from keystead.admin.provision.changes.add_service import find_host_name
-from keystead.admin.provision.setup.install_files import link_data_directory
+from keystead.admin.provision.setup.install_files import link_data_directory, prepend_root_directory
 from keystead.core.domain.state import DomainState
 from keystead.errors import ForbiddenError
 from keystead.host import service_names as names
@@ -23,13 +23,16 @@ _LAST_MODULE_FILE: Final = "added-module"
 
 
 def start_module(
-    root: Path, domain: DomainState, root_slot: str | None, device: schema.HardwareSecurityModule | None
+    root: Path, domain: DomainState, root_slot: str | None, device: schema.HardwareSecurityModule | None, name: str = ""
 ) -> tuple[str, str]:
-    """Start a new module, or the one that waits for a quorum. Return its names on this host and in the domain."""
+    """Start a module, by default the one that waits for a quorum or else a new one.
+
+    Return its names on this host and in the domain.
+    """
     state, current = existing_host.find_state_directory(root), existing_host.read_configurations(root)
     existing_host.require_units(root)
     pin = read_document(Path(device.pin_file)) if device else b""
-    name, member = _reserve_names(state, domain)
+    name, member = _reserve_names(state, domain, name)
     if name in current and root_slot not in {None, current[name].root_slot}:
         raise ForbiddenError(
             f"{name} already keeps its root secret in {current[name].root_slot}", "omit --root-slot and --device"
@@ -53,12 +56,22 @@ def start_module(
     return name, member
 
 
-def _reserve_names(state: Path, domain: DomainState) -> tuple[str, str]:
+def take_module_down(root: Path, name: str) -> None:
+    """Stop a module without an HSM, and delete its entries in the host's configuration. Its directory stays."""
+    state, current = existing_host.find_state_directory(root), existing_host.read_configurations(root)
+    systemd_units.run_command("systemctl", "disable", "--now", systemd_units.format_unit_name(name))
+    modules = {other: slot for other, slot in derive_settings(current).modules.items() if other != name}
+    service_files.write_configurations(root, current, reconfigure(current, {}, modules=modules))
+    HostDisk(prepend_root_directory(root, production.CONFIGURATION_DIRECTORY)).unlink(f"{name}.toml")
+    names.write_module_list(state, [other for other in names.read_module_list(state) if other != name])
+
+
+def _reserve_names(state: Path, domain: DomainState, wanted: str) -> tuple[str, str]:
     disk, listed = HostDisk(state / RUN_DIRECTORY), names.read_module_list(state)
     name, _, member = (disk.read(_LAST_MODULE_FILE) or b"").decode().partition(" ")
-    if name not in listed or any(other.name == member for other in domain.members):
-        name, host = names.choose_new_module_name(state), find_host_name(state, domain)
+    if name not in listed or wanted not in {"", name} or any(other.name == member for other in domain.members):
+        name, host = wanted or names.choose_new_module_name(state), find_host_name(state, domain)
         member = f"{host}-{name}" if host else name
         disk.write(_LAST_MODULE_FILE, f"{name} {member}".encode())
-        names.write_module_list(state, (*listed, name))
+        names.write_module_list(state, list(dict.fromkeys((*listed, name))))
     return name, member

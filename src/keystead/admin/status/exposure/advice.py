@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from keystead.admin.provision.key_replacement.command import AUDIT_TRAIL_PATTERNS
 from keystead.admin.status.exposure.facts import Survey
 from keystead.core.domain.state import Permission
 from keystead.core.exposure import Kind, Secret
@@ -14,8 +15,7 @@ from keystead.host.config.service_table import TLS_CERTIFICATE_FILE
 from keystead.host.layout import LayoutName
 
 OPERATOR_KEY: Final = "OPERATOR_KEY"
-_OLD_KEY_PREFIX: Final = "old-"
-_SAVE_TRAILS_COMMAND: Final = "tar --create --ignore-failed-read */audit authentication/trail-* domain"
+_SAVE_TRAILS_COMMAND: Final = f"tar --create --ignore-failed-read {' '.join(AUDIT_TRAIL_PATTERNS)}"
 
 
 class Advice(NamedTuple):
@@ -31,7 +31,9 @@ def advise(secret: Secret, survey: Survey, since: str | None) -> Advice:
         return _advise_domain_key(survey.select_directory(secret.region), has_new_key=since is not None)
     if secret.kind in {Kind.KMS_KEYS, Kind.UNROTATABLE_KEYS}:
         return _advise_kms_keys(secret, survey, since)
-    if secret.id in survey.hosts and get_layout().name is LayoutName.SYSTEMD:
+    if secret.id in survey.replaceable_ids:
+        return _advise_replacement(survey)
+    if secret.id in survey.hosts and survey.is_joined:
         return _advise_new_host(survey.hosts[secret.id], survey.data)
     advisers = {
         Kind.RECOVERY_KEY: _advise_recovery_key,
@@ -95,16 +97,19 @@ def _advise_module(secret: Secret, survey: Survey) -> Advice:
         return Advice("make a new recovery member, take a backup, and restore with that member", [making])
     if layout is LayoutName.KUBERNETES:
         return _advise_new_volume()
-    directory = shlex.quote(str(survey.directories[secret.region]))
-    archive = shlex.quote(f"{secret.region}-{secret.name}-audit-trails.tar")
+    signing = ("--sign-with", OPERATOR_KEY)
     return Advice(
-        "replace one at a time: save the audit trails, add a module, and remove the old one",
+        "replace one at a time, with a FILE that describes an HSM: see docs/how-to/hardware-security-modules.md",
         [
-            f"(cd {directory} && {_SAVE_TRAILS_COMMAND}) > {archive}",
-            format_command("module", "add", "--sign-with", OPERATOR_KEY, data=data),
-            format_command("module", "remove", secret.name, "--sign-with", OPERATOR_KEY, data=data),
+            format_command("module", "add", "--device", "FILE", *signing, data=data),
+            format_command("module", "remove", secret.name, *signing, data=data),
         ],
     )
+
+
+def _advise_replacement(survey: Survey) -> Advice:
+    command = format_command("host", "replace-keys", *survey.options, "--key", OPERATOR_KEY)
+    return Advice("replace them with this command; if it stops, it says how to go on", [command])
 
 
 def _advise_new_volume() -> Advice:
@@ -115,41 +120,15 @@ def _advise_new_volume() -> Advice:
 
 
 def _advise_service_key(secret: Secret, survey: Survey) -> Advice:
-    layout = get_layout()
     if not secret.is_replaceable:
-        if layout.name is LayoutName.COMPOSE:
-            return Advice("Compose cannot replace it; it works only at the sockets in this host's volumes")
         return Advice("leave it, because new pods need it to start; keep the chart's network policies on")
     operators = survey.find_operator(secret.id)
-    if layout.name is LayoutName.KUBERNETES and Permission.VOUCH in operators[secret.region].permissions:
-        return _advise_new_volume()
-    if file := survey.key_files.get(secret.id):
-        return _advise_new_key_file(secret, survey, file)
     removals = [_format_request(survey, region, "remove-operator", secret.id) for region in operators]
-    if layout.name is LayoutName.KUBERNETES or not secret.name.startswith(_OLD_KEY_PREFIX):
-        return Advice("first give the service a new key and restart it, as step 5 describes, or it fails", removals)
-    service = secret.name.removeprefix(_OLD_KEY_PREFIX)
-    restart = layout.advise_start(service) if layout.name is LayoutName.UP else layout.advise_restart(service)
-    condition = f"unless you have restarted {service} since it got its new key"
-    return Advice(f"{condition}, first {restart}, or it fails; then", removals)
-
-
-def _advise_new_key_file(secret: Secret, survey: Survey, file: Path) -> Advice:
-    """Leave out the removal of the old key, so that a pasted block cannot stop the running service."""
-    service, new_file = secret.name.removeprefix(_OLD_KEY_PREFIX), survey.data / "new_key"
-    old_name = f"{_OLD_KEY_PREFIX}{service}"
-    commands = [format_command("operator", "keygen", new_file)]
-    for region, operator in survey.find_operator(secret.id).items():
-        permissions = [word for each in operator.permissions for word in ("--permission", each.name.lower())]
-        requests = [] if operator.name == old_name else [("add-operator", old_name, f"{file}.pub", *permissions)]
-        requests.append(("add-operator", service, f"{new_file}.pub", *permissions))
-        if survey.is_named_in_rules(region, secret.id):
-            requests.append(("change-rules", "--replace", f"{old_name}={service}"))
-        commands += [_format_request(survey, region, *words) for words in requests]
-    for suffix in ("", ".pub"):  # unlike mv, cat keeps the file's owner
-        source, target = shlex.quote(f"{new_file}{suffix}"), shlex.quote(f"{file}{suffix}")
-        commands.append(f"cat {source} > {target} && shred --remove {source}")
-    return Advice(f"give {service} a new key, and then repeat this command, which says how to go on", commands)
+    if get_layout().name is not LayoutName.KUBERNETES:
+        return Advice("no service of this host has that key; remove it once nothing else uses it", removals)
+    if Permission.VOUCH in operators[secret.region].permissions:
+        return _advise_new_volume()
+    return Advice("first give the service a new key and restart it, as step 5 describes, or it fails", removals)
 
 
 def _advise_domain_key(data: Path | None, *, has_new_key: bool) -> Advice:

@@ -1,10 +1,11 @@
 """Runs the survey where the secrets are, and lists the exposed ones."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from pathlib import Path
 from tempfile import NamedTemporaryFile
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -12,12 +13,13 @@ from keystead import errors
 from keystead.admin.backup.pods.keys import SECRET_FILE, SECRET_NAME, WriterSecret
 from keystead.admin.cluster.kubectl import Cluster, get_selected_cluster
 from keystead.admin.cluster.remote_command import run_in_pod
+from keystead.admin.provision.key_replacement.command import Incident
 from keystead.admin.status.exposure.advice import OPERATOR_KEY, advise
 from keystead.admin.status.exposure.facts import MAX_JOB_INTERVAL_DAYS, Survey
 from keystead.backup.state.state_files import decode_state_file
 from keystead.core.exposure import Kind, Secret, find_exposure
 from keystead.host import service_names
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, format_repetition
 from keystead.host.arguments import parse_past_time
 from keystead.host.exit_status import ExitStatus
 from keystead.output.coverage import Coverage
@@ -29,8 +31,7 @@ _MAX_PRINTED_SECRETS: Final = 20
 _HEADINGS: Final = {
     Kind.RECOVERY_KEY: "recovery keys (step 3)",
     Kind.OPERATOR_KEY: "operators' keys (step 4)",
-    Kind.MODULE: "modules (step 5)",
-    Kind.SERVICE_KEY: "services' keys (step 5)",
+    **dict.fromkeys((Kind.MODULE, Kind.SERVICE_KEY), "modules and services' keys (step 5)"),
     Kind.DOMAIN_KEY: "domain keys (step 6)",
     Kind.TLS_KEY: "TLS keys (step 7)",
     Kind.IDENTITY_STORE: "the identity store (step 8)",
@@ -72,17 +73,61 @@ class ExposureReport(msgspec.Struct, frozen=True, kw_only=True):
     coverage: Coverage
 
 
-def check_exposure(
-    data: Path, time_text: str, not_exposed: Sequence[str], backup_keys: Path | None, *, as_json: bool
-) -> Result:
+class Question(NamedTuple):
+    """The options that describe an incident."""
+
+    time_text: str
+    not_exposed: Sequence[str]
+    backup_keys: Path | None
+
+    def list_options(self) -> list[object]:
+        """Return the options as the words of a command."""
+        names = [word for name in self.not_exposed for word in ("--not-exposed", name)]
+        return [
+            "--exposed-at",
+            self.time_text,
+            *names,
+            *(("--backup-keys", self.backup_keys) if self.backup_keys else ()),
+        ]
+
+
+def check_exposure(data: Path, question: Question, *, as_json: bool) -> Result:
     """Return what is left to replace; raises OperatorError. For a cluster, a pod prints it, and this exits."""
-    time = parse_past_time(time_text)
     if (cluster := get_selected_cluster()) is not None:
-        options = [f"--exposed-at={time_text}", *(f"--not-exposed={name}" for name in not_exposed)]
-        raise SystemExit(_run_on_cluster(cluster, [*options, "--json"] if as_json else options, backup_keys))
-    survey = Survey(data)
+        parse_past_time(question.time_text)
+        options = [f"--exposed-at={question.time_text}", *(f"--not-exposed={name}" for name in question.not_exposed)]
+        raise SystemExit(_run_on_cluster(cluster, [*options, "--json"] if as_json else options, question.backup_keys))
+    return build_result(_build_report(Survey(data, question.list_options()), question))
+
+
+def describe_incident(data: Path, question: Question) -> Incident:
+    """Return what ``host replace-keys`` must know; raises UsageError."""
+    status = format_command("status", *question.list_options())
+
+    def list_exposed_ids() -> set[bytes]:
+        survey = Survey(data, question.list_options())
+        steps = _build_report(survey, question).exposed
+        if survey.is_joined:
+            raise errors.ForbiddenError(
+                "this host has a link to other hosts, so it can only be replaced as a whole",
+                f"follow the commands that this lists: {status}",
+            )
+        # An exposed recovery key would open the backup of the new keys, and an exposed operator could undo it all.
+        for secret in (step.secret for step in steps if step.secret.kind in {Kind.RECOVERY_KEY, Kind.OPERATOR_KEY}):
+            raise errors.ForbiddenError(
+                f"nothing was changed, because exposed {_HEADINGS[secret.kind]} come first, such as {secret.name}",
+                f"follow the commands that this lists: {status}",
+                details=(f"if the intruder never had it: {format_repetition('--not-exposed', secret.name)}",),
+            )
+        return {bytes.fromhex(step.secret.id) for step in steps if step.secret.id in survey.replaceable_ids}
+
+    return Incident(parse_past_time(question.time_text), list_exposed_ids, status)
+
+
+def _build_report(survey: Survey, question: Question) -> ExposureReport:
+    time = parse_past_time(question.time_text)
     try:
-        facts = survey.collect_facts(not_exposed, backup_keys)
+        facts = survey.collect_facts(question.not_exposed, question.backup_keys)
     except PermissionError as error:
         raise errors.ForbiddenError(
             f"cannot read {error.filename}", "run this as root, or as the data's owner"
@@ -92,15 +137,14 @@ def check_exposure(
     exposure = find_exposure(facts, time)
     # Rounded up, because a key from the same second may be older than the domain key.
     since = None if exposure.rotate_since is None else format_time(exposure.rotate_since + 999)
-    report = ExposureReport(
+    return ExposureReport(
         exposed_at=format_time(time),
         domain_versions={region.name: region.find_version_at(time) for region in facts.regions},
-        not_exposed=not_exposed,
+        not_exposed=question.not_exposed,
         exposed=[Step(secret, *advise(secret, survey, since)) for secret in exposure.secrets],
         rotate_since=since,
         coverage=Coverage("exposed secrets", list(survey.directories), survey.unread),
     )
-    return build_result(report)
 
 
 def _run_on_cluster(cluster: Cluster, options: list[str], backup_keys: Path | None) -> int:
@@ -137,8 +181,8 @@ def build_result(report: ExposureReport) -> Result:
     if any(step.secret.kind is Kind.DOMAIN_KEY for step in report.exposed):
         lines.append(f"{OPERATOR_KEY} is the file with an operator's private key; repeat its option for a whole quorum")
         lines += ["", *_describe_first_steps()]
-    for kind, steps in groupby(report.exposed, lambda step: step.secret.kind):
-        lines += ["", _HEADINGS[kind], *_describe_steps(list(steps), has_regions=len(report.domain_versions) > 1)]
+    for heading, steps in groupby(report.exposed, lambda step: _HEADINGS[step.secret.kind]):
+        lines += ["", heading, *_describe_steps(list(steps), has_regions=len(report.domain_versions) > 1)]
     lines += ["", "cannot be replaced", f"  {report.permanent}", "", "not checked"]
     lines += [f"  {what}" for what in report.unseen]
     status = ExitStatus.WAITING if count else report.coverage.status
@@ -169,7 +213,10 @@ def _describe_steps(steps: list[Step], *, has_regions: bool) -> Iterator[str]:
             yield f"  {secret.name}{region}{reason}"
         yield f"    next: {next_step}"
         # The same commands may replace several secrets, such as all modules of a host.
-        for commands in dict.fromkeys(tuple(step.commands) for step in group):
+        blocks = list(dict.fromkeys(tuple(step.commands) for step in group))
+        if group[0].secret.kind in {Kind.TLS_KEY, Kind.ACCESS_KEY}:
+            blocks = [_join_commands([command for block in blocks for command in block])]
+        for commands in blocks:
             # Pasted as a block, they must stop at a failure: a removal relies on the addition before it.
             # Nothing relies on a removal, which exits with 6 while another region lists the key.
             yield from (
@@ -178,3 +225,12 @@ def _describe_steps(steps: list[Step], *, has_regions: bool) -> Iterator[str]:
             yield from (f"      {command}" for command in commands[-1:])
     if len(steps) > _MAX_PRINTED_SECRETS:
         yield f"  and {len(steps) - _MAX_PRINTED_SECRETS} more, which --json lists"
+
+
+def _join_commands(commands: Sequence[str]) -> tuple[str, ...]:
+    """Join the commands of each program, which differ only in the file or ID that they take. Files go first."""
+    lines = sorted(map(shlex.split, commands), key=lambda words: words[0] != "rm")
+    return tuple(
+        shlex.join(word for column in zip(*alike, strict=True) for word in dict.fromkeys(column))
+        for _, alike in groupby(lines, lambda words: words[0])
+    )

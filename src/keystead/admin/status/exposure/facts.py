@@ -1,18 +1,19 @@
 """Collects the ages of an installation's secrets, on a host or in the pod of an authentication service."""
 
 import asyncio
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from keystead import errors
 from keystead.admin.cluster.endpoints import CLUSTER_VIEW
-from keystead.admin.domain.changes import read_public_key
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.host_removal import read_host_history
 from keystead.admin.domain.requests import list_operators_in_rules
 from keystead.admin.iam.host_lookup import HostKeyLookup, LookupOptions
 from keystead.admin.iam.principals import read_identity_store
+from keystead.admin.provision.key_replacement.plan import can_replace_module, list_keys_of_service
+from keystead.admin.provision.key_replacement.services import read_keys
 from keystead.backup.full import recovery_keys
 from keystead.backup.state.continuous_files import read_catalog
 from keystead.client.bulk_rotation import search_keys
@@ -21,7 +22,7 @@ from keystead.core.backup.catalog import DAY_MS
 from keystead.core.backup.last_backups import BackupSecrets
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.hosts import HostPart, group_services_by_host
-from keystead.core.domain.state import DomainState, Operator, derive_operator_id
+from keystead.core.domain.state import DomainState, Operator
 from keystead.core.identities.key_history import list_access_keys
 from keystead.core.identities.store import IdentityStore
 from keystead.host import certificate_store, data_directory, service_names
@@ -33,6 +34,7 @@ from keystead.host.system import HostClock
 from keystead.output.coverage import Unread
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores import recovery_key_dates
 from keystead.persistence.stores.drill_log import read_backups_of_all_jobs, read_newest_backup_of_each_job
 from keystead.persistence.stores.sealed_file import list_key_file_names
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
@@ -45,6 +47,7 @@ _SELECT_VERSION_DATES: Final = """
 SELECT version, min(decided), max(installed) FROM domain_installations
 JOIN domain_tokens ON hash = domain_installations.token GROUP BY version
 """
+_SELECT_DOMAIN_KEY_DATES: Final = "SELECT id, added FROM domain_keys WHERE added > 0"
 _SELECT_KEY_COUNTS: Final = "SELECT account, amount FROM living_keys WHERE amount > 0"
 _SELECT_FIRST_ENCRYPTED_BACKUP: Final = "SELECT min(taken) FROM backups WHERE proof IS NOT NULL"
 
@@ -52,8 +55,10 @@ _SELECT_FIRST_ENCRYPTED_BACKUP: Final = "SELECT min(taken) FROM backups WHERE pr
 class Survey:
     """Reads all regions of a host. Its methods raise OperatorError, OSError and RepositoryError."""
 
-    def __init__(self, data: Path) -> None:
+    def __init__(self, data: Path, options: Sequence[object]) -> None:
         self.data = data_directory.find_shared_services_directory(data)
+        self.options = options
+        """Those that describe the incident, for the commands that need the same ones."""
         self.directories: dict[str, Path] = {}
         """By region."""
         self.hosts: dict[str, str] = {}
@@ -61,11 +66,12 @@ class Survey:
         self.job_recipients: set[str] = set()
         self.automatic_recipients: set[str] = set()
         self.recovery_members: set[str] = set()
-        self.key_files: dict[str, Path] = {}
-        """The private keys of this host's services, by ID."""
+        self.replaceable_ids: set[str] = set()
+        """The modules and services' keys that ``host replace-keys`` can replace."""
         self.unread: list[Unread] = []
         self._states: dict[str, DomainState] = {}
         self._recovery_keys: dict[str, int] = {}
+        self._recorded_dates: dict[str, int] = {}
         self._newest_job_files: list[BackupSecrets] = []
         self._backups: list[exposure.Backup] = []
         self._first_backup = exposure.NEVER
@@ -76,6 +82,8 @@ class Survey:
         installations = data_directory.read_region_installations(self.data)
         self.directories = {installation.region: directory for directory, installation in installations.items()}
         regions = [self._read_region(name, directory) for name, directory in self.directories.items()]
+        if CLUSTER_VIEW.get() is None and not self.is_joined:
+            self.replaceable_ids = {part.hex() for part in self._list_replaceable_ids()}
         if backup_keys is not None:
             if not backup_keys.is_file():
                 raise errors.NotFoundError(f"there is no file {backup_keys}", "check the path after --backup-keys")
@@ -85,17 +93,22 @@ class Survey:
         self.unread += _list_other_jobs(self._newest_job_files, {*self._recovery_keys, *unexposed_ids})
         return exposure.Facts(
             regions=regions,
-            recovery_keys=self._recovery_keys,
+            recovery_keys={key: date or self._recorded_dates.get(key, 0) for key, date in self._recovery_keys.items()},
+            former_recovery_keys=self._recorded_dates,
             backups=self._backups,
             first_backup=self._first_backup,
             tls_keys=_read_tls_dates(self.data),
             identity_store_date=_date_identity_store(self.data, store),
             identity_store_replacements=[key.created_at for key in store.key_store_keys],  # none is ever removed
             access_keys=list_access_keys(store),
-            has_fixed_service_keys=get_layout().name is LayoutName.COMPOSE,
             has_fixed_link_keys=get_layout().name is LayoutName.KUBERNETES,
             unexposed_ids=unexposed_ids,
         )
+
+    @property
+    def is_joined(self) -> bool:
+        """Whether this host has a link, and so can only be replaced as a whole."""
+        return bool(self.hosts) and get_layout().name is LayoutName.SYSTEMD
 
     def select_directory(self, region: str) -> Path | None:
         """Return the directory that a command must name to act on a region; None if there is only one."""
@@ -110,6 +123,13 @@ class Survey:
         """Return whether the quorum rules must change before an operator can be removed."""
         return bytes.fromhex(operator_id) in list_operators_in_rules(self._states[region])
 
+    def _list_replaceable_ids(self) -> Iterator[bytes]:
+        keys = list(read_keys(self.directories))
+        for state in self._states.values():
+            yield from (entry.id for key in keys for entry in list_keys_of_service(state, key.service, key.id))
+            if get_layout().name is not LayoutName.COMPOSE:
+                yield from (member.id for member in state.members if can_replace_module(member))
+
     def _read_region(self, name: str, directory: Path) -> exposure.RegionFacts:
         domain = read_domain(DomainDocumentLocation(data=directory))
         self._states[name] = domain.state
@@ -118,9 +138,8 @@ class Survey:
         self.recovery_members |= {
             key.hex() for key in domain.state.members_by_id.keys() - domain.state.active_member_ids
         }
-        dates, key_counts = asyncio.run(self._read_database(directory))
+        dates, domain_key_dates, key_counts = asyncio.run(self._read_database(directory))
         if CLUSTER_VIEW.get() is None:
-            self.key_files |= _find_key_files(directory)
             self.automatic_recipients.update(self._add_recipients(directory / recovery_keys.KEYS_FILE))
             catalog = read_catalog(directory)
             entries = catalog.entries if catalog else ()
@@ -129,13 +148,18 @@ class Survey:
             name=name,
             state=domain.state,
             dates=dates,
+            domain_key_dates=domain_key_dates,
             operators=_list_operator_terms(domain),
             keys=[key for account, count in key_counts.items() for key in self._read_keys(name, account, count)],
         )
 
-    async def _read_database(self, directory: Path) -> tuple[dict[int, exposure.VersionDate], dict[str, int]]:
+    async def _read_database(
+        self, directory: Path
+    ) -> tuple[dict[int, exposure.VersionDate], dict[bytes, int], dict[str, int]]:
         async with open_database_context(data_directory.locate_repository(directory)) as database:
             version_rows = await database.fetch(_SELECT_VERSION_DATES)
+            domain_key_rows = await database.fetch(_SELECT_DOMAIN_KEY_DATES)
+            self._recorded_dates |= await recovery_key_dates.read_dates(database)
             key_rows = await database.fetch(_SELECT_KEY_COUNTS)
             ((first_backup,),) = await database.fetch(_SELECT_FIRST_ENCRYPTED_BACKUP)
             job_backups = await read_backups_of_all_jobs(database)
@@ -148,14 +172,13 @@ class Survey:
         newest = {report.host: report for report in sorted(reports, key=lambda report: report.complete_at)}
         reported = {key for host in self.hosts.values() if host in newest for key in newest[host].recipients}
         self.automatic_recipients |= reported
-        # The database names the recipients of jobs and of other hosts, but not their ages.
+        # The records of jobs and of other hosts name their recipients, but not their ages.
         self._recovery_keys = dict.fromkeys(sorted(self.job_recipients | reported), 0) | self._recovery_keys
         dates = {version: exposure.VersionDate(accepted, installed) for version, accepted, installed in version_rows}
-        return dates, {row[0]: row[1] for row in key_rows}
+        return dates, {bytes(key): added for key, added in domain_key_rows}, {row[0]: row[1] for row in key_rows}
 
     def _add_recipients(self, file: Path) -> Collection[str]:
-        recipients = recovery_keys.read_writer_keys(file).recipients
-        dates = {recipient.fingerprint: recipient.created for recipient in recipients}
+        dates = recovery_keys.read_writer_keys(file).dates
         self._recovery_keys |= dates
         return dates.keys()
 
@@ -172,7 +195,7 @@ class Survey:
     def _resolve_names(self, names: Collection[str], regions: list[exposure.RegionFacts]) -> frozenset[str]:
         parts: list[HostPart] = [member for region in regions for member in region.state.members]
         parts += [operator for region in regions for operator in region.state.operators]
-        fingerprints = {*self._recovery_keys, *(key for backup in self._backups for key in backup.recipients)}
+        fingerprints = {*self._recovery_keys, *self._recorded_dates}.union(*(each.recipients for each in self._backups))
         known = [(part.id.hex(), part.name) for part in parts]
         known += [*self.hosts.items(), *((fingerprint, fingerprint) for fingerprint in fingerprints)]
         for name in set(names) - {name for _, name in known}:
@@ -192,11 +215,6 @@ def _list_other_jobs(newest_files: Iterable[BackupSecrets], judged_keys: set[str
                 f"another extra copy like {file.file} may be written, for the recovery key {', '.join(keys)}",
                 "if it is still scheduled, run it with the new key, or name its key with --not-exposed",
             )
-
-
-def _find_key_files(directory: Path) -> dict[str, Path]:
-    files = directory.glob(f"*/{service_names.OPERATOR_KEY_FILE}.pub")
-    return {derive_operator_id(read_public_key(file)).hex(): file.with_suffix("") for file in files}
 
 
 def _list_operator_terms(domain: DomainDirectory) -> list[exposure.OperatorTerm]:

@@ -1,0 +1,1 @@
+"""``keystead host replace-keys``: replaces the exposed modules and services' keys of a single host."""
