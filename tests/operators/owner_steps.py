@@ -74,10 +74,12 @@ def reconnect_key_store(history: History) -> None:
 
 
 def rewrap_objects(history: History) -> None:
-    """Store another object, and move all to a new key, with the backups that the guide asks for."""
+    """Store another object, and move all to a new key, with the backups and the default that the guide asks for."""
     history.owner.store_object(history.host)
     key_id = history.host.kms.create_key()["KeyMetadata"]["KeyId"]
     history.back_up()
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": key_id}}
+    history.host.s3.put_bucket_encryption(Bucket=BUCKET, ServerSideEncryptionConfiguration={"Rules": [rule]})
     history.host.run_as_client(f"keystead objects rewrap --key-id {key_id} {BUCKET}")
     history.safe.copy_object_store(history.host)
 

@@ -165,6 +165,13 @@ def list_pending(host):
     return [erasure["key"] for erasure in json.loads(host.run("status --json"))["erasures"]["pending"]]
 
 
+def test_a_single_extra_copy_is_named_as_holding_the_key(host):
+    host.set_up_backups()
+    host.run("backup --to before.age")
+    host.run("shred finish --yes")
+    assert f"{host.folder / 'before.age'} (an extra copy of" in host.messages.partition("still hold the keys")[2]
+
+
 def test_one_key_takes_few_lines_and_stays_final_when_a_module_is_lost(host):
     host.set_up_backups()
     (verdict,) = host.run("shred finish --yes").splitlines()
