@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainKeyEntry, DomainState, Holder, RootSlotKind
+from keystead.core.keys.attachments import KeyGrant
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -140,6 +141,13 @@ class SimulatedAuthorizer:
         if steps > self.step_budget:
             raise build_throttling_error("No RSA key is ready.")
         self.step_budget -= steps
+
+    def get_cached_grants(self, key: VerifiedKeyRecord) -> tuple[KeyGrant, ...]:
+        """Return none: nothing is cached."""
+        return ()
+
+    def replace_cached_grants(self, key: VerifiedKeyRecord, grants: tuple[KeyGrant, ...], encoded: bytes) -> None:
+        """Do nothing."""
 
     def authorize_grant_retirement(
         self, context: OperationContext, access: ActionOnResource, grant: Grant, issuer: AccountId

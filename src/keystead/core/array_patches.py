@@ -1,5 +1,7 @@
 """The difference between two MessagePack arrays, such as a key's grants before and after a change."""
 
+from itertools import takewhile
+from operator import eq
 from typing import Annotated, Final, TypeAlias
 
 import msgspec
@@ -23,13 +25,13 @@ class ArrayPatch(msgspec.Struct, frozen=True, array_like=True):
 
 
 def build_patch(old: bytes, new: bytes) -> ArrayPatch | None:
-    """Return the patch from one encoded array to another; None if there is none, as when elements were reordered."""
+    """Return the patch that replaces all elements from the first difference to the last; None if there is no patch."""
     try:
-        old_elements = _split_array(old)
-        new_elements = _split_array(new)
-        kept = set(old_elements) & set(new_elements)
-        removed = tuple(index for index, element in enumerate(old_elements) if element not in kept)
-        inserted = tuple((index, element) for index, element in enumerate(new_elements) if element not in kept)
+        old_elements, new_elements = _split_array(old), _split_array(new)
+        start = _count_leading_matches(old_elements, new_elements)
+        same_at_end = _count_leading_matches(old_elements[start:][::-1], new_elements[start:][::-1])
+        removed = tuple(range(start, len(old_elements) - same_at_end))
+        inserted = tuple((index, bytes(new_elements[index])) for index in range(start, len(new_elements) - same_at_end))
         patch = ArrayPatch(removed, inserted, sha256(new))
         # A patch that does not work would be noticed only by a restore.
         apply_patch(old, patch)
@@ -43,15 +45,19 @@ def apply_patch(old: bytes, patch: ArrayPatch) -> bytes:
     removed = set(patch.removed)
     elements = [element for index, element in enumerate(_split_array(old)) if index not in removed]
     for index, element in patch.inserted:
-        elements.insert(index, element)
-    new = msgspec.msgpack.encode([msgspec.Raw(element) for element in elements])
+        elements.insert(index, msgspec.Raw(element))
+    new = msgspec.msgpack.encode(elements)
     if sha256(new) != patch.digest:
         raise FormatError("the patch was built for another array")
     return new
 
 
-def _split_array(encoded: bytes) -> list[bytes]:
+def _count_leading_matches(first: list[msgspec.Raw], second: list[msgspec.Raw]) -> int:
+    return sum(takewhile(bool, map(eq, first, second)))
+
+
+def _split_array(encoded: bytes) -> list[msgspec.Raw]:
     try:
-        return [bytes(element) for element in _ARRAY_DECODER.decode(encoded)]
+        return _ARRAY_DECODER.decode(encoded)
     except (msgspec.DecodeError, RecursionError):
         raise FormatError("not a MessagePack array") from None

@@ -1,6 +1,7 @@
 """Encodes the tags, aliases and grants of a key: canonical MessagePack, or no bytes if there are none."""
 
 from itertools import pairwise
+from operator import attrgetter
 from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
@@ -52,6 +53,17 @@ class KeyGrant(msgspec.Struct, frozen=True, array_like=True, gc=False):
     name: str
 
 
+class _StartOfGrant(msgspec.Struct, array_like=True, gc=False):
+    """The members of ``KeyGrant`` up to the retiring principal. Decoding skips the others."""
+
+    grant_id: msgspec.Raw
+    created: msgspec.Raw
+    issuer: msgspec.Raw
+    grantee: msgspec.Raw
+    retiring: str
+
+
+_STARTS_OF_GRANTS_DECODER: Final = msgspec.msgpack.Decoder(list[_StartOfGrant])
 _TAGS_CODEC: Final = StrictCodec[tuple[KeyTag, ...]](tuple[KeyTag, ...], "tags")
 _ALIASES_CODEC: Final = StrictCodec[tuple[KeyAlias, ...]](tuple[KeyAlias, ...], "aliases")
 _GRANTS_CODEC: Final = StrictCodec[tuple[KeyGrant, ...]](tuple[KeyGrant, ...], "grants")
@@ -86,7 +98,7 @@ def decode_aliases(encoded: bytes) -> tuple[KeyAlias, ...]:
 
 def encode_grants(grants: tuple[KeyGrant, ...]) -> bytes:
     """Encode grants, sorted by id."""
-    return _GRANTS_CODEC.encode(tuple(sorted(grants, key=_get_grant_id))) if grants else b""
+    return _GRANTS_CODEC.encode(tuple(sorted(grants, key=attrgetter("grant_id")))) if grants else b""
 
 
 def decode_grants(encoded: bytes) -> tuple[KeyGrant, ...]:
@@ -97,8 +109,16 @@ def decode_grants(encoded: bytes) -> tuple[KeyGrant, ...]:
     return grants
 
 
-def _get_grant_id(grant: KeyGrant) -> str:
-    return grant.grant_id
+def read_retiring_principals(encoded: bytes) -> set[str]:
+    """Return the retiring principals of encoded grants, for a lookup aid; raises RecordError.
+
+    The other members are not read. A module decodes the grants in full before it relies on any of them.
+    """
+    try:
+        grants = _STARTS_OF_GRANTS_DECODER.decode(encoded) if encoded else []
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        raise RecordError("an attachment is malformed") from None
+    return {grant.retiring for grant in grants} - {""}
 
 
 def _get_alias_name(alias: KeyAlias) -> AliasName:

@@ -5,7 +5,8 @@ from functools import partial
 from typing import TypeVar
 
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
-from keystead.core.keys.record import GRANTS_ATTACHMENT, POLICY_ATTACHMENT, VerifiedKeyRecord
+from keystead.core.keys.attachments import KeyGrant, decode_grants
+from keystead.core.keys.record import GRANTS_ATTACHMENT, POLICY_ATTACHMENT, VerifiedKeyRecord, compute_attachment_digest
 from keystead.core.operations.access.grant_index import GRANT_BYTES_DECODED_PER_CPU_STEP, GrantIndex
 from keystead.core.operations.authorization_cache import AuthorizationCache
 from keystead.core.operations.conditions import (
@@ -124,6 +125,17 @@ class PolicyAuthorizer:
     def charge_evaluation_steps(self, context: OperationContext, steps: int) -> None:
         """Count policy evaluation steps against the account's rate limit; raises ThrottlingException above it."""
         self._evaluate_with_rate_limit(context, lambda budget: budget.spend(steps))
+
+    def get_cached_grants(self, key: VerifiedKeyRecord) -> tuple[KeyGrant, ...]:
+        """Return the key's grants if they have been decoded before, and otherwise none."""
+        index = self._grants.peek(key.metadata.grants)
+        return () if index is None else index.grants
+
+    def replace_cached_grants(self, key: VerifiedKeyRecord, grants: tuple[KeyGrant, ...], encoded: bytes) -> None:
+        """Cache the grants that a change gives the key. They are found only by a record that has their digest."""
+        self._grants.discard(key.metadata.grants)
+        index = GrantIndex(grants, len(encoded))
+        self._grants.put(compute_attachment_digest(encoded), index, index.memory_bytes)
 
     def authorize_grant_retirement(
         self, context: OperationContext, access: ActionOnResource, grant: Grant, issuer: AccountId
@@ -260,7 +272,7 @@ class PolicyAuthorizer:
 
 def _build_grant_index(encoded: bytes, budget: PolicyEvaluationBudget) -> GrantIndex:
     budget.spend(len(encoded) // GRANT_BYTES_DECODED_PER_CPU_STEP)
-    return GrantIndex(encoded)
+    return GrantIndex(decode_grants(encoded), len(encoded))
 
 
 def _read_stored_policy(key: VerifiedKeyRecord | None, ids_by_arn: Mapping[str, str]) -> Iterator[str]:

@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import msgspec
 
 from keystead.core.domain.state import DomainState
+from keystead.core.keys.attachments import KeyGrant
 from keystead.core.keys.metadata import ReplayProtectionEntry
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import (
@@ -152,6 +153,12 @@ class Authorizer(Protocol):
         Raises:
             ServiceError: ThrottlingException if ``steps`` exceeds what is left of the limit.
         """
+
+    def get_cached_grants(self, key: VerifiedKeyRecord) -> tuple[KeyGrant, ...]:
+        """Return the key's grants if they have been decoded before, and otherwise none."""
+
+    def replace_cached_grants(self, key: VerifiedKeyRecord, grants: tuple[KeyGrant, ...], encoded: bytes) -> None:
+        """Cache the grants that a change gives the key, by the digest of their encoding. They must be sorted by ID."""
 
     def authorize_grant_retirement(
         self, context: "OperationContext", access: ActionOnResource, grant: Grant, issuer: AccountId

@@ -1,8 +1,8 @@
 """The grants of a key, indexed by operation and grantee."""
 
-from typing import Final, TypeAlias
+from typing import Final
 
-from keystead.core.keys.attachments import KeyGrant, decode_grants
+from keystead.core.keys.attachments import KeyGrant, decode_grants, read_retiring_principals
 from keystead.core.keys.record import GRANTS_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.operations.context import OperationContext
 from keystead.core.policy.grants import ContextConstraint, Grant, get_grant_operation
@@ -11,7 +11,6 @@ from keystead.core.policy.principals import Principal, parse_grant_principal
 GRANT_BYTES_DECODED_PER_CPU_STEP: Final = 16
 """Decoding this many bytes of grants costs one step of the evaluation budget."""
 _NO_GRANTS: Final[tuple[Grant, ...]] = ()
-_OperationAndGrantee: TypeAlias = tuple[str, str]
 
 
 def normalize_grant_principal(principal: str) -> str:
@@ -26,48 +25,61 @@ def normalize_grant_principal(principal: str) -> str:
 
 
 def load_grants(context: OperationContext, key: VerifiedKeyRecord) -> tuple[KeyGrant, ...]:
-    """Decode a key's grants, and count that work against the account's rate limit for policy evaluation.
+    """Return a key's grants, and count their size against the account's rate limit for policy evaluation.
 
     Raises ThrottlingException if the limit is exceeded.
     """
     encoded = key.get_attachment(GRANTS_ATTACHMENT)
     context.authorizer.charge_evaluation_steps(context, len(encoded) // GRANT_BYTES_DECODED_PER_CPU_STEP)
-    return decode_grants(encoded)
+    return context.authorizer.get_cached_grants(key) or decode_grants(encoded)
 
 
 def list_retiring_principals(attachment: bytes) -> frozenset[str]:
-    """Return the retiring principals of a key's encoded grants; raises RecordError if they are malformed."""
-    return frozenset(normalize_grant_principal(grant.retiring) for grant in decode_grants(attachment) if grant.retiring)
+    """Return the retiring principals of a key's encoded grants; raises RecordError if they cannot be read."""
+    return frozenset(map(normalize_grant_principal, read_retiring_principals(attachment)))
 
 
 class GrantIndex:
-    """An index of one key's grants, so that grants to other principals add no cost to a decision."""
+    """An index of one key's grants, so that grants to other principals add no cost to a decision.
 
-    __slots__ = ("_by_name", "memory_bytes")
+    An operation is indexed when it is first asked for, because each change of the grants needs a new index.
+    """
 
-    def __init__(self, attachment: bytes) -> None:
-        """Decode the attachment; RecordError if it is malformed."""
-        self._by_name: dict[_OperationAndGrantee, list[Grant]] = {}
-        self.memory_bytes = 400 + 4 * len(attachment)
-        """An upper estimate."""
-        for stored in decode_grants(attachment):
-            pairs = () if stored.constraint is None else stored.constraint.pairs
-            self.memory_bytes += 800 + 400 * len(stored.operations) + 250 * len(pairs)
-            grant, principal_set = to_policy_grant(stored), parse_grant_principal(stored.grantee)
-            for index_key in (
-                (operation, name)
-                for operation in stored.operations
-                for name in principal_set.names | principal_set.accounts
-            ):
-                self._by_name.setdefault(index_key, []).append(grant)
+    __slots__ = ("_by_operation", "_converted", "grants", "memory_bytes")
+
+    def __init__(self, grants: tuple[KeyGrant, ...], encoded_bytes: int) -> None:
+        self.grants = grants
+        self._by_operation: dict[str, dict[str, list[Grant]]] = {}
+        self._converted: dict[str, Grant] = {}
+        """By grant ID, so that the operations of a grant share it."""
+        self.memory_bytes = 400 + 4 * encoded_bytes + sum(map(_estimate_indexed_bytes, grants))
+        """An upper estimate, with all operations indexed."""
 
     def find_matching(self, action: str, caller: Principal) -> tuple[Grant, ...]:
         """Return the grants for this action whose grantee matches the principal."""
         operation = get_grant_operation(action)
         if operation is None:
             return _NO_GRANTS
+        by_grantee = self._by_operation.get(operation)
+        if by_grantee is None:
+            by_grantee = self._index_operation(operation)
         names = (*caller.direct, *caller.general, caller.account)
-        return tuple(grant for name in names for grant in self._by_name.get((operation, name), _NO_GRANTS))
+        return tuple(grant for name in names for grant in by_grantee.get(name, _NO_GRANTS))
+
+    def _index_operation(self, operation: str) -> dict[str, list[Grant]]:
+        by_grantee: dict[str, list[Grant]] = {}
+        for stored in self.grants:
+            if operation in stored.operations:
+                grant = self._converted.get(stored.grant_id) or to_policy_grant(stored)
+                self._converted[stored.grant_id] = grant
+                by_grantee.setdefault(normalize_grant_principal(stored.grantee), []).append(grant)
+        self._by_operation[operation] = by_grantee
+        return by_grantee
+
+
+def _estimate_indexed_bytes(grant: KeyGrant) -> int:
+    pairs = 0 if grant.constraint is None else len(grant.constraint.pairs)
+    return 1_200 + 400 * len(grant.operations) + 300 * pairs
 
 
 def to_policy_grant(stored: KeyGrant) -> Grant:

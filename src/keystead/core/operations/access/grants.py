@@ -4,6 +4,7 @@ A key's grants are stored next to its metadata, which contains their digest. Onl
 nobody else can change the grants.
 """
 
+from bisect import bisect
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, Final
@@ -105,15 +106,19 @@ def create_grant(
     (key,) = keys
     new = _build_grant(context, key.metadata, request)
     grants = load_grants(context, key)
-    existing = next((grant for grant in grants if new.name and _are_grants_equivalent(grant, new)), None)
+    namesakes = [grant for grant in grants if grant.name == new.name] if new.name else []
+    existing = next((grant for grant in namesakes if _are_grants_equivalent(grant, new)), None)
     if existing is not None:
         return OperationResult(
             _build_create_grant_response(context, key.metadata, existing), record_signed_request(context, key)
         )
-    encoded = encode_grants((*grants, new))
+    position = bisect(grants, new.grant_id, key=lambda grant: grant.grant_id)
+    extended = (*grants[:position], new, *grants[position:])
+    encoded = encode_grants(extended)
     if len(encoded) > MAX_GRANTS_BYTES:
         raise ServiceError("LimitExceededException", "The grants limit has been reached for the given keyId.")
     change = build_key_change(context, key, attachments={GRANTS_ATTACHMENT: encoded})
+    context.authorizer.replace_cached_grants(key, extended, encoded)
     return OperationResult(_build_create_grant_response(context, key.metadata, new), KeyTransaction((change,)))
 
 

@@ -22,6 +22,8 @@ from keystead.core.protocols.aws_json.shapes import GrantConstraints
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, KeyId, PrincipalArn, Region, root_arn
+from keystead.primitives.cache import PROCESS_BUDGET
+from keystead.primitives.digest import sha256
 from tests.cache_memory import expect_full_charge
 from tests.simulators.operations import (
     ACCOUNT,
@@ -636,7 +638,7 @@ def test_grants_of_other_principals_add_no_cost(service: SimulatedService, key_i
         service.clock += 200
         _grant(service, key_id, "Encrypt", grantee=f"arn:aws:iam::{ACCOUNT}:user/u{number}")
     written = service.records[key_id].attachments[GRANTS_ATTACHMENT]
-    ready = GrantIndex(written)
+    ready = GrantIndex(decode_grants(written), len(written))
     (grant,) = ready.find_matching("kms:Encrypt", build_principal(f"arn:aws:iam::{ACCOUNT}:user/u7"))
     assert grant.grantee.endswith("u7")
     assert ready.find_matching("kms:Decrypt", build_principal(f"arn:aws:iam::{ACCOUNT}:user/u7")) == ()
@@ -648,6 +650,26 @@ def test_grants_of_other_principals_add_no_cost(service: SimulatedService, key_i
     assert len(vars(authorizer)["_grants"]) == 1
     with expect_full_charge():
         _encrypt(service, key_id, f"arn:aws:iam::{ACCOUNT}:user/u7")
+
+
+def test_adding_a_grant_does_not_decode_the_others(service: SimulatedService, key_id: KeyId) -> None:
+    """The cache has only the newest grants of the key, exactly as they are stored."""
+    misses = PROCESS_BUDGET.statistics["grants"].misses
+    for number in range(10):
+        _grant(service, key_id, "Encrypt", grantee=f"arn:aws:iam::{ACCOUNT}:user/u{number}")
+    assert PROCESS_BUDGET.statistics["grants"].misses == misses
+    stored, cache = service.records[key_id].attachments[GRANTS_ATTACHMENT], vars(service.policies)["_grants"]
+    assert len(cache) == 1
+    assert cache.peek(sha256(stored)).grants == decode_grants(stored)
+
+
+def test_a_grant_that_was_not_stored_allows_nothing(service: SimulatedService, key_id: KeyId) -> None:
+    _grant(service, key_id, "Decrypt")
+    before = service.records[key_id]
+    _grant(service, key_id, "Encrypt", grantee=BOB)
+    service.records[key_id] = before
+    with expect_service_error("AccessDeniedException"):
+        _encrypt(service, key_id, BOB)
 
 
 def test_a_grant_token_with_too_few_parts_is_invalid() -> None:
