@@ -83,7 +83,7 @@ def list_names(page):
 
 @pytest.mark.parametrize("kind", LISTING_KINDS)
 def test_folders_are_listed_without_reading_all_their_objects(server, monkeypatch, kind):
-    monkeypatch.setattr(listings, "_STORED_ENTRIES_PER_ENTRY", 4)
+    monkeypatch.setattr(listings, "_ENTRIES_WORTH_A_REQUEST", 4)
     store = RecordingStore(server)
     assert list_names(store.list_page({**kind, "delimiter": "/"})) == FILES + FOLDERS
     assert store.count_listed_entries() < OBJECTS_PER_FOLDER + len(FILES)
@@ -92,6 +92,7 @@ def test_folders_are_listed_without_reading_all_their_objects(server, monkeypatc
 @pytest.mark.parametrize("kind", LISTING_KINDS)
 def test_folders_with_versions_are_listed_without_reading_all_their_objects(server, monkeypatch, kind):
     monkeypatch.setattr(listings, "_STORED_ENTRIES_PER_ENTRY", 2)
+    monkeypatch.setattr(listings, "_ENTRIES_WORTH_A_REQUEST", 2)
     bucket, store = f"folders-with-{next(iter(kind))}", RecordingStore(server)
     create_versioned_bucket(server, bucket)
     keys = [f"{folder}{number}" for folder in FOLDERS for number in range(8)]
@@ -108,6 +109,26 @@ def test_a_small_page_reads_few_entries(server, kind):
     assert store.count_listed_entries() < OBJECTS_PER_FOLDER
 
 
+def test_a_large_folder_costs_one_request_in_a_bucket_that_never_had_versions(server, monkeypatch):
+    monkeypatch.setattr(listings, "_ENTRIES_WORTH_A_REQUEST", 4)
+    server.client.create_bucket(Bucket="large")
+    for key in [f"{folder}{number}.pdf" for folder in FOLDERS for number in range(5)]:
+        server.client.put_object(Bucket="large", Key=encode_object_key(key))
+    store = RecordingStore(server)
+    assert list_names(store.list_page({"delimiter": "/"}, "large")) == FOLDERS
+    assert [content.count(b"<Key>") for content in store.received if b"<ListBucketResult" in content] == [4, 2, 2, 0]
+
+
+def test_small_folders_share_requests(server):
+    server.client.create_bucket(Bucket="small")
+    folders = [f"{letter}/" for letter in "abcdef"]
+    for key in [f"{folder}{number}" for folder in folders for number in range(20)]:
+        server.client.put_object(Bucket="small", Key=encode_object_key(key))
+    store = RecordingStore(server)
+    assert list_names(store.list_page({"delimiter": "/"}, "small")) == folders
+    assert sum(b"<ListBucketResult" in content for content in store.received) == 2
+
+
 def test_a_late_page_ends_early_and_the_next_ones_have_the_rest(server, monkeypatch):
     monkeypatch.setattr(listings, "MAX_PAGE_SECONDS", 0)
     store, pages, token = RecordingStore(server), [], ""
@@ -121,7 +142,7 @@ def test_a_late_page_ends_early_and_the_next_ones_have_the_rest(server, monkeypa
 
 def test_a_folder_may_be_followed_by_more_foreign_names_than_one_read_has(server):
     server.client.create_bucket(Bucket="foreign")
-    for name in (encode_object_key("a/1"), *(f"b.x{number}" for number in range(40)), "c"):
+    for name in (encode_object_key("a/1"), *(f"b.x{number}" for number in range(70)), "c"):
         server.client.put_object(Bucket="foreign", Key=name)
     assert list_names(RecordingStore(server).list_page({"delimiter": "/"}, "foreign")) == ["c", "a/"]
 

@@ -119,6 +119,12 @@ def get_local_name(element: ET.Element) -> str:
     return element.tag.rpartition("}")[2]
 
 
+def get_child_text(element: ET.Element, name: str) -> str:
+    """Return the text of a child in the element's own namespace, or nothing. This is faster than a ``{*}`` path."""
+    namespace, brace, _ = element.tag.rpartition("}")
+    return element.findtext(f"{namespace}{brace}{name}", "")
+
+
 def build_malformed_xml_error() -> ServiceError:
     """Return the error for a document that does not follow Amazon S3's schema."""
     return ServiceError(

@@ -5,6 +5,7 @@ character order. So slashes and periods are escaped. The encoding preserves the 
 prefix is a prefix of the encoded key, so listings work on either.
 """
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -15,7 +16,7 @@ MAX_STORED_NAME_BYTES: Final = 1024
 _ESCAPE_SEQUENCE_BY_CHARACTER: Final[Mapping[str, str]] = {".": ".1", "/": ".2", "[": "[1", "\\": "[2"}
 _ESCAPE_TABLE: Final = str.maketrans(dict(_ESCAPE_SEQUENCE_BY_CHARACTER))
 _CHARACTER_BY_ESCAPE_SEQUENCE: Final = {code: character for character, code in _ESCAPE_SEQUENCE_BY_CHARACTER.items()}
-_ESCAPE_CHARACTERS: Final = (".", "[")
+_ESCAPE_SEQUENCE_PATTERN: Final = re.compile(r"[.\[].?")
 MAX_UNICODE_CHARACTER: Final = "\U0010ffff"
 """Appended to a prefix to continue a listing after all names with that prefix."""
 
@@ -39,13 +40,7 @@ def encode_key_prefix(prefix: str) -> str:
 
 def decode_object_key(name: str) -> str:
     """Return the object key for an encoded name; raises FormatError if the name is not a valid encoding."""
-    parts: list[str] = []
-    start = 0
-    while start < len(name):
-        size = 2 if name[start] in _ESCAPE_CHARACTERS else 1
-        code = name[start : start + size]
-        if size == 2 and code not in _CHARACTER_BY_ESCAPE_SEQUENCE:  # noqa: PLR2004 - an escape sequence
-            raise FormatError("the stored name has an invalid escape sequence")
-        parts.append(_CHARACTER_BY_ESCAPE_SEQUENCE.get(code, code))
-        start += size
-    return "".join(parts)
+    try:
+        return _ESCAPE_SEQUENCE_PATTERN.sub(lambda match: _CHARACTER_BY_ESCAPE_SEQUENCE[match[0]], name)
+    except KeyError:
+        raise FormatError("the stored name has an invalid escape sequence") from None

@@ -6,7 +6,7 @@ stores disagree about the order of uploads and versions, so those are also sorte
 
 import asyncio
 from base64 import b64decode, b64encode
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Final
@@ -17,7 +17,7 @@ import msgspec
 from aiohttp.web import BaseRequest, Response
 
 from keystead.core.objects import layout
-from keystead.core.objects.documents import XmlContent, encode_document, get_local_name
+from keystead.core.objects.documents import XmlContent, encode_document, get_child_text, get_local_name
 from keystead.core.objects.key_encoding import MAX_UNICODE_CHARACTER, decode_object_key, encode_key_prefix
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.requests import AuthorizedRequest
@@ -36,7 +36,13 @@ from keystead.services.storage.workarounds.store_products import ObjectStoreSoft
 _MAX_PAGE_SIZE_DIGITS: Final = 10
 """As in Amazon S3."""
 _STORED_ENTRIES_PER_ENTRY: Final = 16
-"""How far a listing reads ahead. Reading this many entries costs about as much as one more request to the store."""
+"""How far a listing reads ahead at least, unless it is passing large folders."""
+_ENTRIES_WORTH_A_REQUEST: Final = 64
+"""Reading this many entries costs about as much as one more request to the store."""
+_ENTRIES_READ_FROM_LARGE_FOLDER: Final = 2
+"""The second shows whether there is more to gain."""
+_LARGE_FOLDERS_PER_PROBE: Final = 8
+"""After this many large folders, a longer read tests whether the folders have become smaller."""
 MAX_PAGE_SECONDS: Final = 10.0
 """After this time, a page ends with the entries that it has. The AWS SDK for Java waits 30 seconds by default."""
 _LISTING_KINDS: Final = {
@@ -68,16 +74,19 @@ class ListingPage(msgspec.Struct):
         """The number of entries and common prefixes so far."""
         return len(self.entries) + len(self.prefixes)
 
-    def choose_read_size(self, last_gain: int) -> int:
-        """Return how many entries to ask the store for, after a read that added ``last_gain`` to this page.
+    def choose_read_size(self, gains: Sequence[int]) -> int:
+        """Return how many entries to ask the store for. ``gains`` says what each earlier read added to this page.
 
-        All but the first object of a folder are read in vain. So reads stay small while they find large folders.
+        All but the first object of a folder are read in vain. So reads stay small while each finds only one folder.
         """
         missing = self.max_entries - self.size + 1  # one more shows whether the page is truncated
         if not self.delimiter:
             return max(missing, _STORED_ENTRIES_PER_ENTRY)
+        last_gain = gains[-1] if gains else 0
+        if last_gain == 1 and len(gains) % _LARGE_FOLDERS_PER_PROBE:
+            return _ENTRIES_READ_FROM_LARGE_FOLDER
         expected_gain = max(1, min(last_gain, missing))
-        return expected_gain * _STORED_ENTRIES_PER_ENTRY
+        return expected_gain * _ENTRIES_WORTH_A_REQUEST
 
     def find_start(self) -> tuple[str, str]:
         """Return the stored name and the version ID after which the page begins."""
@@ -148,7 +157,8 @@ async def _fill_page(page: ListingPage, listing: ObjectStoreListing) -> None:
     name, identifier = page.find_start()
     loop = asyncio.get_running_loop()
     deadline = loop.time() + MAX_PAGE_SECONDS
-    prefix, gain = encode_key_prefix(page.prefix), 0
+    prefix = encode_key_prefix(page.prefix)
+    gains: list[int] = []
     is_unreliable = await listing.has_unreliable_page_ends()
     while listing.has_more:
         if page.last_key and loop.time() >= deadline:
@@ -158,16 +168,16 @@ async def _fill_page(page: ListingPage, listing: ObjectStoreListing) -> None:
         if is_unreliable:
             entries = _read_folder_or_full_page(page, listing, prefix, name)
         else:
-            entries = listing.read_page(prefix, name, identifier, page.choose_read_size(gain))
+            entries = listing.read_page(prefix, name, identifier, page.choose_read_size(gains))
         async for stored, entry in entries:
-            name, identifier = stored, entry.findtext("{*}VersionId", "")
+            name, identifier = stored, get_child_text(entry, "VersionId")
             with suppress(FormatError):  # not written by the storage service
                 if not page.add(entry, decode_object_key(name), identifier):
                     return
             if listing.name_resolver.is_near_request_limit and page.last_key:
                 page.is_truncated = True
                 return
-        gain = page.size - earlier_size
+        gains.append(page.size - earlier_size)
         name, identifier = page.skip_rest_of_folder(name, identifier)
 
 

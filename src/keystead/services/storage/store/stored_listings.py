@@ -8,7 +8,7 @@ from xml.etree.ElementTree import Element
 
 import msgspec
 
-from keystead.core.objects.documents import get_local_name, parse_document
+from keystead.core.objects.documents import get_child_text, get_local_name, parse_document
 from keystead.services.storage.store.name_resolution import OriginalObjectNameFinder
 from keystead.services.storage.store.object_store import (
     ObjectStore,
@@ -83,6 +83,7 @@ class ObjectStoreListing:
         self._store = store
         self._bucket = bucket
         self._kind = kind
+        self._may_have_version_directories = True
         self.name_resolver = OriginalObjectNameFinder()
         self.has_more = True
         """Whether entries follow the page that was read last."""
@@ -92,8 +93,14 @@ class ObjectStoreListing:
         return self._kind is LIST_OBJECTS_API and self._store.product is ObjectStoreSoftware.SEAWEEDFS
 
     async def has_unreliable_page_ends(self) -> bool:
-        """Whether the store may show a version ``null`` as current near the end of a page, although it is not."""
-        return self._lists_objects_of_seaweedfs and bool(await read_versioning(self._store, self._bucket))
+        """Whether the store may show a version ``null`` as current near the end of a page, although it is not.
+
+        If this shows that the bucket never had versions, the listing stops looking for them at the end of each page.
+        """
+        if not self._lists_objects_of_seaweedfs:
+            return False
+        self._may_have_version_directories = bool(await read_versioning(self._store, self._bucket))
+        return self._may_have_version_directories
 
     async def read_page(
         self, prefix: str, name: str, identifier: str, size: int = MAX_PAGE_SIZE
@@ -111,7 +118,7 @@ class ObjectStoreListing:
             identifier = ""
         async for listed, entry in self._read_complete_page(prefix, name, identifier, size):
             if listed > name or (listed == name and identifier):  # an entry can reappear with its directory
-                name, identifier = listed, entry.findtext("{*}VersionId", "")
+                name, identifier = listed, get_child_text(entry, "VersionId")
                 yield name, entry
         if self.has_more and (name, identifier) == start:
             if size >= MAX_PAGE_SIZE:
@@ -150,7 +157,8 @@ class ObjectStoreListing:
                 else await self.name_resolver.resolve(_get_listed_name(entry), has_prefix)
             )
 
-        last = await resolve_name(entries[-1]) if entries and self.has_more else ""
+        may_defer_entries = self.has_more and self._may_have_version_directories
+        last = await resolve_name(entries[-1]) if entries and may_defer_entries else ""
         deferred_names = [
             item for item in _find_names_listed_out_of_order(last) if item.startswith(prefix) and item >= name
         ]
@@ -232,7 +240,7 @@ class ObjectStoreListing:
 
 
 def _get_listed_name(entry: Element) -> str:
-    return entry.findtext("{*}Key", "")
+    return get_child_text(entry, "Key")
 
 
 def _decode_listed_name(entry: Element) -> str:
