@@ -25,13 +25,12 @@ class ArrayPatch(msgspec.Struct, frozen=True, array_like=True):
 
 
 def build_patch(old: bytes, new: bytes) -> ArrayPatch | None:
-    """Return the patch that replaces all elements from the first difference to the last; None if there is no patch."""
+    """Return the patch from one encoded array to another; None if there is none, as when elements were reordered."""
     try:
-        old_elements, new_elements = _split_array(old), _split_array(new)
-        start = _count_leading_matches(old_elements, new_elements)
-        same_at_end = _count_leading_matches(old_elements[start:][::-1], new_elements[start:][::-1])
-        removed = tuple(range(start, len(old_elements) - same_at_end))
-        inserted = tuple((index, bytes(new_elements[index])) for index in range(start, len(new_elements) - same_at_end))
+        old_part, new_part = _trim_common_ends(_split_array(old), _split_array(new))
+        kept = set(old_part.values()) & set(new_part.values())
+        removed = tuple(index for index, element in old_part.items() if element not in kept)
+        inserted = tuple((index, element) for index, element in new_part.items() if element not in kept)
         patch = ArrayPatch(removed, inserted, sha256(new))
         # A patch that does not work would be noticed only by a restore.
         apply_patch(old, patch)
@@ -50,6 +49,13 @@ def apply_patch(old: bytes, patch: ArrayPatch) -> bytes:
     if sha256(new) != patch.digest:
         raise FormatError("the patch was built for another array")
     return new
+
+
+def _trim_common_ends(old: list[msgspec.Raw], new: list[msgspec.Raw]) -> list[dict[int, bytes]]:
+    """Return each array's elements from the first difference to the last, by index. Usually that is one at most."""
+    start = _count_leading_matches(old, new)
+    same_at_end = _count_leading_matches(old[start:][::-1], new[start:][::-1])
+    return [{index: bytes(array[index]) for index in range(start, len(array) - same_at_end)} for array in (old, new)]
 
 
 def _count_leading_matches(first: list[msgspec.Raw], second: list[msgspec.Raw]) -> int:
