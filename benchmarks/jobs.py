@@ -8,9 +8,8 @@ from statistics import median
 from time import perf_counter
 from typing import Final
 
-import psutil
-
 from benchmarks.client import send_requests
+from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
 from benchmarks.service import make_root_signer, run_temporary_keystead
 from benchmarks.storage import CONCURRENCY, Client
@@ -57,15 +56,9 @@ def _compare_sizes(name: str, sizes: tuple[int, int], costs: list[float], goal: 
 
 def _measure_services(service: Service, job: Callable[[], object]) -> float:
     """Return the CPU seconds that the storage service and its object store spend during a job."""
-    processes = (service.find_process("storage"), service.find_object_store())
-    before = sum(map(_read_cpu_seconds, processes))
+    processor = ProcessorTime({"storage": service.find_process("storage"), "store": service.find_object_store()})
     job()
-    return sum(map(_read_cpu_seconds, processes)) - before
-
-
-def _read_cpu_seconds(process: psutil.Process) -> float:
-    times = process.cpu_times()
-    return float(times.user + times.system)
+    return sum(processor.read_microseconds().values()) / 1e6
 
 
 def _store_empty_objects(service: Service, bucket: str, keys: list[str]) -> None:

@@ -1,5 +1,6 @@
 """The processor time of running processes."""
 
+import time
 from collections.abc import Mapping
 
 import psutil
@@ -21,6 +22,5 @@ class ProcessorTime:
 
 
 def _read_cpu_seconds(process: psutil.Process) -> float:
-    times = process.cpu_times()
-    taken: float = times.user + times.system
-    return taken
+    """Read the clock that clock_getcpuclockid(3) names, because the times in ``/proc`` come in steps of 10 ms."""
+    return time.clock_gettime(~process.pid << 3 | 2)
