@@ -20,7 +20,7 @@ def write_copy(data: Path, folder: Path) -> tuple[str, ...]:
     files, key, keys = (str(place / name) for name in ("files", "recovery.key", "copy.keys"))
     Path(files).mkdir()
     for words in (
-        ("keygen", "--recovery-key", key, "--output", keys),
+        ("keygen", "--recovery-key", key, "--new-recovery-key", "--output", keys),
         ("--to", files, "--encrypt-with", keys, "--data", str(data)),
     ):
         done = run_keystead_command("backup", *words)

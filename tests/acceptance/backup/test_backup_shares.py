@@ -50,4 +50,5 @@ def test_every_kind_of_backup_works_on_a_share_with_fixed_modes(tmp_path):
         back_up("drill", *key, *data)
         back_up("keygen", *key, "--output", tmp_path / "keys")
         back_up("--to", share, "--encrypt-with", tmp_path / "keys", *data)
-        assert "lets other users read" in back_up("--to", share, *data)
+        back_up("--to", share, *data)
+        assert len(list(share.glob("keystead-*.age"))) == 2

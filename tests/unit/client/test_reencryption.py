@@ -3,6 +3,7 @@
 import io
 import os
 from base64 import b64encode
+from types import SimpleNamespace
 
 import pytest
 
@@ -168,3 +169,9 @@ def test_a_link_does_not_lead_out_of_the_directory(file):
 def test_a_context_name_is_not_both_added_and_removed(capsys):
     assert run_cli(["reencrypt", "file", "--context", "a=1", "--remove-context", "a"]) == ExitStatus.USAGE
     assert "a would be both added to the context and removed" in capsys.readouterr().err
+
+
+def test_a_mode_is_refused_where_it_has_no_effect(monkeypatch, capsys):
+    monkeypatch.setattr("keystead.cli.files.sys", SimpleNamespace(platform="win32"))
+    assert run_cli(["reencrypt", "file.enc", "--mode", "640"]) == ExitStatus.USAGE
+    assert "--mode has no effect on Windows" in capsys.readouterr().err

@@ -22,7 +22,7 @@ def write_keys_file(
         if file.is_file():  # a pipe can be read only once
             recovery_key_guard.refuse_key_replaced_on_this_host(file)
         elif not is_new_key_wanted:
-            recovery_key_guard.refuse_missing_file_on_this_host(file, dialog)
+            recovery_key_guard.refuse_missing_file_on_this_host(file)
     keys = recovery_keys.WriterKeys()
     for file in recovery_files:
         keys = add_key_file(recovery_keys.add_recipient(keys, recovery_keys.load_or_create_recovery_key(file)), file)

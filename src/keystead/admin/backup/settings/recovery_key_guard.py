@@ -26,6 +26,8 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, DataDirectory, 
 from keystead.output.result import Dialog
 from keystead.persistence.domain.backups import read_last_test
 from keystead.persistence.engines.engine import run_on_database
+from keystead.persistence.stores.drill_log import read_backups_of_all_jobs
+from keystead.persistence.stores.stream_reports import read_stream_reports
 from keystead.primitives import age
 
 _NEXT_STEP: Final = (
@@ -43,21 +45,26 @@ def refuse_missing_file(data: Path, file: Path) -> None:
         raise ForbiddenError(f"there is no file {file}, but {data} already has a recovery key{names}", step)
 
 
-def refuse_missing_file_on_this_host(file: Path, dialog: Dialog) -> None:
+def refuse_missing_file_on_this_host(file: Path) -> None:
     """Like ``refuse_missing_file``, for a command that is given no data directory."""
-    with suppress(OSError, UnreachableError):  # the command needs no access to an installation
-        refuse_missing_file(STATE_DIRECTORY, file)
-    # A directory that happens to be here may have nothing to do with the cluster that the key is for.
-    with suppress(OSError, OperatorError):
-        if not os.path.lexists(file) and _has_recovery_key(DEFAULT_DATA_DIRECTORY):
-            dialog.report_progress(
-                f"warning: {DEFAULT_DATA_DIRECTORY} already has a recovery key, and {file} will be another one",
-                "to back up that installation, delete the new files, and use the key from your safe place",
-            )
+    for data in _list_usual_data_directories():
+        with suppress(OSError, UnreachableError):  # the command needs no access to an installation
+            refuse_missing_file(data, file)
+
+
+def _list_keys_of_recorded_backups(data: Path) -> set[str]:
+    """Return the fingerprints for which any host or job has recorded backups; raises RepositoryError."""
+    copies = run_on_database(locate_repository(data), read_backups_of_all_jobs)
+    streams = run_on_database(locate_repository(data), read_stream_reports) or []
+    return set().union(*(copy.recipients for copy in copies), *(stream.recipients for stream in streams))
+
+
+def _list_usual_data_directories() -> list[Path]:
+    return [STATE_DIRECTORY, Path(os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY)]
 
 
 def refuse_unrelated_key(data: Path, identity: age.Identity, target: ReplayOptions, dialog: Dialog) -> None:
-    """Raise ForbiddenError if the first recipient of a restored or joined host opens none of the target's backups."""
+    """Raise ForbiddenError if the first recipient of a restored or joined host opens none of the domain's backups."""
     if not _has_recovery_key(data):
         return
     survey = _try_to_survey(target, identity, dialog)
@@ -66,11 +73,9 @@ def refuse_unrelated_key(data: Path, identity: age.Identity, target: ReplayOptio
     fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
     if survey.rejected:
         raise ForbiddenError(f"the recovery key {fingerprint} opens none of the backups in {target.target}", _NEXT_STEP)
-    if fingerprint not in list_known_fingerprints(data):
-        dialog.report_progress(
-            f"warning: the domain has encrypted backups elsewhere, and only {fingerprint} will open those of this host",
-            "check that this is the recovery key in your safe place",
-        )
+    if fingerprint not in list_known_fingerprints(data) | _list_keys_of_recorded_backups(data):
+        problem = f"the domain has backups elsewhere, and the recovery key {fingerprint} is not known to open any"
+        raise ForbiddenError(problem, _NEXT_STEP)
 
 
 def refuse_replaced_key(
@@ -118,7 +123,7 @@ def describe_removal(fingerprint: str) -> str:
 def refuse_key_replaced_on_this_host(file: Path) -> None:
     """Raise ForbiddenError if an installation that this user can read has replaced the recovery key in a file."""
     fingerprint = recovery_keys.compute_fingerprint(recovery_keys.read_recovery_key(file).recipient)
-    for data in (STATE_DIRECTORY, Path(os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY)):
+    for data in _list_usual_data_directories():
         if fingerprint in _try_to_list_replaced_keys(data):
             raise ForbiddenError(
                 f"nothing was written, because {data} has replaced the recovery key {fingerprint} in {file}",

@@ -71,10 +71,13 @@ def test_keygen_on_a_production_host_creates_another_key_only_on_request(site, h
     site.run_command(*keygen, "--new-recovery-key")
 
 
-def test_keygen_beside_a_data_directory_warns(site, host):
+def test_keygen_beside_a_data_directory_creates_another_key_only_on_request(site, host):
     host.copy("keystead-data")
-    site.run_command("backup", "keygen", "--recovery-key", "new.key", "--output", "keys")
+    keygen = ("backup", "keygen", "--recovery-key", "new.key", "--output", "keys")
+    site.run_command(*keygen, status=ExitStatus.REFUSED)
     assert "already has a recovery key" in site.messages
+    assert not Path("new.key").exists()
+    site.run_command(*keygen, "--new-recovery-key")
 
 
 @pytest.fixture
