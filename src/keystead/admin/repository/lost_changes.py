@@ -12,10 +12,8 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.common.finding import Finding, Severity
-from keystead.admin.iam.forgotten_users import accept_loss_of_users, has_forgotten_users
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL, find_affected_keys
@@ -284,9 +282,11 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
 
     This starts a new epoch of the change journal, in which the hosts' older copies are ignored.
     """
+    from keystead.admin.iam import forgotten_users  # noqa: PLC0415 - slow to import, and status uses this module too
+
     # Users are a decision of their own, because lost changes of keys can still be recovered afterwards.
-    if has_forgotten_users(data):
-        return accept_loss_of_users(data, yes=yes, as_json=as_json)
+    if forgotten_users.has_forgotten_users(data):
+        return forgotten_users.accept_loss_of_users(data, yes=yes, as_json=as_json)
     report = _run_on_database(data, partial(_read_report, data, as_json=as_json))
     report.coverage.report()
     question = (
@@ -318,6 +318,8 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
 
 def _record_acceptance(data: Path, report: LossReport) -> None:
     """Write to the audit trail who accepts the loss, and for which keys; raises OperatorError."""
+    from keystead.admin.audit.principal_commands import open_audit_trail_for_command  # noqa: PLC0415 - as above
+
     losses = dict.fromkeys(report.keys, "changes") | dict.fromkeys(report.rolled_back_keys, "rollback")
     keys = sorted(losses)
     data = find_shared_services_directory(data)

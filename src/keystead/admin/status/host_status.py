@@ -7,7 +7,6 @@ from pathlib import Path
 from keystead.admin.backup.restore.start_advice import format_start_command, has_waiting_restore
 from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.status import judging, text
-from keystead.admin.status.cluster_status import fetch_status
 from keystead.admin.status.facts import collect_facts
 from keystead.admin.status.report import StatusReport
 from keystead.errors import NotFoundError
@@ -21,8 +20,12 @@ from keystead.output.result import Result
 
 def check_status(data: Path, *, check: bool = False) -> Result:
     """Return the status of a data directory; raises OperatorError if Keystead has never been started there."""
-    cluster = get_selected_cluster()
-    report = _examine_host(data, check=check) if cluster is None else fetch_status(cluster, check=check)
+    if (cluster := get_selected_cluster()) is None:
+        report = _examine_host(data, check=check)
+    else:
+        from keystead.admin.status.cluster_status import fetch_status  # noqa: PLC0415 - slow to import
+
+        report = fetch_status(cluster, check=check)
     return build_result(report, data, HostClock().now())
 
 

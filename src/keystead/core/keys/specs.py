@@ -5,9 +5,10 @@ The table omits SM2, ML_KEM_512 and prehashed Ed25519, which the cryptography li
 
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
-from keystead.core.protocols.aws_json.shapes import KeySpec, KeyUsageType
+if TYPE_CHECKING:  # slow to import, and the client commands need only the table
+    from keystead.core.protocols.aws_json.shapes import KeySpec, KeyUsageType
 
 MaterialKind: TypeAlias = Literal["symmetric", "mac", "pair"]
 """Kind of key material: an encryption key, a MAC key, or a private key."""
@@ -61,17 +62,17 @@ ALGORITHMS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = MappingProxyTyp
 """Algorithms by spec and usage. Each key has one usage."""
 
 
-def get_key_usages(spec: KeySpec) -> tuple[str, ...]:
+def get_key_usages(spec: "KeySpec") -> tuple[str, ...]:
     """Return the usages that keys of this spec can have."""
     return UNSUPPORTED_KEY_SPECS.get(spec) or tuple(ALGORITHMS[spec])
 
 
-def get_algorithms(spec: KeySpec, usage: KeyUsageType) -> tuple[str, ...]:
+def get_algorithms(spec: "KeySpec", usage: "KeyUsageType") -> tuple[str, ...]:
     """Return the algorithms that a key with this key spec and key usage supports."""
     return ALGORITHMS[spec][usage]
 
 
-def get_material_kind(spec: KeySpec) -> MaterialKind:
+def get_material_kind(spec: "KeySpec") -> MaterialKind:
     """Return whether keys of this spec are symmetric encryption keys, MAC keys or key pairs."""
     if spec == SYMMETRIC_DEFAULT:
         return "symmetric"

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.provision.setup import certificate_choice
-from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
 from keystead.errors import ForbiddenError, FormatError
 from keystead.host import data_directory, endpoint, open_directories, safe_paths, service_names
 from keystead.host.certificate_store import HTTPS_SERVICES
@@ -154,6 +153,8 @@ def ensure_tls_server_certificate(service: str, names: Sequence[str], incoming: 
 
 def ensure_archiver_key(incoming: Path, root: Path) -> None:
     """Create the archiver's key if it is missing, and publish its public key for the security modules."""
+    from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key  # noqa: PLC0415 - slows status
+
     file = service_names.locate_operator_key(service_names.AUDIT_ARCHIVER_SERVICE)
     with open_directories.open_or_create_directory(
         prepend_root_directory(root, production.STATE_DIRECTORY / file.parent)
@@ -178,6 +179,8 @@ def ensure_archiver_key(incoming: Path, root: Path) -> None:
 
 def ensure_operator_key(service_name: str, incoming: Path, root: Path) -> bool:
     """Create a service's operator key if it is missing. Return True if it is new, and so not yet in the domain."""
+    from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key  # noqa: PLC0415 - as above
+
     file = service_names.locate_operator_key(service_name)
     if (incoming / file).exists() or prepend_root_directory(root, production.STATE_DIRECTORY / file).exists():
         return False
