@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 # Some container images disable Python's bytecode cache. Every process that a test starts would then recompile its modules.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: help install up lint check quick-tests test test-all soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench bench-packages docs dist audit format lock development kubernetes system-packages
+.PHONY: help install up lint check quick-tests test test-all soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench bench-packages bench-setup docs dist audit format lock development kubernetes system-packages
 
 PYTHON ?= $(shell .ci/python)
 VENV := .venv
@@ -14,6 +14,7 @@ PROGRAMS := $(CLIENTS)/programs
 FALLBACK_PROGRAMS := .venv-programs
 KUBERNETES := .venv-kubernetes
 CUSTODIAN := .venv-custodian
+PEERS := .venv-peers
 SITE_GENERATOR := .venv-docs
 SOAK_PROGRAMS := .venv-soak
 JOB_PROGRAMS := .venv-jobs
@@ -82,7 +83,9 @@ soak-setup: soak-packages kubernetes $(addprefix $(VENV)/.installed-,fuzzing ben
 bench-packages:
 	@PYTHON="$(PYTHON)" .ci/system-packages bench
 
-bench: bench-packages $(VENV)/.installed-bench ## run the benchmarks; needs an idle machine
+bench-setup: bench-packages $(VENV)/.installed-bench $(PEERS)/.installed $(PROGRAMS)/.installed
+
+bench: bench-setup ## run the benchmarks; needs an idle machine
 	$(BIN)/python -m benchmarks
 
 docs: $(SITE_GENERATOR)/.installed tools/site/node_modules/.installed ## build the documentation as a searchable site, into build/site/html
@@ -124,6 +127,7 @@ lock: $(PROGRAMS)/.installed ## resolve the newest allowed dependencies and writ
 	$(LOCK) --upgrade --group patroni -c requirements/dev.lock -o requirements/patroni.lock
 	$(LOCK) --upgrade --group clients -o requirements/clients.lock
 	printf "c7n\nrpds-py<2026.10\n" | $(LOCK) --upgrade - -o requirements/custodian.lock
+	printf "aws-encryption-sdk-cli\nsix\n" | $(LOCK) --upgrade - -o requirements/peers.lock
 	$(LOCK) --upgrade --group docs -o requirements/docs.lock
 	cd tests/clients && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved
 	cd tools/biome && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved
@@ -171,7 +175,7 @@ $(CLIENTS)/.installed: $(PROGRAMS)/.installed requirements/clients.lock tests/cl
 	cd tests/clients && $(NPM) ci
 	@touch $@
 
-$(CUSTODIAN)/.installed $(SITE_GENERATOR)/.installed: .venv-%/.installed: requirements/%.lock
+$(CUSTODIAN)/.installed $(PEERS)/.installed $(SITE_GENERATOR)/.installed: .venv-%/.installed: requirements/%.lock
 	@.ci/python-check "$(PYTHON)"
 	"$(PYTHON)" -m venv --clear $(@D)
 	$(@D)/bin/python -m pip --disable-pip-version-check --quiet install --require-hashes -r $<

@@ -15,6 +15,7 @@ BENCHMARK_NAMES: Final = (
     "tenants",
     "production",
     "batches",
+    "operations",
     "cores",
     "stages",
     "module",
@@ -38,6 +39,9 @@ BENCHMARK_NAMES: Final = (
     "growth",
     "restore",
     "history",
+    "short_commands",
+    "small_files",
+    "large_files",
 )
 """Sub-benchmarks: modules of this package with a function ``measure(options) -> list[Figure]``."""
 ROOT_BENCHMARK_NAMES: Final = ("idle",)

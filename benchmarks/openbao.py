@@ -50,6 +50,11 @@ def run_server(*, tls: bool = False, cores: int = 0) -> Iterator[tuple[int, psut
                 process.terminate()
 
 
+def build_environment(port: int) -> dict[str, str]:
+    """Return the variables with which the program ``bao`` reaches the server."""
+    return {"BAO_ADDR": f"http://127.0.0.1:{port}", "BAO_TOKEN": _TOKEN}
+
+
 def build_request(port: int, path: str, body: Mapping[str, Any], token: str = _TOKEN) -> bytes:
     """Return a complete HTTP request."""
     content = json.dumps(body).encode()

@@ -49,7 +49,7 @@ def list_repository_files(scratch: Path) -> list[Path]:
 def test_lock_files_carry_no_address() -> None:
     """A lock file has versions and hashes; where packages come from is the installer's affair."""
     stems = ["bench", "build", "client", "clients", "console", "containers", "custodian", "dev", "docs", "fuzzing"]
-    stems += ["hsm", "patroni", "run", "s3", "storage", "test", "traces"]
+    stems += ["hsm", "patroni", "peers", "run", "s3", "storage", "test", "traces"]
     assert [path.stem for path in LOCKS] == stems
     locks = [*LOCKS, ROOT / "tests" / "clients" / "package-lock.json"]
     assert not [path.name for path in locks if "://" in path.read_text() or "index-url" in path.read_text()]
@@ -77,9 +77,9 @@ def test_lock_files_agree() -> None:
     """No two lock files pin different versions of a package, so that they can share an environment.
 
     The other clients have one of their own: aiobotocore wants a botocore of its own. So does Sphinx, for its docutils,
-    and Cloud Custodian, which pins its dependencies.
+    and Cloud Custodian and the peers of the benchmarks, which pin their dependencies.
     """
-    shared = [path for path in LOCKS if path.stem not in {"clients", "custodian", "docs"}]
+    shared = [path for path in LOCKS if path.stem not in {"clients", "custodian", "docs", "peers"}]
     pattern = r"^([a-z0-9._-]+)\S*?==(\S+)( ; python_full_version >= \S+)?"  # a newer Python may need another one
     pins = [re.findall(pattern, path.read_text(), re.MULTILINE) for path in shared]
     versions: dict[str, set[str]] = {}
