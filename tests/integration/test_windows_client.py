@@ -134,7 +134,7 @@ def test_reencrypt_expands_wildcards_and_keeps_access_lists(windows: Windows) ->
     # Only the entry for Everyone has bits of its own there.
     assert [name for name in modes if (windows.folder / name).stat().st_mode & stat.S_IROTH] == ["public.enc"]
     assert b"public.enc" in windows.run("inspect *.enc")
-    assert b"it is a directory" in windows.run("decrypt .", status=ExitStatus.NOT_FOUND)
+    assert b"use --output-dir" in windows.run("decrypt .", status=ExitStatus.USAGE)
 
 
 def test_a_file_is_signed_and_verified(windows: Windows) -> None:

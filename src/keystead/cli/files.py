@@ -12,19 +12,26 @@ from keystead.errors import UsageError
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.client_options import ConnectionOptions
 
-SourceArgument = Annotated[str, typer.Argument(metavar="FILE", help="The file to read, or - for standard input.")]
+SourcesArgument = Annotated[
+    list[str] | None,
+    typer.Argument(
+        metavar="[PATH]...", help="Files or directories to read, or - for standard input.", show_default="-"
+    ),
+]
 OutputOption = Annotated[
     str, typer.Option("--output", "-o", metavar="FILE", help="The file to write, or - for standard output.")
 ]
-PathsArgument = Annotated[
-    list[str], typer.Argument(metavar="PATH...", help="Encrypted files, or directories to search.")
+OutputDirectoryOption = Annotated[
+    str | None,
+    typer.Option(metavar="DIRECTORY", help="Write one file for each input here. Several inputs need this."),
 ]
-ForceOption = Annotated[bool, typer.Option("--force", help="Overwrite the output file if it exists.")]
+PathsArgument = Annotated[list[str], typer.Argument(metavar="PATH...", help="Files, or directories to search.")]
+ForceOption = Annotated[bool, typer.Option("--force", help="Overwrite output files that exist.")]
 
 
 @add_connection_options
 def encrypt(
-    source: SourceArgument = "-",
+    source: SourcesArgument = None,
     *,
     key: Annotated[
         list[str],
@@ -33,6 +40,7 @@ def encrypt(
         ),
     ],
     output: OutputOption = "-",
+    output_dir: OutputDirectoryOption = None,
     context: Annotated[
         list[str] | None,
         typer.Option(metavar="NAME=VALUE", help="Encryption context: authenticated but not secret. Can be repeated."),
@@ -41,17 +49,26 @@ def encrypt(
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
-    """Encrypt a file or pipe of any size, in the format of the AWS Encryption SDK."""
+    """Encrypt files, directories or a pipe of any size, in the format of the AWS Encryption SDK.
+
+    With --output-dir, each output gets the suffix .enc. A repeated command keeps the outputs that match their inputs.
+    It exits with 6 if some files were not encrypted.
+    """
+    from keystead.client.file_trees import encrypt_files
     from keystead.client.files import FileOptions, encrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
-    options = FileOptions(source=source, output=output, keys=key, context=pairs, force=force, as_json=as_json)
-    raise typer.Exit(encrypt_file(connection, options))
+    options = FileOptions(
+        output=_choose_output(output, output_dir), keys=key, context=pairs, force=force, as_json=as_json
+    )
+    if output_dir:
+        raise typer.Exit(encrypt_files(connection, source or ["-"], options))
+    raise typer.Exit(encrypt_file(connection, _require_single_file(source), options))
 
 
 @add_connection_options
 def decrypt(
-    source: SourceArgument = "-",
+    source: SourcesArgument = None,
     *,
     key: Annotated[
         list[str] | None,
@@ -64,6 +81,7 @@ def decrypt(
         ),
     ] = None,
     output: OutputOption = "-",
+    output_dir: OutputDirectoryOption = None,
     context: Annotated[
         list[str] | None,
         typer.Option(metavar="NAME=VALUE", help="Fail unless the encryption context has this pair. Can be repeated."),
@@ -72,12 +90,35 @@ def decrypt(
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
-    """Decrypt a file or stream that was encrypted by 'keystead encrypt' or by an AWS Encryption SDK."""
+    """Decrypt files, directories or a pipe that 'keystead encrypt' or an AWS Encryption SDK has encrypted.
+
+    With --output-dir, each output loses the suffix .enc. A repeated command keeps the outputs that match their inputs.
+    It exits with 6 if some files were not decrypted.
+    """
+    from keystead.client.file_trees import decrypt_files
     from keystead.client.files import FileOptions, decrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
-    options = FileOptions(source=source, output=output, keys=key or (), context=pairs, force=force, as_json=as_json)
-    raise typer.Exit(decrypt_file(connection, options))
+    options = FileOptions(
+        output=_choose_output(output, output_dir), keys=key or (), context=pairs, force=force, as_json=as_json
+    )
+    if output_dir:
+        raise typer.Exit(decrypt_files(connection, source or ["-"], options))
+    raise typer.Exit(decrypt_file(connection, _require_single_file(source), options))
+
+
+def _choose_output(file: str, directory: str | None) -> str:
+    if directory and file != "-":
+        raise UsageError("--output has no effect together with --output-dir", "omit one of them")
+    return directory or file
+
+
+def _require_single_file(paths: list[str] | None) -> str:
+    from keystead.client.many_files import find_single_file
+
+    if (source := find_single_file(paths or ["-"])) is None:
+        raise UsageError("several files, or a directory, do not fit into one output", "use --output-dir DIRECTORY")
+    return source
 
 
 @add_connection_options
@@ -113,6 +154,13 @@ def reencrypt(  # noqa: PLR0913 - one for each option
         list[str] | None,
         typer.Option(metavar="ARN", help="Also accept files under this key of another account. Can be repeated."),
     ] = None,
+    source_context: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME=VALUE",
+            help="A pair that the old files require but do not store. The new ones require it too. Can be repeated.",
+        ),
+    ] = None,
     give_up_key: Annotated[
         list[str] | None,
         typer.Option(metavar="PROVIDER/NAME", help="Let files lose this key, which is not a KMS key. Can be repeated."),
@@ -128,7 +176,6 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     Exits with 6 if some files, or other hard links to them, still need their old keys.
     """
     from keystead.client.reencryption import Changes, reencrypt_files
-    from keystead.client.windows import expand_wildcards
 
     if mode is not None and not re.fullmatch(r"0?[0-7]{3}", mode):
         raise UsageError(f"--mode {mode} is not a file mode", "use three octal digits, such as 640")
@@ -147,10 +194,11 @@ def reencrypt(  # noqa: PLR0913 - one for each option
         source_region=source_region,
         given_up_keys=give_up_key or (),
         source_keys=source_key or (),
+        source_context=parse_unique_pairs(source_context, "--source-context"),
     )
     if both := sorted(changes.context.keys() & changes.removed_context):
         raise UsageError(f"{both[0]} would be both added to the context and removed", "omit one of the two")
-    raise typer.Exit(reencrypt_files(connection, expand_wildcards(files), changes, as_json=as_json))
+    raise typer.Exit(reencrypt_files(connection, files, changes, as_json=as_json))
 
 
 @add_connection_options

@@ -2,20 +2,19 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from keystead.cli.connection_options import add_connection_options
-from keystead.cli.files import ForceOption
+from keystead.cli.files import ForceOption, PathsArgument
 from keystead.cli.options import JsonOption
 from keystead.errors import OperatorError, UsageError
 from keystead.host.advice import format_remote_command
 from keystead.host.client_options import ConnectionOptions
 
-SignedFileArgument = Annotated[str, typer.Argument(metavar="FILE", help="The file, or - for standard input.")]
 AlgorithmOption = Annotated[
     str | None,
     typer.Option(
@@ -28,7 +27,7 @@ AlgorithmOption = Annotated[
 
 @add_connection_options
 def sign(
-    source: SignedFileArgument,
+    source: PathsArgument,
     *,
     key: Annotated[str, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.")],
     output: Annotated[
@@ -39,16 +38,24 @@ def sign(
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
-    """Sign a file or pipe. With an RSA or ECDSA key, it can have any size."""
-    from keystead.client.signatures import SignatureOptions, sign_file
+    """Sign files, directories or a pipe. With an RSA or ECDSA key, they can have any size.
 
-    options = SignatureOptions(source=source, signature=output, algorithm=algorithm, as_json=as_json)
-    raise typer.Exit(sign_file(connection, key, options, force=force))
+    With several files, it keeps the signatures that are valid, and exits with 6 if some files were not signed.
+    """
+    from keystead.client.many_files import find_single_file
+    from keystead.client.signatures import SignatureOptions, sign_file, sign_files
+
+    options = SignatureOptions(key=key, algorithm=algorithm, force=force, as_json=as_json)
+    if (single := find_single_file(source)) is not None:
+        raise typer.Exit(sign_file(connection, single, output, options))
+    if output is not None:
+        raise UsageError("--output names the signature of one file", "omit it: each signature goes beside its file")
+    raise typer.Exit(sign_files(connection, source, options))
 
 
 @add_connection_options
 def verify(
-    source: SignedFileArgument,
+    source: PathsArgument,
     *,
     key: Annotated[str | None, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.")] = None,
     public_key: Annotated[
@@ -61,18 +68,28 @@ def verify(
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
-    """Verify the signature of a file or pipe. Exits with status 3 if it is not valid."""
-    from keystead.client.signatures import SignatureOptions, verify_offline, verify_with_service
+    """Verify the signatures of files, directories or a pipe.
 
-    options = SignatureOptions(source=source, signature=signature, algorithm=algorithm, as_json=as_json)
-    with _point_out_erasure_statement(source, signature):
-        if key is not None and public_key is None:
-            raise typer.Exit(verify_with_service(connection, key, options))
-        if public_key is not None and key is None and connection == ConnectionOptions():
-            raise typer.Exit(verify_offline(public_key, options))
-        raise UsageError(
-            "verify needs either --key or --public-key", "give one of them; --profile, --region and --data need --key"
+    Exits with 3 if the signature is not valid. With several files, exits with 6 if only some are valid.
+    """
+    from keystead.client.many_files import find_single_file
+    from keystead.client.signatures import SignatureOptions, verify_file, verify_files
+
+    single = find_single_file(source)
+    with nullcontext() if single is None else _point_out_erasure_statement(single, signature):
+        if (key is None) == (public_key is None) or (key is None and connection != ConnectionOptions()):
+            raise UsageError(
+                "verify needs either --key or --public-key",
+                "give one of them; --profile, --region and --data need --key",
+            )
+        options = SignatureOptions(
+            key=key or public_key or "", is_offline=key is None, algorithm=algorithm, as_json=as_json
         )
+        if single is not None:
+            raise typer.Exit(verify_file(connection, single, signature, options))
+    if signature is not None:
+        raise UsageError("--signature belongs to one file", "omit it: each signature must be beside its file")
+    raise typer.Exit(verify_files(connection, source, options))
 
 
 @contextmanager

@@ -1,10 +1,7 @@
 """``keystead inspect``: shows the keys, their versions and the context of encrypted files, without decrypting them."""
 
-import os
-import stat
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -14,13 +11,16 @@ from keystead.client import messages, streams
 from keystead.client.connection import connect
 from keystead.client.key_names import ALIAS_PREFIX
 from keystead.client.kms_client import KmsClient
+from keystead.client.many_files import Batch, is_directory, print_skipped, walk_directory
 from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import print_json, print_message, stream_lines
 from keystead.output.coverage import Coverage, Unread, report_unfinished
 from keystead.output.printing import print_fields
 
-_MAX_NAMED_FILES: Final = 3
+ENCRYPTED_SUFFIXES: Final = (".enc", ".encrypted")
+"""That of ``keystead encrypt``, and that of the AWS Encryption CLI."""
+_SKIP_REASON: Final = "not encrypted, or damaged"
 _MESSAGE_STARTS: Final = (b"\x01\x80", b"\x02\x04\x78", b"\x02\x05\x78", b"AYAB", b"AYAD", b"AgR4", b"AgV4")
 """How messages of the AWS Encryption SDK begin, in binary and in Base64."""
 
@@ -38,34 +38,13 @@ class FileSearch:
     def read(self, paths: Sequence[str]) -> None:
         """Read all that can be read; raises NotFoundError if there is nothing to read."""
         for path in paths:
-            if path != streams.STANDARD_STREAM_ARGUMENT and os.path.isdir(path):  # noqa: PTH112 - never raises
-                self._read_directory(path)
+            if is_directory(path):
+                for file in walk_directory(path, self.failures, []):
+                    self._read_file(file, is_named=False)
             else:
                 self._read_file(path, is_named=True)
         if not (self.headers or self.failures):  # as for a share that is not mounted
             raise errors.NotFoundError(f"there is no encrypted file in {', '.join(paths)}", "check the path")
-
-    def _read_directory(self, top: str) -> None:
-        for directory, subdirectories, names in os.walk(top, onerror=self._note_os_error):
-            subdirectories.sort()
-            # Path would shorten ./- to the name of standard input.
-            paths = [os.path.join(directory, name) for name in (*subdirectories, *sorted(names))]  # noqa: PTH118
-            for path in paths:
-                try:
-                    mode = Path(path).stat().st_mode
-                except OSError as error:
-                    self._note_os_error(error)
-                    continue
-                if stat.S_ISREG(mode):  # a pipe or a device could block
-                    self._read_file(path, is_named=False)
-                elif stat.S_ISDIR(mode) and not Path(path).resolve().is_relative_to(Path(top).resolve()):
-                    self.failures.append(
-                        errors.NotFoundError(f"the link {path} was not followed", "name it separately")
-                    )
-
-    def _note_os_error(self, error: OSError) -> None:
-        problem = f"cannot read {error.filename}: {error.strerror}"
-        self.failures.append(errors.NotFoundError(problem, "check the path and its permissions"))
 
     def _read_file(self, file: str, *, is_named: bool) -> None:
         try:
@@ -73,7 +52,7 @@ class FileSearch:
         except errors.OperatorError as error:
             self.failures.append(error)
         except errors.FormatError as error:
-            if is_named or file.endswith(".enc") or _begins_like_message(file):
+            if is_named or file.endswith(ENCRYPTED_SUFFIXES) or begins_like_message(file):
                 problem = f"cannot inspect {streams.describe_source(file)}: {error}"
                 self.failures.append(
                     errors.OperatorError(
@@ -94,9 +73,25 @@ class FileSearch:
             return messages.read_header(source)
 
 
-def _begins_like_message(file: str) -> bool:
-    with streams.open_source(file) as source:
+def begins_like_message(file: str) -> bool:
+    """Return whether a file begins like a message of the AWS Encryption SDK; False if it cannot be read."""
+    with suppress(errors.OperatorError), streams.open_source(file) as source:
         return source.read(max(map(len, _MESSAGE_STARTS))).startswith(_MESSAGE_STARTS)
+    return False
+
+
+def skip_unencrypted_files(batch: Batch) -> None:
+    """Leave out the files in directories that are not encrypted. Those that seem damaged stay, to be reported."""
+    batch.skip(lambda file: not file.is_named and _is_unencrypted(file.name), _SKIP_REASON)
+    batch.require_files("encrypted file")
+
+
+def _is_unencrypted(file: str) -> bool:
+    if file.endswith(ENCRYPTED_SUFFIXES) or begins_like_message(file):
+        return False
+    with suppress(errors.OperatorError), streams.open_source(file) as source:
+        return messages.read_small_ciphertext(source) is None
+    return False
 
 
 class OutdatedFiles(msgspec.Struct, frozen=True):
@@ -122,7 +117,7 @@ def list_outdated_files(connection: ConnectionOptions, paths: Sequence[str], *, 
         print_json(report)
     else:
         _print_paths(report.outdated)
-    print_skipped(report.skipped)
+    print_skipped(report.skipped, _SKIP_REASON)
     return report.coverage.report()
 
 
@@ -162,13 +157,6 @@ def find_outdated_files(search: FileSearch, newest: Mapping[str, int]) -> Outdat
     return OutdatedFiles(sorted(outdated), len(search.headers), search.skipped, coverage)
 
 
-def print_skipped(files: Sequence[str]) -> None:
-    """Name the first of the files that a search has left out."""
-    if files:
-        more = f" and {len(files) - _MAX_NAMED_FILES} more" if len(files) > _MAX_NAMED_FILES else ""
-        print_message(f"skipped as not encrypted, or damaged: {', '.join(files[:_MAX_NAMED_FILES])}{more}")
-
-
 def inspect_files(connection: ConnectionOptions, paths: Sequence[str], *, as_json: bool) -> int:
     """Print the header of each file, even if others fail; raises the last OperatorError if all do."""
     search = FileSearch()
@@ -178,7 +166,7 @@ def inspect_files(connection: ConnectionOptions, paths: Sequence[str], *, as_jso
         print_message(f"{file} is a result of Encrypt, which does not record its context")
     if search.headers:
         _print_headers(connection, search.headers, as_json=as_json)
-    print_skipped(search.skipped)
+    print_skipped(search.skipped, _SKIP_REASON)
     if search.headers:
         return report_unfinished([Unread(failure.problem, failure.next_step) for failure in failures])
     for failure in failures[:-1]:

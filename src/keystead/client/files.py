@@ -3,6 +3,7 @@
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Final
 
 import msgspec
@@ -35,41 +36,49 @@ _RESERVED_CONTEXT_PREFIX: Final = "aws-crypto-"
 class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options that both commands share. Paths are strings, because ``./-`` must differ from ``-``."""
 
-    source: str
     output: str
+    """The file, or the directory, to write."""
     keys: Sequence[str]
     context: Mapping[str, str]
     force: bool
     as_json: bool
 
 
-def encrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
+def encrypt_file(connection: ConnectionOptions, source: str, options: FileOptions) -> int:
     """Encrypt a file or standard input."""
     if is_standard_output(options.output) and os.isatty(STDOUT_DESCRIPTOR):
         raise errors.UsageError("refusing to write encrypted data to a terminal", "name a file with --output")
     require_unreserved_context(options.context)
+    with explain_invalid_context():
+        return _encrypt_or_decrypt(connection, source, options, messages.encrypt_stream, "encrypted")
+
+
+@contextmanager
+def explain_invalid_context() -> Iterator[None]:
+    """Convert the FormatError of an encryption into a UsageError."""
     try:
-        return _encrypt_or_decrypt(connection, options, messages.encrypt_stream, "encrypted")
+        yield
     except errors.FormatError as error:
         raise errors.UsageError(f"cannot use this encryption context: {error}", "shorten --context") from None
 
 
-def decrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
+def decrypt_file(connection: ConnectionOptions, source: str, options: FileOptions) -> int:
     """Decrypt a file or standard input."""
-    if options.source == STANDARD_STREAM_ARGUMENT and os.isatty(STDIN_DESCRIPTOR):
+    if source == STANDARD_STREAM_ARGUMENT and os.isatty(STDIN_DESCRIPTOR):
         raise errors.UsageError("refusing to read encrypted data from a terminal", "name the file to decrypt")
     try:
-        return _encrypt_or_decrypt(connection, options, messages.decrypt_stream, "decrypted")
+        return _encrypt_or_decrypt(connection, source, options, messages.decrypt_stream, "decrypted")
     except errors.FormatError as error:
         result = "discard any output" if is_stream(options.output) else "no file was written"
         raise errors.OperatorError(
-            f"cannot decrypt {describe_source(options.source)}: {error}",
+            f"cannot decrypt {describe_source(source)}: {error}",
             f"{result}; if the input is damaged, get an intact copy",
         ) from None
 
 
 def _encrypt_or_decrypt(
     connection: ConnectionOptions,
+    name: str,
     options: FileOptions,
     transform: Callable[[messages.ByteReader, messages.DataKeyProvider], Iterator[bytes]],
     result: str,
@@ -79,7 +88,7 @@ def _encrypt_or_decrypt(
         raise errors.UsageError("with --json, the data cannot also go to standard output", "name a file with --output")
     reopen_closed_standard_streams()
     with (
-        open_source(options.source) as source,
+        open_source(name) as source,
         connect(connection) as client,
         open_output(options.output, source, force=options.force) as target,
     ):

@@ -121,7 +121,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         A message must be bound to all of ``context``. ``reencrypt`` passes ``source_keys``, the ARNs of further keys
         that may decrypt.
         """
-        self._client, self._keys, self._source_keys = client, keys, source_keys
+        self._client, self.names, self._source_keys = client, keys, source_keys
         self._encrypted = b""
         self._whole_context: Mapping[str, str] = {}
         """With the pair that the library adds."""
@@ -129,6 +129,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         self.context = context
         self.unstored_context: Mapping[str, str] = {}
         """The pairs of ``context`` that the header of the message to decrypt lacks."""
+        self._context_option = "--context" if source_keys is None else "--source-context"
         self.key_arn = ""
         """The key that generated or decrypted the data key."""
 
@@ -145,7 +146,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         """Return a new data key; raises ServiceError."""
         response = self._client.request(
             "GenerateDataKey",
-            KeyId=self._keys[0],
+            KeyId=self.names[0],
             NumberOfBytes=algorithm.kdf_input_len,
             EncryptionContext=encryption_context,
         )
@@ -175,10 +176,11 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         for name, value in self.context.items():
             if encryption_context.get(name) != value:
                 raise ForbiddenError(
-                    f"the input was not encrypted with the context {name}={value}", "check the file and --context"
+                    f"the input was not encrypted with the context {name}={value}",
+                    f"check the file and {self._context_option}",
                 )
         failures: list[KeysteadError] = []
-        candidates: list[str | None] = [*self._keys] or [None]
+        candidates: list[str | None] = [*self.names] or [None]
         for entry, key in product(sorted(encrypted_data_keys, key=_is_foreign), candidates):
             if entry.key_provider.provider_id != self.provider_id:
                 continue
@@ -236,7 +238,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
             )
         if is_other_key:
             return ForbiddenError(
-                f"the input was encrypted with {arn}, not with {' or '.join(self._keys)}", "check the file and --key"
+                f"the input was encrypted with {arn}, not with {' or '.join(self.names)}", "check the file and --key"
             )
         if not is_unknown:
             return error
@@ -255,11 +257,12 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
             if pairs := " and ".join(f"{name}={value}" for name, value in self.unstored_context.items()):
                 return ForbiddenError(
                     f"the input was not encrypted with the context {pairs}, needs further pairs, or is damaged",
-                    "check the file and --context",
+                    f"check the file and {self._context_option}",
                 )
             reasons = f"the input needs an encryption context that it does not store, {reasons}"
-            with_context = format_command("decrypt", "FILE", "--context", "NAME=VALUE")
-            advice = f"if the file's writer requires a context: {with_context}; otherwise {advice}"
+            advice = (
+                f"if the file's writer requires a context, add {self._context_option} NAME=VALUE; otherwise {advice}"
+            )
         return NotFoundError(f"cannot decrypt the data key, which names {arn}: {reasons}", advice)
 
     def _build_data_key(self, response: Mapping[str, Any], encrypted: bytes) -> Any:  # noqa: ANN401
@@ -275,11 +278,21 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
 
 
 class _RequiredContextManager(DefaultCryptoMaterialsManager):  # type: ignore[misc]  # the library has no types
-    """Also decrypts messages with a required encryption context, whose pairs are not stored in the header.
+    """Also handles messages with a required encryption context, whose pairs are not stored in the header.
 
     Both the encrypted data key and the header's tag authenticate these pairs, so a wrong or surplus pair fails. The
     library has such a manager only in its optional package of material providers, which accepts no master key provider.
     """
+
+    unstored_names: Collection[str] = ()
+    """The pairs that a new message requires of its readers."""
+
+    def get_encryption_materials(self, request: Any) -> Any:  # noqa: ANN401
+        """Have the library authenticate these pairs, but leave them out of the header."""
+        materials = super().get_encryption_materials(request)
+        if self.unstored_names:
+            materials.required_encryption_context_keys = list(self.unstored_names)
+        return materials
 
     def decrypt_materials(self, request: Any) -> Any:  # noqa: ANN401
         """Add the caller's pairs that the header lacks, and have the library verify the header with them."""
@@ -344,14 +357,20 @@ def _name_other_key(key: Any) -> str:  # noqa: ANN401
     return f"{quote(key.provider_id, safe='')}/{quote(name, safe='/:@')}"
 
 
-def encrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]:
+def encrypt_stream(source: ByteReader, keys: DataKeyProvider, unstored_names: Collection[str] = ()) -> Iterator[bytes]:
     """Encrypt the input in chunks, in the AWS Encryption SDK's message format and with its default algorithms.
 
-    Raises FormatError for an invalid encryption context.
+    Readers must supply the pairs that have ``unstored_names``. Raises FormatError for an invalid context.
     """
+    manager = _RequiredContextManager(keys)
+    manager.unstored_names = unstored_names
     try:
         yield from _read_stream(
-            mode="e", source=source, key_provider=keys, encryption_context=dict(keys.context), frame_length=_FRAME_BYTES
+            mode="e",
+            source=source,
+            materials_manager=manager,
+            encryption_context=dict(keys.context),
+            frame_length=_FRAME_BYTES,
         )
     except exceptions.SerializationError as error:
         raise FormatError(str(error)) from None

@@ -14,16 +14,17 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.client import files, messages, streams, windows
 from keystead.client.connection import create_client, explain_service_errors
-from keystead.client.file_headers import FileSearch, print_skipped
+from keystead.client.file_headers import skip_unencrypted_files
 from keystead.client.isolated_profile import create_isolated_client
 from keystead.client.kms_client import KmsClient
+from keystead.client.many_files import Batch, FileResult, InputFile
 from keystead.client.profile import suggest_new_login
 from keystead.host import terminal
 from keystead.host.access_lists import copy_access_list
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import create_output_file
-from keystead.output.coverage import Unread, report_unfinished
+from keystead.output.coverage import Unread
 
 
 class Changes(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,15 +41,8 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
     """The keys outside a KMS that a file may lose."""
     source_keys: Sequence[str] = ()
     """The ARNs of other accounts' keys under which the old files may be."""
-
-
-class FileResult(msgspec.Struct, frozen=True):
-    """One entry of ``keystead reencrypt --json``."""
-
-    file: str
-    keys: Sequence[str] = ()
-    error: str = ""
-    """Why the file, or a hard link to it, still needs the old keys."""
+    source_context: Mapping[str, str] = {}
+    """The pairs that the old files must have. If a file does not store one, neither does its new version."""
 
 
 class _Services(msgspec.Struct, frozen=True):
@@ -84,89 +78,22 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
     """
     files.require_unreserved_context([*changes.context, *changes.removed_context])
     changes = replace(changes, keys=files.expand_key_names(changes.keys))
-    terminal.reopen_closed_standard_streams()
-    names, search_failures = _expand_directories(names)
-    results = [FileResult(directory, error=error.problem) for directory, error in search_failures]
-    failures = [error for _, error in search_failures]
+    batch = Batch(names)
+    skip_unencrypted_files(batch)
     services = _connect_services(connection, changes)
     if services.source is not None:
         changes = replace(changes, keys=_resolve_keys(services.destination, changes.keys))
     links: _RemainingLinks = {}
     unfinished: list[Unread] = []
-    for number, name in enumerate(names, 1):
-        position = f"[{number}/{len(names)}] {name}"
-        try:
-            outcome, arns = _reencrypt_file(services, name, changes, links, unfinished)
-        except errors.OperatorError as error:
-            terminal.print_message(f"{position} failed: {error.problem}", error.next_step)
-            results.append(FileResult(name, error=error.problem))
-            failures.append(error)
-            if isinstance(error, errors.UnreachableError | errors.CredentialsError):  # each further file would fail too
-                results += [FileResult(skipped, error="not tried") for skipped in names[number:]]
-                break
-        else:
-            terminal.print_message(f"{position} {outcome} with {', '.join(arns)}")
-            results.append(FileResult(name, arns))
-    return _conclude(results, failures, links, unfinished, as_json=as_json)
-
-
-def _conclude(
-    results: Sequence[FileResult],
-    failures: Sequence[errors.OperatorError],
-    links: _RemainingLinks,
-    unfinished: list[Unread],
-    *,
-    as_json: bool,
-) -> int:
-    failed = sum(bool(result.error) for result in results)
-    problem = f"{failed} of {len(results)} files were not re-encrypted"
-    advice = "keep their old keys, correct the errors, and try again"
-    if failed:
-        unfinished.insert(0, Unread(problem, advice))
+    batch.run(lambda file: _reencrypt_file(services, file, changes, links, unfinished))
     linked = {}
     for (_, inode), (name, count) in links.items():
         if count:
             linked[name] = f"{count} other hard links to {name} keep the old content, and need the old keys"
             unfinished.append(Unread(linked[name], f"re-encrypt what this finds: find DIRECTORY -xdev -inum {inode}"))
-    if as_json:
-        terminal.print_json([replace(result, error=linked.get(result.file, result.error)) for result in results])
-    if failures and failed == len(results):
-        raise type(failures[0])(problem, advice)
-    return report_unfinished(unfinished)
-
-
-def _expand_directories(paths: Sequence[str]) -> tuple[list[str], list[tuple[str, errors.OperatorError]]]:
-    """Replace each directory with the encrypted files below it. Also return the failures, with their directories."""
-    names: list[str] = []
-    failures: list[tuple[str, errors.OperatorError]] = []
-    for path in paths:
-        if path == streams.STANDARD_STREAM_ARGUMENT or not os.path.isdir(path):  # noqa: PTH112 - never raises
-            names.append(path)
-            continue
-        found, search = _search_directory(path)
-        names += found
-        print_skipped(search.skipped)
-        for error in search.failures:
-            terminal.print_message(error.problem, error.next_step)
-            failures.append((path, error))
-    return names, failures
-
-
-def _search_directory(directory: str) -> tuple[list[str], FileSearch]:
-    """Return the encrypted files that are really below a directory, and the search with what it has left out."""
-    search = FileSearch()
-    try:
-        search.read([directory])
-    except errors.NotFoundError as error:
-        search.failures.append(error)
-    top, found = Path(directory).resolve(), []
-    for file in search.headers:
-        # Whoever can write the directory could link to someone else's file, which would get the new key.
-        if not Path(file).resolve().is_relative_to(top):
-            search.failures.append(errors.NotFoundError(f"the link {file} was not followed", "name it separately"))
-        elif not Path(file).is_symlink():  # the search also finds the file that it leads to
-            found.append(file)
-    return found, search
+    batch.results = [replace(result, error=linked.get(result.file, result.error)) for result in batch.results]
+    advice = "keep their old keys, correct the errors, and try again"
+    return batch.conclude("re-encrypted", advice, unfinished, as_json=as_json)
 
 
 def _connect_services(connection: ConnectionOptions, changes: Changes) -> _Services:
@@ -196,21 +123,16 @@ def _resolve_keys(client: KmsClient, keys: Sequence[str]) -> list[str]:
 
 
 def _reencrypt_file(
-    services: _Services, name: str, changes: Changes, links: _RemainingLinks, unfinished: list[Unread]
-) -> tuple[str, Sequence[str]]:
-    """Replace one file, and return the outcome in words and the ARNs of its keys; raises OperatorError."""
-    if name == streams.STANDARD_STREAM_ARGUMENT or streams.is_stream(name):
-        raise errors.UsageError("it is not a regular file", "save the encrypted data in a file first")
-    try:
-        with streams.open_source(name) as source, explain_service_errors(services.destination):
-            _reject_small_ciphertext(services, source, name, changes)
-            outcome = _replace_file(services, source, Path(name).resolve(), changes, unfinished)
-        old = source.status
-        if Path(name).stat().st_ino != old.st_ino:
-            links[old.st_dev, old.st_ino] = (name, old.st_nlink - 1)
-    except errors.FormatError as error:
-        raise errors.OperatorError(str(error), "the file is unchanged; check it, and any --context") from None
-    return outcome
+    services: _Services, file: InputFile, changes: Changes, links: _RemainingLinks, unfinished: list[Unread]
+) -> tuple[str, FileResult]:
+    """Replace one file; raises OperatorError and FormatError."""
+    with file.open() as source, explain_service_errors(services.destination):
+        _reject_small_ciphertext(services, source, file.name, changes)
+        outcome, arns = _replace_file(services, source, Path(file.resolve()), changes, unfinished)
+    old = source.status
+    if Path(file.name).stat().st_ino != old.st_ino:
+        links[old.st_dev, old.st_ino] = (file.name, old.st_nlink - 1)
+    return outcome, FileResult(file.name, arns, file.name)
 
 
 def _reject_small_ciphertext(services: _Services, source: streams.CountingSource, name: str, changes: Changes) -> None:
@@ -241,13 +163,15 @@ def _replace_file(
     header = messages.read_header(source)
     source.rewind()
     _require_consent_to_lose_keys(header, changes)
-    kept = {name: value for name, value in header.context.items() if name not in changes.removed_context}
+    old_context = {**changes.source_context, **header.context}
+    kept = {name: value for name, value in old_context.items() if name not in changes.removed_context}
     context = {**kept, **changes.context}
-    is_as_wanted = (header.keys, header.other_keys, header.context) == (sorted(changes.keys), [], context)
+    unstored = {name: context[name] for name in kept.keys() - header.context.keys()}
+    is_as_wanted = (header.keys, header.other_keys, header.context | unstored) == (sorted(changes.keys), [], context)
     if services.source is None:
         plaintext = _PlaintextReader(_decrypt(client, source, changes))
     elif is_as_wanted and changes.mode in {None, mode}:
-        _verify_message(client, source, changes)  # its header proves nothing
+        _verify_message(client, source, replace(changes, source_context=unstored))  # its header proves nothing
         return "has already moved, and decrypts", changes.keys
     elif set(header.keys) <= set(changes.keys):  # moved earlier, with other options
         plaintext = _PlaintextReader(_decrypt(client, source, changes))
@@ -257,7 +181,7 @@ def _replace_file(
     try:
         with windows.keep_access_list(path, unfinished), create_output_file(path, overwrite=True, advice="") as target:
             _copy_permissions(source.descriptor, target.fileno(), changes.mode)
-            streams.write_with_progress(messages.encrypt_stream(plaintext, keys), source, target.write)
+            streams.write_with_progress(messages.encrypt_stream(plaintext, keys, unstored), source, target.write)
             source.close()  # Windows cannot replace an open file
             _require_decryptable(keys, path)
     except errors.ServiceError:
@@ -298,7 +222,7 @@ def _require_decryptable(keys: messages.DataKeyProvider, path: Path) -> None:
 
 def _decrypt(client: KmsClient, source: streams.CountingSource, changes: Changes) -> Iterator[bytes]:
     named = {*changes.source_keys, *changes.keys}
-    return messages.decrypt_stream(source, messages.DataKeyProvider(client, (), {}, named))
+    return messages.decrypt_stream(source, messages.DataKeyProvider(client, (), changes.source_context, named))
 
 
 def _open_at_source(client: KmsClient, source: streams.CountingSource, changes: Changes) -> _PlaintextReader:

@@ -1,124 +1,250 @@
 """``keystead sign``, ``keystead verify`` and ``keystead key public``: detached signatures that OpenSSL can verify."""
 
 import hashlib
+import os
 import re
 from base64 import b64decode
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from keystead import errors
 from keystead.client import streams
-from keystead.client.connection import connect
+from keystead.client.connection import connect, explain_service_errors
 from keystead.client.key_names import expand_key_name
 from keystead.client.kms_client import KmsClient
+from keystead.client.many_files import OVERWRITE_ADVICE, REPEAT_ADVICE, Batch, FileResult, InputFile
 from keystead.core.key_text import decode_binary_value, format_pem
 from keystead.core.keys import specs
 from keystead.core.text import to_utf8
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.output_file import create_output_file
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.primitives import public_keys
 
 _MAX_RAW_MESSAGE_BYTES: Final = 4096
 """The limit of the KMS API for a message that is not a digest."""
 _MAX_SMALL_FILE_BYTES: Final = 64 * 1024
 """No signature or public key is longer."""
+_SUFFIX: Final = ".sig"
 _CHUNK_BYTES: Final = 256 * 1024
 _DEFAULT_RSA_ALGORITHM: Final = "RSASSA_PKCS1_V1_5_SHA_256"
 """What ``openssl dgst -sha256`` verifies without further options."""
 _DIGEST_ALGORITHM_PATTERN: Final = re.compile(r"(?:RSASSA|ECDSA)_.*SHA_(256|384|512)")
+_DISTRUST_ADVICE: Final = "do not trust the file; if it was signed with another algorithm, name that with --algorithm"
 _TEXT_PATTERN: Final = re.compile(rb"[\s -~]*")
 
 
 class SignatureOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options that signing and verifying share."""
 
-    source: str
-    signature: str | None
-    """The signature's file; None for the source's name with ``.sig``."""
-    algorithm: str | None
-    as_json: bool
-
-    def choose_signature_file(self) -> str:
-        """Return the name of the signature's file; raises UsageError."""
-        if self.signature is None and self.source == streams.STANDARD_STREAM_ARGUMENT:
-            raise errors.UsageError("standard input has no name for its signature", "name the signature's file")
-        return self.signature or f"{self.source}.sig"
+    key: str
+    """A key of the service, or if ``is_offline``, the file of a public key."""
+    algorithm: str | None = None
+    is_offline: bool = False
+    force: bool = False
+    as_json: bool = False
 
 
-def sign_file(connection: ConnectionOptions, key: str, options: SignatureOptions, *, force: bool) -> int:
+class _ServiceKey:
+    """A signing key of the service, and the algorithm to use with it."""
+
+    def __init__(self, client: KmsClient, options: SignatureOptions) -> None:
+        self._client, self._typed_name = client, options.key
+        metadata = client.request("DescribeKey", KeyId=expand_key_name(options.key))["KeyMetadata"]
+        if metadata["KeyUsage"] != specs.SIGN_VERIFY:
+            raise errors.ForbiddenError(
+                f"the key {options.key} has the usage {metadata['KeyUsage']}, so it has no signatures",
+                f"create a signing key: "
+                f"{format_command('key', 'create', 'NAME', '--spec', 'ECC_NIST_P256', '--usage', 'SIGN_VERIFY')}",
+            )
+        self.name: str = metadata["Arn"]
+        self.algorithm = _choose_algorithm(metadata["SigningAlgorithms"], options.algorithm)
+
+    def sign(self, source: streams.CountingSource) -> bytes:
+        """Return the signature of an input; raises OperatorError."""
+        with explain_service_errors(self._client):
+            return b64decode(self._request("Sign", source)["Signature"])
+
+    def verify(self, source: streams.CountingSource, signature: bytes) -> None:
+        """Raise ForbiddenError unless the signature is valid, and OperatorError."""
+        from keystead.primitives.public_keys import normalize_signature  # noqa: PLC0415 - slow, and sign needs none
+
+        with explain_service_errors(self._client):
+            try:
+                response = self._request("Verify", source, Signature=normalize_signature(self.algorithm, signature))
+            except errors.ServiceError as error:
+                if error.code != "KMSInvalidSignatureException":
+                    raise
+                response = {}
+        if response.get("SignatureValid") is True:
+            return
+        problem = _describe_invalid_signature(source, self)
+        if not self.algorithm.startswith("RSASSA_PSS"):
+            raise errors.ForbiddenError(problem, _DISTRUST_ADVICE)
+        raise errors.ForbiddenError(
+            f"{problem}, or its salt is not as long as the digest, which the service requires",
+            "do not trust the file unless it verifies with --public-key, which accepts every salt; "
+            f"write that key with: {format_command('key', 'public', self._typed_name)}",
+        )
+
+    def _request(self, operation: str, source: streams.CountingSource, **members: object) -> dict[str, Any]:
+        kind, message = _read_message(source, self.algorithm)
+        return self._client.request(
+            operation, KeyId=self.name, Message=message, MessageType=kind, SigningAlgorithm=self.algorithm, **members
+        )
+
+
+class _PublicKey:
+    """A public key from a file, and the algorithm to use with it."""
+
+    def __init__(self, options: SignatureOptions) -> None:
+        from keystead.primitives.public_keys import identify_signing_key_spec  # noqa: PLC0415 - as above
+
+        self.name = options.key
+        with streams.open_source(self.name) as source:
+            self._public = _read_binary_value(source)
+        try:
+            spec = identify_signing_key_spec(self._public)
+        except (errors.FormatError, ValueError):
+            raise errors.ForbiddenError(
+                f"{self.name} is not a public key for signatures",
+                f"write one with: {format_command('key', 'public', 'KEY')}",
+            ) from None
+        self.algorithm = _choose_algorithm(specs.ALGORITHMS[spec][specs.SIGN_VERIFY], options.algorithm)
+
+    def verify(self, source: streams.CountingSource, signature: bytes) -> None:
+        """Raise ForbiddenError unless the signature is valid, and OperatorError."""
+        from keystead.primitives import public_keys  # noqa: PLC0415 - as above
+
+        kind, message = _read_message(source, self.algorithm)
+        signature = public_keys.normalize_signature(self.algorithm, signature)
+        try:
+            public_keys.verify(self._public, self.algorithm, kind, message, signature, allows_any_salt=True)
+        except errors.SignatureError:
+            raise errors.ForbiddenError(_describe_invalid_signature(source, self), _DISTRUST_ADVICE) from None
+
+
+def _describe_invalid_signature(source: streams.CountingSource, key: _ServiceKey | _PublicKey) -> str:
+    return f"the signature of {streams.describe_source(source.name)} is not valid for {key.name} and {key.algorithm}"
+
+
+def sign_file(connection: ConnectionOptions, name: str, output: str | None, options: SignatureOptions) -> int:
     """Sign a file or standard input, and write the signature; raises OperatorError."""
-    output = options.choose_signature_file()
+    output = output or _name_signature(name)
     if options.as_json and streams.is_standard_output(output):
         raise errors.UsageError("with --json, the signature cannot also go to standard output", "name a file")
-    if Path(output).exists() and Path(options.source).exists() and Path(output).samefile(options.source):
-        raise errors.UsageError(f"the signature would replace {options.source}", "name another file with --output")
+    if Path(output).exists() and Path(name).exists() and Path(output).samefile(name):
+        raise errors.UsageError(f"the signature would replace {name}", "name another file with --output")
     with (
-        streams.open_source(options.source) as source,
+        streams.open_source(name) as source,
         connect(connection) as client,
-        streams.open_output(output, source, force=force) as target,
+        streams.open_output(output, source, force=options.force) as target,
     ):
         if target.isatty():
             raise errors.UsageError("refusing to write a signature to a terminal", "name a file with --output")
-        arn, algorithm = _describe_signing_key(client, key, options.algorithm)
-        kind, message = _read_message(source, algorithm)
-        response = client.request("Sign", KeyId=arn, Message=message, MessageType=kind, SigningAlgorithm=algorithm)
-        target.write(b64decode(response["Signature"]))
+        key = _ServiceKey(client, options)
+        target.write(key.sign(source))
     if options.as_json:
-        print_json({"signature": output, "key": arn, "algorithm": algorithm})
+        print_json({"signature": output, "key": key.name, "algorithm": key.algorithm})
     else:
-        print_message(f"signed with {arn} and {algorithm}: {output}")
+        print_message(f"signed with {key.name} and {key.algorithm}: {output}")
     return ExitStatus.DONE
 
 
-def verify_with_service(connection: ConnectionOptions, key: str, options: SignatureOptions) -> int:
-    """Have the service verify a signature; raises ForbiddenError if it is invalid, and OperatorError."""
-    signature = _read_signature(options.choose_signature_file())
-    with streams.open_source(options.source) as source, connect(connection) as client:
-        arn, algorithm = _describe_signing_key(client, key, options.algorithm)
-        kind, message = _read_message(source, algorithm)
-        signature = public_keys.normalize_signature(algorithm, signature)
+def verify_file(connection: ConnectionOptions, name: str, signature_file: str | None, options: SignatureOptions) -> int:
+    """Verify the signature of a file or standard input; raises ForbiddenError if it is invalid, and OperatorError."""
+    with streams.open_source(signature_file or _name_signature(name)) as source:
+        signature = _read_signature(source)
+    with streams.open_source(name) as source, _open_key(connection, options) as key:
+        key.verify(source, signature)
+    if options.as_json:
+        print_json({"valid": True, "key": key.name, "algorithm": key.algorithm})
+    else:
+        print_lines(f"the signature of {streams.describe_source(name)} is valid for {key.name}")
+    return ExitStatus.DONE
+
+
+def sign_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> int:
+    """Write a signature beside each file, even if others fail."""
+    batch = _search(paths)
+    batch.skip(lambda file: file.name.endswith(_SUFFIX) and not file.is_named, "signatures without their files")
+    batch.require_files("file")
+    with connect(connection) as client:
+        batch.run(partial(_sign_one_of_many, _ServiceKey(client, options), force=options.force))
+    return batch.conclude("signed", REPEAT_ADVICE, as_json=options.as_json)
+
+
+def verify_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> int:
+    """Verify the signature beside each file, even if others fail. A file without one fails, and so does the reverse."""
+    batch = _search(paths)
+    batch.require_files("file")
+    with _open_key(connection, options) as key:
+        batch.run(partial(_verify_one_of_many, key))
+    return batch.conclude("verified", "do not trust them", as_json=options.as_json)
+
+
+def _search(paths: Sequence[str]) -> Batch:
+    """Return the files, without the signatures that belong to them."""
+    batch = Batch(list(dict.fromkeys(paths)))
+    signatures = {Path(file.name + _SUFFIX).absolute() for file in batch.files if not file.name.endswith(_SUFFIX)}
+    batch.skip(lambda file: Path(file.name).absolute() in signatures)
+    return batch
+
+
+def _sign_one_of_many(key: _ServiceKey, file: InputFile, *, force: bool) -> tuple[str, FileResult]:
+    output = _locate_signature(file)
+    result = FileResult(file.name, [key.name], output.name)
+    if os.path.lexists(output.name) and not force:
         try:
-            response = client.request(
-                "Verify", KeyId=arn, Message=message, MessageType=kind, Signature=signature, SigningAlgorithm=algorithm
-            )
-        except errors.ServiceError as error:
-            if error.code != "KMSInvalidSignatureException":
-                raise
-            if algorithm.startswith("RSASSA_PSS"):
-                raise errors.ForbiddenError(
-                    f"the signature of {streams.describe_source(options.source)} is not valid for {arn} and "
-                    f"{algorithm}, or its salt is not as long as the digest, which the service requires",
-                    "do not trust the file unless it verifies with --public-key, which accepts every salt; "
-                    f"write that key with: {format_command('key', 'public', key)}",
-                ) from None
-            response = {}
-    return _report_verification(options, arn, algorithm, is_valid=response.get("SignatureValid") is True)
+            _verify_one_of_many(key, file)
+        except errors.CredentialsError:
+            raise
+        except errors.ForbiddenError as error:
+            raise errors.ForbiddenError(
+                f"{output.name} already exists, but {error.problem}", OVERWRITE_ADVICE
+            ) from None
+        return "was already signed", result
+    output.resolve()  # refuses a link out of the directory
+    with (
+        file.open() as source,
+        create_output_file(Path(output.name), overwrite=force, advice=OVERWRITE_ADVICE) as target,
+    ):
+        target.write(key.sign(source))
+    return "is signed", result
 
 
-def verify_offline(public_key_file: str, options: SignatureOptions) -> int:
-    """Verify a signature with a public key file; raises ForbiddenError if it is invalid, and OperatorError."""
-    signature = _read_signature(options.choose_signature_file())
-    public = _read_binary_value(public_key_file)
-    try:
-        spec = public_keys.identify_signing_key_spec(public)
-    except (errors.FormatError, ValueError):
-        raise errors.ForbiddenError(
-            f"{public_key_file} is not a public key for signatures",
-            f"write one with: {format_command('key', 'public', 'KEY')}",
-        ) from None
-    algorithm = _choose_algorithm(specs.ALGORITHMS[spec][specs.SIGN_VERIFY], options.algorithm)
-    with streams.open_source(options.source) as source:
-        kind, message = _read_message(source, algorithm)
-    signature = public_keys.normalize_signature(algorithm, signature)
-    try:
-        public_keys.verify(public, algorithm, kind, message, signature, allows_any_salt=True)
-    except errors.SignatureError:
-        return _report_verification(options, public_key_file, algorithm, is_valid=False)
-    return _report_verification(options, public_key_file, algorithm, is_valid=True)
+def _verify_one_of_many(key: _ServiceKey | _PublicKey, file: InputFile) -> tuple[str, FileResult]:
+    signature_file = _locate_signature(file)
+    if file.name.endswith(_SUFFIX) and not os.path.lexists(signature_file.name):
+        raise errors.NotFoundError("it is a signature without its file", f"look for {file.name.removesuffix(_SUFFIX)}")
+    with file.open() as source, signature_file.open() as signature:
+        key.verify(source, _read_signature(signature))
+    return "is verified", FileResult(file.name, [key.name])
+
+
+def _locate_signature(file: InputFile) -> InputFile:
+    name = _name_signature(file.name)
+    return InputFile(name, name if file.is_named else file.named_path)
+
+
+def _name_signature(source: str) -> str:
+    if source == streams.STANDARD_STREAM_ARGUMENT:
+        raise errors.UsageError("standard input has no name for its signature", "name the signature's file")
+    return source + _SUFFIX
+
+
+@contextmanager
+def _open_key(connection: ConnectionOptions, options: SignatureOptions) -> Iterator[_ServiceKey | _PublicKey]:
+    if options.is_offline:
+        yield _PublicKey(options)
+    else:
+        with connect(connection) as client:
+            yield _ServiceKey(client, options)
 
 
 def print_public_key(connection: ConnectionOptions, key: str, *, as_json: bool) -> int:
@@ -133,18 +259,6 @@ def print_public_key(connection: ConnectionOptions, key: str, *, as_json: bool) 
     return ExitStatus.DONE
 
 
-def _describe_signing_key(client: KmsClient, key: str, algorithm: str | None) -> tuple[str, str]:
-    """Return a key's ARN, and the algorithm to use with it."""
-    metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
-    if metadata["KeyUsage"] != specs.SIGN_VERIFY:
-        raise errors.ForbiddenError(
-            f"the key {key} has the usage {metadata['KeyUsage']}, so it has no signatures",
-            f"create a signing key: "
-            f"{format_command('key', 'create', 'NAME', '--spec', 'ECC_NIST_P256', '--usage', 'SIGN_VERIFY')}",
-        )
-    return metadata["Arn"], _choose_algorithm(metadata["SigningAlgorithms"], algorithm)
-
-
 def _choose_algorithm(supported: Sequence[str], chosen: str | None) -> str:
     if chosen is None:
         return _DEFAULT_RSA_ALGORITHM if _DEFAULT_RSA_ALGORITHM in supported else supported[0]
@@ -157,7 +271,7 @@ def _read_message(source: streams.CountingSource, algorithm: str) -> tuple[str, 
     """Return the message type and the message: the input's digest if the algorithm allows that, else the input."""
     match = _DIGEST_ALGORITHM_PATTERN.fullmatch(algorithm)
     if match is None:
-        message = _read_at_most(source, _MAX_RAW_MESSAGE_BYTES + 1)
+        message = source.read_up_to(_MAX_RAW_MESSAGE_BYTES + 1)
         if not 0 < len(message) <= _MAX_RAW_MESSAGE_BYTES:
             raise errors.ForbiddenError(
                 f"{algorithm} takes only inputs of 1 to {_MAX_RAW_MESSAGE_BYTES} bytes",
@@ -169,42 +283,20 @@ def _read_message(source: streams.CountingSource, algorithm: str) -> tuple[str, 
     return "DIGEST", digest.digest()
 
 
-def _read_signature(name: str) -> bytes:
-    signature = _read_binary_value(name)
+def _read_signature(source: streams.CountingSource) -> bytes:
+    signature = _read_binary_value(source)
     if _TEXT_PATTERN.fullmatch(to_utf8(signature)):
         raise errors.ForbiddenError(
-            f"{streams.describe_source(name)} is not a signature, so nothing was verified",
+            f"{streams.describe_source(source.name)} is not a signature, so nothing was verified",
             "name a file with only the signature, in binary, Base64 or hexadecimal",
         )
     return signature
 
 
-def _read_binary_value(name: str) -> bytes:
-    with streams.open_source(name) as source:
-        content = _read_at_most(source, _MAX_SMALL_FILE_BYTES + 1)
+def _read_binary_value(source: streams.CountingSource) -> bytes:
+    content = source.read_up_to(_MAX_SMALL_FILE_BYTES + 1)
     if len(content) > _MAX_SMALL_FILE_BYTES:
         raise errors.ForbiddenError(
-            f"{streams.describe_source(name)} is too large for a signature or a public key", "check the path"
+            f"{streams.describe_source(source.name)} is too large for a signature or a public key", "check the path"
         )
     return decode_binary_value(content)
-
-
-def _read_at_most(source: streams.CountingSource, size: int) -> bytes:
-    content = b""
-    while len(content) < size and (chunk := source.read(size - len(content))):
-        content += chunk
-    return content
-
-
-def _report_verification(options: SignatureOptions, key: str, algorithm: str, *, is_valid: bool) -> int:
-    name = streams.describe_source(options.source)
-    if not is_valid:
-        raise errors.ForbiddenError(
-            f"the signature of {name} is not valid for {key} and {algorithm}",
-            "do not trust the file; if it was signed with another algorithm, name that with --algorithm",
-        )
-    if options.as_json:
-        print_json({"valid": True, "key": key, "algorithm": algorithm})
-    else:
-        print_lines(f"the signature of {name} is valid for {key}")
-    return ExitStatus.DONE

@@ -29,7 +29,7 @@ class CountingSource:
     """Reads from a descriptor, counts the bytes, and notices if a regular file changes meanwhile."""
 
     def __init__(self, descriptor: int, name: str) -> None:
-        self.descriptor, self._name = descriptor, name
+        self.descriptor, self.name = descriptor, name
         self.status = os.fstat(descriptor)
         self.size = self.status.st_size if stat.S_ISREG(self.status.st_mode) else None
         self.bytes_read = 0
@@ -45,13 +45,20 @@ class CountingSource:
             # A file object would return None for an empty non-blocking pipe, which the library takes for the end.
             chunk = os.read(self.descriptor, size)
         except OSError as error:
-            raise _build_read_error(self._name, error) from None
+            raise build_read_error(self.name, error) from None
         if size and not chunk and self.size is not None:
-            require_unchanged(describe_source(self._name), self.status, os.fstat(self.descriptor))
+            require_unchanged(describe_source(self.name), self.status, os.fstat(self.descriptor))
         if self.bytes_read < _START_BYTES:
             self.start = (self.start[: self.bytes_read] + chunk)[:_START_BYTES]
         self.bytes_read += len(chunk)
         return chunk
+
+    def read_up_to(self, size: int) -> bytes:
+        """Like ``read``, but return less only at the end of the input."""
+        content = b""
+        while len(content) < size and (chunk := self.read(size - len(content))):
+            content += chunk
+        return content
 
     def rewind(self) -> None:
         """Go back to the start of a regular file."""
@@ -74,7 +81,7 @@ def open_source(source: str) -> Iterator[CountingSource]:
             else os.open(source, os.O_RDONLY | BINARY_FLAG)
         )
     except OSError as error:
-        raise _build_read_error(source, error) from None
+        raise build_read_error(source, error) from None
     with closing(CountingSource(descriptor, source)) as opened:
         yield opened
 
@@ -102,10 +109,11 @@ def read_file(path: Path, max_bytes: int = MAX_FILE_BYTES) -> bytes:
     try:
         return read_small_file(path, max_bytes)
     except OSError as error:
-        raise _build_read_error(str(path), error) from None
+        raise build_read_error(str(path), error) from None
 
 
-def _build_read_error(source: str, error: OSError) -> errors.OperatorError:
+def build_read_error(source: str, error: OSError) -> errors.OperatorError:
+    """Return the error for an input that cannot be read."""
     if os.path.isdir(source):  # noqa: PTH112 - never raises; Windows reports a directory as "Permission denied"
         return errors.NotFoundError(f"cannot read {source}: it is a directory", "name a file in it")
     return errors.NotFoundError(

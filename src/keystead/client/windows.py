@@ -1,6 +1,5 @@
 """Windows support for the client commands. These functions have no effect on other systems."""
 
-import ctypes
 import glob
 import sys
 from collections.abc import Iterator, Sequence
@@ -33,6 +32,8 @@ def is_null_device(output: str) -> bool:
 def keep_access_list(path: Path, unfinished: list[Unread]) -> Iterator[None]:
     """Give the file that replaces ``path`` within the block the same access control list, or add to ``unfinished``."""
     if sys.platform == "win32":
+        import ctypes  # noqa: PLC0415 - every command for files loads this module
+
         library = ctypes.WinDLL("advapi32")
         descriptor = ctypes.create_string_buffer(_MAX_SECURITY_DESCRIPTOR_BYTES)
         arguments = (str(path), _DACL_SECURITY_INFORMATION, descriptor)

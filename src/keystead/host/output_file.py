@@ -17,6 +17,7 @@ BINARY_FLAG: Final[int] = getattr(os, "O_BINARY", 0)
 """Without it, Windows changes line ends, and stops reading at the byte 0x1A."""
 PRIVATE_FILE_MODE: Final = 0o600
 PUBLIC_FILE_MODE: Final = 0o644
+_PRIVATE_DIRECTORY_MODE: Final = 0o700
 _OPEN_FILES_DIRECTORY: Final = Path("/proc/self/fd")
 TEMPORARY_NAME: Final = ".keystead-{}.tmp"
 """A killed command leaves such a file on a file system that has no unnamed files."""
@@ -73,6 +74,14 @@ def create_output_file(
         raise OperatorError(f"cannot write {path}: {error.strerror}", step) from None
 
 
+def create_output_directory(path: Path) -> None:
+    """Durably create a directory and its parents for this user alone, unless they exist; raises OSError."""
+    if not path.is_dir() and path != path.parent:
+        create_output_directory(path.parent)
+        path.mkdir(_PRIVATE_DIRECTORY_MODE, exist_ok=True)
+        _sync_parent(path)
+
+
 def require_unchanged(name: str, before: os.stat_result, now: os.stat_result) -> None:
     """Raise ForbiddenError if a file was written or replaced between two looks at it."""
     if _get_version(before) != _get_version(now):
@@ -104,8 +113,12 @@ def _move_into_place(temporary: Path, path: Path, *, overwrite: bool) -> None:
             temporary.replace(path)
         else:
             _take_unused_name(temporary, path)
-        if sys.platform != "win32":  # Windows cannot open a directory like a file
-            sync_path(path.parent)
+        _sync_parent(path)
+
+
+def _sync_parent(path: Path) -> None:
+    if sys.platform != "win32":  # Windows cannot open a directory like a file
+        sync_path(path.parent)
 
 
 def _take_unused_name(temporary: Path, path: Path) -> None:

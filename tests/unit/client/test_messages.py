@@ -67,7 +67,7 @@ def test_a_wrong_pair_is_refused(decrypt, wrong):
 def test_without_the_required_pairs_the_error_asks_for_them(decrypt):
     with pytest.raises(NotFoundError, match="context that it does not store") as raised:
         decrypt({})
-    assert "--context NAME=VALUE" in raised.value.next_step
+    assert "add --context NAME=VALUE" in raised.value.next_step
 
 
 def test_a_large_frame_is_taken_from_the_library_at_once(service):

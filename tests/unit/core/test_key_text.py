@@ -17,11 +17,12 @@ from keystead.admin.domain.signing import load_key
 from keystead.admin.provision.setup.certificate_checks import check_certificate_files
 from keystead.admin.provision.up import read_certificate_names
 from keystead.backup.full.recovery_keys import read_recovery_key
-from keystead.client.signatures import SignatureOptions, verify_offline
+from keystead.client.signatures import SignatureOptions, verify_file
 from keystead.client.streams import read_file
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE
 from keystead.core.text import MAX_FILE_BYTES
 from keystead.errors import OperatorError
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.listener import ReloadableCertificate
 from keystead.host.pem_files import load_ca_bundle
 from keystead.primitives import age
@@ -68,10 +69,8 @@ def save(tmp_path):
 
 
 def verify(save, public_key, signature, message=b"app"):
-    options = SignatureOptions(
-        source=str(save(message)), signature=str(save(signature, "sig")), algorithm=None, as_json=False
-    )
-    return verify_offline(str(save(public_key, "pub")), options)
+    options = SignatureOptions(key=str(save(public_key, "pub")), is_offline=True)
+    return verify_file(ConnectionOptions(), str(save(message)), str(save(signature, "sig")), options)
 
 
 def count_trusted(file):
