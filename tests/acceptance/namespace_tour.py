@@ -109,7 +109,7 @@ ERASURE = (
     Step("shred verify receipts/{shredded}.receipt --json", "no_material"),
     Step("shred receipt {shredded}", "signed by 2"),
     Step("rotation abort --key operator_key", "rotation status", ExitStatus.REFUSED),
-    Step("rotation begin --key operator_key"),
+    Step("rotation begin --key operator_key", "healed     yes"),
     Step("rotation pause --key operator_key"),
     Step("rotation throttle 5 --key operator_key"),
     Step("rotation waive-backup --key operator_key"),

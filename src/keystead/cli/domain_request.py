@@ -351,9 +351,9 @@ def drop_domain_key(
 @app.command("renew-holder")
 def renew_sealing_key_of_member(context: typer.Context, address: ModuleAddressArgument) -> None:
     """Replace the key pair with which one member, such as the recovery member, receives domain keys."""
-    from keystead.core.domain.change_request import RenewSealingKey
+    from keystead.admin.domain.changes import build_change_to_renew_sealing_key
 
-    _request_change(context, lambda _, peers: RenewSealingKey(peers.fetch_offer(address)))
+    _request_change(context, lambda state, peers: build_change_to_renew_sealing_key(state, peers, address))
 
 
 @app.command("record-destruction")

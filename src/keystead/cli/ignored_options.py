@@ -33,7 +33,10 @@ OVERRIDING_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
         command: {"--data": ("--domain-directory",)}
         for command in ("domain show", "domain history", "operator show", "operator gather", "shred verify")
     },
-    "rotation": {"--key": ("--agent",)},
+    **{
+        f"rotation {command}": {"--key": ("--agent",)}
+        for command in ("abort", "pause", "resume", "throttle", "waive-backup")
+    },
     "": {"--output": ("--sign-with",), "--data": ("--via",)},
 }
 """By command or group, each option that has no effect together with one of some others. ``""`` stands for all."""

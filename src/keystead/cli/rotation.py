@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from keystead.cli.host_admission import RemoteCommandOption, SshOption
+from keystead.cli.host_admission import AgentKeysOption, RemoteCommandOption, SshOption
 from keystead.cli.options import DataOption, JsonOption
 from keystead.errors import UsageError
 from keystead.host.advice import is_cluster_selected
@@ -25,7 +25,6 @@ OperatorKeyOption = Annotated[
     typer.Option(help="The operator's key file. Default: the first operator's key in the data directory."),
 ]
 COMMANDS_WITHOUT_ARGUMENTS: Final = (
-    ("begin", "Add a domain key, and rewrap everything under it while keys stay in use."),
     ("pause", "Stop rewrapping until the rotation is resumed."),
     ("resume", "Continue after a pause."),
     ("abort", "Stop the rotation. Keys that are already rewrapped stay under the new domain key."),
@@ -47,6 +46,39 @@ def show_progress(
     from keystead.admin.domain.rotation import show_rotation
 
     raise typer.Exit(show_rotation(data, as_json=as_json, follow=follow))
+
+
+@app.command("begin")
+def begin_rotation(
+    *,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    key: Annotated[
+        list[Path] | None,
+        typer.Option(
+            metavar="FILE",
+            help="An operator's key file; repeat it for a quorum. Default: the first operator's in the data directory.",
+        ),
+    ] = None,
+    agent: AgentKeysOption = None,
+    via: OptionalViaOption = None,
+    ssh: SshOption = "ssh",
+    remote_command: RemoteCommandOption = "keystead",
+    as_json: JsonOption = False,
+) -> None:
+    """Add a domain key, and rewrap everything under it while keys stay in use.
+
+    With a quorum, and automatic backups that include the root secrets, this first renews the modules' keys, and backs
+    up before and after. An earlier copy of a module's disk then does not open the new domain key.
+    """
+    from keystead.admin.domain.approval import Approval
+    from keystead.admin.provision.healing import command
+
+    host = choose_host(data, via, ssh, remote_command)
+    keys = key or ([] if agent else [_find_default_key(host)])
+    approval = Approval(keys=tuple(map(Path.absolute, keys)), agent_keys=tuple(map(Path.absolute, agent or ())))
+    raise typer.Exit(
+        command.begin_rotation(host.resolve() if isinstance(host, Path) else host, approval, as_json=as_json)
+    )
 
 
 @app.command("throttle")
@@ -77,6 +109,14 @@ def choose_host(data: Path, via: str | None, ssh: str, remote_command: str) -> "
     return RemoteHost(Ssh.from_options(ssh, remote_command), via)
 
 
+def _find_default_key(host: "Path | RemoteHost") -> Path:
+    from keystead.admin.domain import signing
+
+    if not isinstance(host, Path):
+        raise UsageError("an operator must sign this command", "name your key with --key or --agent")
+    return signing.find_default_key(host)
+
+
 def _send_command(
     action: str, limit: int, host: "Path | RemoteHost", key: Path | None, agent: Path | None, *, as_json: bool
 ) -> None:
@@ -84,12 +124,8 @@ def _send_command(
 
     if agent is not None:
         sign = partial(signing.sign_with_agent, agent.absolute())
-    elif key is not None:
-        sign = partial(signing.sign_with_key_file, key.absolute())
-    elif isinstance(host, Path):
-        sign = partial(signing.sign_with_key_file, signing.find_default_key(host))
     else:
-        raise UsageError("an operator must sign this command", "name your key with --key or --agent")
+        sign = partial(signing.sign_with_key_file, (key or _find_default_key(host)).absolute())
     exchange = partial(rotation.exchange_with_coordinator, host.resolve()) if isinstance(host, Path) else host.rotate
     raise typer.Exit(rotation.control_rotation(exchange, sign, action, limit, as_json=as_json))
 

@@ -3,8 +3,9 @@
 Requests are built here, from documents that are verified here, so no host chooses what the operator signs.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -95,10 +96,14 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
         print_message(preview.summary, *map(reword, preview.warnings))
         self.confirm(question)
 
+    def list_signers(self) -> list[Callable[[bytes, str], bytes]]:
+        """Return for each key a function that signs a message in a namespace."""
+        signers = [partial(signing.sign_with_key_file, key) for key in self.keys]
+        return [*signers, *(partial(signing.sign_with_agent, key) for key in self.agent_keys)]
+
     def sign(self, encoded: bytes) -> change_request.ApprovedRequest:
         """Sign a request with every key, and add the other operators' signatures of it."""
-        signatures = [signing.sign_with_key_file(key, encoded) for key in self.keys]
-        signatures += [signing.sign_with_agent(key, encoded) for key in self.agent_keys]
+        signatures = [sign(encoded, SSHSIG_NAMESPACE) for sign in self.list_signers()]
         signatures += [entry.signature for entry in files.read_signatures(self.signatures)]
         valid = []
         for signature in signatures:

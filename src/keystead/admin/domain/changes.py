@@ -15,8 +15,9 @@ import msgspec
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.core.domain import change_preview, change_request, quorum, rule_syntax
 from keystead.core.domain.changes import could_removal_lose_hsm_keys
+from keystead.core.domain.offer import PROPOSED_SEALING_KEY_CODEC
 from keystead.core.domain.placement import Attributes, ModuleOrOperatorAttributes
-from keystead.core.domain.state import DomainSettings, DomainState, MemberRole, Operator, Permission
+from keystead.core.domain.state import ID_SIZE, DomainSettings, DomainState, MemberRole, Operator, Permission
 from keystead.core.key_text import (
     parse_openssh_public_key,
 )
@@ -263,6 +264,18 @@ def build_change_to_drop_domain_key(
             )
     included = tuple(offers[member.id] for member in state.members if member.id in offers and member.id not in parked)
     return change_request.DropDomainKey(dropping, included, tuple(sorted(parked)))
+
+
+def build_change_to_renew_sealing_key(
+    state: DomainState, peers: LocalServicesClient, address: str
+) -> change_request.RenewSealingKey:
+    """Return the change that replaces a member's sealing key, for an active member with one that is generated now."""
+    offer = peers.fetch_offer(address)
+    if PROPOSED_SEALING_KEY_CODEC.decode(offer).member in state.active_member_ids:
+        # A module repeats a pending offer, whose private key a copy of its disk has. An offer for a drop displaces it.
+        peers.fetch_offer(address, bytes(ID_SIZE))
+        offer = peers.fetch_offer(address)
+    return change_request.RenewSealingKey(offer)
 
 
 def build_change_to_abandon_token(

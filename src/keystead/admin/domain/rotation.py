@@ -1,25 +1,36 @@
 """``keystead rotation``: controls the rotation of domain keys, and shows its progress."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
-from keystead.admin.domain.documents import enter_data_directory
+from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
 from keystead.admin.domain.rotation_schedule import ScheduleReport, describe_schedule, read_schedule
+from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.state import derive_operator_id
+from keystead.core.domain_key_rotation.healing import Healing, judge_rotation
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.protocols import coordination
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
-from keystead.errors import ForbiddenError, NotPermitted, PeerUnavailable, Refusal, UnknownOperator, UnreachableError
+from keystead.errors import (
+    ForbiddenError,
+    NotPermitted,
+    OperatorError,
+    PeerUnavailable,
+    Refusal,
+    UnknownOperator,
+    UnreachableError,
+)
 from keystead.host.advice import complete_commands
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_elapsed, style_text
 from keystead.output.printing import create_console
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorKey, read_signer_public_key
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, fetch_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
@@ -70,6 +81,8 @@ class RotationReport(msgspec.Struct, frozen=True):
     not_counted: list[str] | None = None
     """The members whose latest uses are missing, because they do not answer. Only ``rotation status`` asks."""
     automatic_rotation: ScheduleReport | None = None
+    healing: Healing | None = None
+    """Only ``rotation begin`` and ``rotation status`` look."""
 
 
 def control_rotation(
@@ -81,15 +94,30 @@ def control_rotation(
     as_json: bool,
 ) -> int:
     """Send a signed rotation command to the coordinator, and print the state of the rotation."""
+    order = sign_order(exchange(None), RotationAction[action.upper().replace("-", "_")], limit, sign)
+    print_report(build_rotation_report(exchange(order)), as_json=as_json)
+    return ExitStatus.DONE
+
+
+def sign_order(
+    status: RotationStatus, action: RotationAction, limit: int, sign: Callable[[bytes, str], bytes]
+) -> coordination.SignedRotationCommand:
+    """Return a command that is valid until the rotation gets another one; raises OperatorError."""
     namespace = coordination.ROTATION_SIGNATURE_NAMESPACE
-    order = coordination.encode_rotation_command(
-        exchange(None), RotationAction[action.upper().replace("-", "_")], limit
-    )
+    order = coordination.encode_rotation_command(status, action, limit)
     signature = sign(order, namespace)
     signer = derive_operator_id(read_signer_public_key(namespace, signature))
-    status = exchange(coordination.SignedRotationCommand(order, signer, signature))
-    _print_report(build_rotation_report(status), as_json=as_json)
-    return ExitStatus.DONE
+    return coordination.SignedRotationCommand(order, signer, signature)
+
+
+def read_healing(domain: DomainDirectory, status: RotationStatus) -> Healing:
+    """Return whether the latest rotation has healed, according to the verified documents."""
+
+    def read_request(version: int) -> change_request.ChangeRequest | None:
+        token = domain.files.read_domain_token(version)
+        return change_request.CODEC.decode(domain_token.decode_body(token).approved.request) if token else None
+
+    return judge_rotation(domain.state, status.old, status.begun, read_request)
 
 
 def exchange_with_coordinator(data: Path, order: coordination.SignedRotationCommand | None) -> RotationStatus:
@@ -121,7 +149,12 @@ def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
         silent = [module.name for module in domain.modules if module.name and not module.reachable]
     schedule = asyncio.run(read_schedule())
     report = msgspec.structs.replace(build_rotation_report(status), not_counted=silent, automatic_rotation=schedule)
-    _print_report(report, as_json=as_json)
+    if status.number and (status.new is not None or status.stage in _RUNNING_STAGES):
+        healing = Healing(None)
+        with suppress(OperatorError, OSError):  # the progress is of use without it
+            healing = read_healing(read_domain(DomainDocumentLocation(data=Path())), status)
+        report = msgspec.structs.replace(report, healing=healing)
+    print_report(report, as_json=as_json)
     if not as_json:
         print_lines(*describe_schedule(schedule))
     if silent:
@@ -129,7 +162,8 @@ def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
     return ExitStatus.WAITING if report.paused or report.trouble else ExitStatus.DONE
 
 
-def _print_report(report: RotationReport, *, as_json: bool) -> None:
+def print_report(report: RotationReport, *, as_json: bool) -> None:
+    """Print the report as JSON or as text."""
     if as_json:
         print_json(report)
     else:
@@ -174,6 +208,7 @@ def print_rotation(report: RotationReport) -> None:
     console.print(f"keys       {report.done} rewrapped, {report.left} left{_format_rate(report)}")
     if report.left_behind:
         console.print(f"shredding  {report.left_behind} keys marked for shredding are not rewrapped")
+    print_lines(*_describe_healing(report.healing))
     if report.trouble:
         console.print(style_text("problem", "red"), f"   {report.trouble}")
     for usage in report.uses:
@@ -189,6 +224,22 @@ def print_rotation(report: RotationReport) -> None:
             "unless the rules require a quorum for that"
         )
     _print_domain_key_destruction_advice(report)
+
+
+def _describe_healing(healing: Healing | None) -> Iterator[str]:
+    if healing is None:
+        return
+    if healing.healed is None:
+        yield "healed     unknown, because the domain's documents of that time are pruned or unreadable"
+    elif not healing.renewed:
+        yield "healed     no: no member was renewed"
+    else:
+        verdict, names = "yes" if healing.healed else "partly", ", ".join(healing.renewed)
+        yield f"healed     {verdict}: copies of {names} from before their renewals do not open the new domain key"
+        yield "remains    a copy keeps existing key versions, access keys, and the means to pose as its module"
+        yield "           after a known theft, follow all of docs/how-to/incidents.md"
+    for reason in dict.fromkeys(healing.left_out.values()):
+        yield f"left out   {', '.join(name for name, own in healing.left_out.items() if own == reason)}: {reason}"
 
 
 def _print_domain_key_destruction_advice(report: RotationReport) -> None:

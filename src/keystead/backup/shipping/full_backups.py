@@ -86,6 +86,11 @@ class FullBackups:
                 is_unusable or self._has_diverged or bool(self._catalog.failure)
             )
 
+    @property
+    def is_last_backup_proved(self) -> bool:
+        """Whether the last backup has opened its keys with its own root secrets."""
+        return self._catalog is not None and any(entry.proof is Proof.PROVED for entry in self._catalog.entries[-1:])
+
     def list_working_recipients(self, shipper: JournalShipper) -> tuple[str, ...]:
         """Return the recovery keys that open the last backup; none if that is unusable, or the next one has failed."""
         if self._read(full_files.POLICY_FILE, BackupPolicy) is None:

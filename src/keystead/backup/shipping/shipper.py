@@ -201,7 +201,7 @@ class JournalShipper:
             self.needs_space = is_lack_of_space(error)
             raise
 
-    async def publish_report(self, recipients: tuple[str, ...]) -> None:
+    async def publish_report(self, recipients: tuple[str, ...], *, is_proved: bool = False) -> None:
         """Tell the other hosts how far the stream has got, and which keys restore it; raises RepositoryError."""
         # Otherwise the database may have lost what the last segment has.
         if not self._is_synchronized:
@@ -213,6 +213,7 @@ class JournalShipper:
             complete_at=self._progress.complete_at,
             target=self.settings.target,
             recipients=() if self.was_rolled_back else recipients,
+            is_proved=is_proved,
         )
         if report != self._published and await write_stream_report(self._context.database, report):
             self._published = report

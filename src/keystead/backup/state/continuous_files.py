@@ -157,6 +157,7 @@ def build_full_backup_record(
         domain_parts=state_files.list_ids_in_domain_state(state),
         register_keys=state_files.get_key_ids_of_encrypted_files(dict(read_encrypted_store_files(copy))),
         segment_number=start.segment.number,
+        domain_version=state.version,
     )
 
 

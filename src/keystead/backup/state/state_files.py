@@ -149,6 +149,8 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
     register_keys: dict[str, bytes]
     segment_number: int | None = None
     """A restore needs the segments after this one; None in the records of version 0.4."""
+    domain_version: int | None = None
+    """None in the records of version 0.11 and earlier, which ignore this field."""
 
     def is_older_than(self, chain: SegmentChain) -> bool:
         """Whether the full backup began before this chain did."""
@@ -159,9 +161,12 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
     def are_encryption_keys_up_to_date(self, state: DomainState, registers: Mapping[str, bytes]) -> bool:
         """Whether the keys in the full backup are still current, so that no new full backup is needed for them.
 
-        They are outdated if a domain key, module or operator has since been removed from the domain, or if the identity
-        store or the key store registry is now encrypted under a key that the backup lacks.
+        They are outdated if a domain key, module or operator has since been removed from the domain, if a member has
+        replaced its sealing key, or if the identity store or the key store registry is now encrypted under a key that
+        the backup lacks.
         """
+        if self.domain_version is not None and any(holder.until > self.domain_version for holder in state.holders):
+            return False
         has_register_keys = get_key_ids_of_encrypted_files(registers).items() <= self.register_keys.items()
         return has_register_keys and self.domain_parts <= list_ids_in_domain_state(state)
 

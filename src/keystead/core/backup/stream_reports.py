@@ -23,6 +23,19 @@ class StreamReport(msgspec.Struct, frozen=True, kw_only=True):
     target: str
     recipients: tuple[str, ...]
     """The fingerprints of the recovery keys that restore the stream; none while its backups fail."""
+    is_proved: bool = False
+    """Whether the last full backup opened its keys with its own root secrets. Version 0.11 omits and ignores this."""
+
+
+def list_hosts_with_proved_backups(reports: Sequence[StreamReport], now: int) -> list[str]:
+    """Return the hosts whose backups work, and include their root secrets."""
+    return [report.host for report in list_current_reports(reports, now) if report.is_proved and report.recipients]
+
+
+def list_current_reports(reports: Sequence[StreamReport], now: int) -> list[StreamReport]:
+    """Return the newest report of each host that still reports."""
+    newest = {report.host: report for report in sorted(reports, key=lambda report: report.complete_at)}
+    return [report for report in newest.values() if abs(now - report.complete_at) <= MAX_REPORT_AGE_MS]
 
 
 def find_unprotected_hosts(

@@ -57,6 +57,8 @@ class ProofOutput(msgspec.Struct):
     material_ids: dict[tuple[str, int], bytes] = {}
     """By key ID and version. A first version that was generated with its key is the same everywhere, and is omitted."""
     closed: ClosedKeys = msgspec.field(default_factory=ClosedKeys)
+    current_modules: list[bytes] = []
+    """The IDs of the modules that have followed the domain to its newest version."""
 
 
 class MemoryDisk:
@@ -101,7 +103,9 @@ def open_keys(
     if not members:
         return ProofOutput("no module in the backup has the domain keys")
     identity, installed = max(members, key=lambda member: member[1].state.version)
-    return open_records(identity, installed, records, randomness)
+    output = open_records(identity, installed, records, randomness)
+    output.current_modules = [module.id for module, own in members if own.state.version >= domain.state.version]
+    return output
 
 
 def open_records(

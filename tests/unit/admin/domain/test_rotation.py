@@ -116,7 +116,6 @@ def run_rotation_command(*arguments: object) -> int:
 @pytest.mark.parametrize(
     ("arguments", "action", "number", "orders", "limit"),
     [
-        (["begin"], RotationAction.BEGIN, 3, 0, 0),
         (["pause"], RotationAction.PAUSE, 2, 3, 0),
         (["resume"], RotationAction.RESUME, 2, 3, 0),
         (["abort"], RotationAction.ABORT, 2, 3, 0),

@@ -53,6 +53,8 @@ class ProofResult(msgspec.Struct, frozen=True):
     """The recovery member, or the module with an HSM, that was tried instead of the backup's root secrets."""
     keys_pending_import: int = 0
     material_ids: MaterialIds = {}
+    current_modules: Sequence[bytes] = ()
+    """The IDs of the modules that have followed the domain to its newest version."""
 
 
 KeyOpener: TypeAlias = Callable[[Path, DomainDirectory], ProofResult | None]
@@ -93,7 +95,12 @@ def judge_output(output: ProofOutput) -> ProofResult:
         proof = Proof.FAILED
     destroyed = [*output.removed, *((key_id, WHOLE_KEY) for key_id in output.closed.shredded)]
     result = ProofResult(proof, problem, output.opened, output.external, output.closed, output.unreadable, destroyed)
-    return msgspec.structs.replace(result, keys_pending_import=output.pending_import, material_ids=output.material_ids)
+    return msgspec.structs.replace(
+        result,
+        keys_pending_import=output.pending_import,
+        material_ids=output.material_ids,
+        current_modules=output.current_modules,
+    )
 
 
 def describe_failed_test(result: ProofResult) -> list[str]:

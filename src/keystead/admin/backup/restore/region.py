@@ -95,14 +95,15 @@ class RegionRestore:
         if not self._candidates:
             damage = "; ".join(f"{path}: {reason}" for path, reason in self._unpacker.damaged.items())
             raise ForbiddenError(f"every backup is damaged: {damage}", "use another copy of the target")
-        first = None
+        flawed = []
         for candidate in self._list_complete_candidates():
-            if self._prove(candidate).proof is not Proof.FAILED:
+            proof = self._prove(candidate)
+            if proof.proof is not Proof.FAILED and not _describe_renewed_modules(candidate, proof):
                 return candidate
-            first = first or candidate
-        if first is None:
+            flawed.append(candidate)
+        if not flawed:
             raise self._ask_for_choice(self._histories)
-        return first
+        return min(flawed, key=lambda candidate: self._prove(candidate).proof is Proof.FAILED)
 
     def _list_complete_candidates(self) -> Iterator[Candidate]:
         """Yield each candidate that can replace all others once it has caught up with its peers, the best first."""
@@ -184,6 +185,7 @@ class RegionRestore:
         dates = contents.read_version_dates(result.scratch.directory / SQLITE_FILE)
         ways_back = ways.find_ways_of_manifest(state, manifest, self._prove(result).proof, dates)
         gaps = [*(f"the result lacks {name}" for name in missing), *unread, *_list_failures(result, proof, ways_back)]
+        gaps += _describe_renewed_modules(result, self._prove(result))
         self._record_predecessors(result, list(closed))
         self._record_earlier_backups(result, keys, ways_back)
         warnings = summaries.list_warnings(result.summary, ways_back)
@@ -395,8 +397,12 @@ def _list_failures(result: Candidate, proof: ProofResult, ways_back: Sequence[Wa
     yield from describe_failed_test(proof)
     if not has_dependable_way(ways_back) and proof.opened_with is None:
         yield f"no key opens without {ways.describe_needed_secrets(ways_back)}"
-    if result.summary.manifest.has_root_secrets:
-        yield from summaries.describe_renewed_modules(result.scratch.directory, result.summary)
+
+
+def _describe_renewed_modules(result: Candidate, proof: ProofResult) -> list[str]:
+    if not result.summary.manifest.has_root_secrets:
+        return []
+    return summaries.describe_renewed_modules(result.scratch.directory, result.summary, proof.current_modules)
 
 
 def _find_rollback(result: Candidate, until: int | None) -> Iterator[str]:

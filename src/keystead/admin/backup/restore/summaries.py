@@ -1,6 +1,6 @@
 """Verifies an unpacked backup, and summarizes what it restores."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 import msgspec
@@ -63,12 +63,17 @@ def apply_changes(
     return BackupSummary(manifest, state, changes=changes)
 
 
-def describe_renewed_modules(copy: Path, summary: BackupSummary) -> list[str]:
-    """Name the modules that cannot follow the replayed domain. The replay goes on, because later keys may open."""
+def describe_renewed_modules(copy: Path, summary: BackupSummary, current: Collection[bytes] = ()) -> list[str]:
+    """Name the modules that cannot follow the replayed domain. The replay goes on, because later keys may open.
+
+    The ``current`` modules have shown that they can, because they had offered their new keys before the backup.
+    """
+    followers = {member.name for member in summary.state.members if member.id in current}
     return [
         f"{name} replaced its sealing key after the full backup, and cannot follow the domain without it. "
         "Use a newer full backup, or give a time before the request renew-holder with --until"
         for name in list_renewed_modules(copy, summary.state, summary.manifest.version)
+        if name not in followers
     ]
 
 

@@ -26,6 +26,7 @@ from keystead.admin.provision.admission import erasure_calls, host_keys, sealed_
 from keystead.admin.provision.admission.ssh import COMMAND_TIMEOUT_SECONDS
 from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.database import database_servers
+from keystead.admin.provision.healing import renewals
 from keystead.admin.provision.setup import join_hosts
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.state.plan import read_backup_plan
@@ -155,6 +156,17 @@ class FinishErasures(_Step, frozen=True):
         """Run the step."""
         state = prepend_root_directory(root, production.STATE_DIRECTORY)
         return erasure_calls.continue_for_remote_operator(state, self.call)
+
+
+class RenewModules(_Step, frozen=True):
+    """Continue ``keystead rotation begin`` up to the next renewal that is not approved."""
+
+    timeout_seconds: ClassVar[float | None] = BACKUP_TIMEOUT_SECONDS + COMMAND_TIMEOUT_SECONDS
+    call: renewals.Call
+
+    def run(self, root: Path) -> renewals.Progress:
+        """Run the step."""
+        return renewals.advance(prepend_root_directory(root, production.STATE_DIRECTORY), self.call)
 
 
 class Install(_Step, frozen=True):
@@ -320,6 +332,7 @@ Step: TypeAlias = (
     | ReadPendingToken
     | ControlRotation
     | FinishErasures
+    | RenewModules
     | Install
     | Invite
     | StartModules

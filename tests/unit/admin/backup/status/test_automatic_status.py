@@ -90,3 +90,11 @@ def test_only_a_large_backup_is_not_read_back_for_every_check():
     assert not is_reading_recent(60_000, 10_000_000)
     assert not is_reading_recent(-1, 10**12), "the clock was set back"
     assert not is_reading_recent(2 * 3_600_000, 10**12), "the coordinator has missed its hourly reading"
+
+
+@pytest.mark.parametrize("is_renewed", [False, True])
+def test_the_continuous_backup_asks_for_a_full_one_after_a_renewal(host, is_renewed):
+    change = RenewSealingKey(host.domain.collect_offers()[0]) if is_renewed else AddDomainKey()
+    backup_host.change_domain(host, change)
+    host.run(host.shipper.check_if_full_backup_is_needed())
+    assert host.shipper.needs_full_backup is is_renewed
