@@ -47,9 +47,9 @@ def describe_lag(replica: Replica, database_user: str, *, is_builtin: bool) -> s
     if replica.state == "backup":
         return f"{replica.name} is still taking a base backup"
     if replica.state == "inactive" and is_builtin:
-        # Patroni restores a member's slot until its member_slots_ttl has passed.
+        # Patroni restores a slot that is dropped by hand. The primary's agent has it end those of removed hosts.
         cause = "is the replication slot of a host whose database is absent"
-        cure = "start that host; if it was removed, wait: the slot ends by itself 30 minutes after the host left"
+        cure = "start that host; if it was removed, wait: the slot ends within a minute while all other hosts run"
     elif replica.state == "inactive":
         cause = "is a replication slot that nothing reads"
         removal = f"SELECT pg_drop_replication_slot('{replica.name}')"

@@ -284,6 +284,12 @@ class Agent:
     async def _update_settings(self, *, require_standby: bool | None) -> None:
         # Ask etcd first, which keeps its connection open. Each request to Patroni costs a TLS handshake.
         stored = await self._records.read_settings()
+        standings = self.monitor.standings
+        if standings.get(self._own.name) == "primary" and (
+            expiry := patroni.plan_slot_expiry(stored, await self._records.read_retained_slots(), standings)
+        ):
+            await self._patroni.patch_settings(expiry)
+            self._log.info("settings_changed", settings=sorted(expiry))
         if not patroni.plan_settings_patch(stored, require_standby=require_standby):
             return
         changed = await self._patroni.update_settings(require_standby=require_standby)

@@ -14,6 +14,7 @@ T = TypeVar("T")
 _LEADER_ETCD_KEY: Final = "/service/keystead/leader"
 _SYNC_STATE_ETCD_KEY: Final = "/service/keystead/sync"
 _CONFIG_ETCD_KEY: Final = "/service/keystead/config"
+_STATUS_ETCD_KEY: Final = "/service/keystead/status"
 _FAILOVER_ETCD_KEY: Final = "/service/keystead/failover"
 _TIMELINE_HISTORY_ETCD_KEY: Final = "/service/keystead/history"
 _MEMBERS_ETCD_PREFIX: Final = "/service/keystead/members/"
@@ -30,6 +31,10 @@ class _PatroniConfig(msgspec.Struct, frozen=True):
     synchronous_mode: bool = False
     synchronous_mode_strict: bool = False
     pause: bool = False
+
+
+class _PatroniStatus(msgspec.Struct, frozen=True):
+    retain_slots: tuple[str, ...] = ()
 
 
 class _Member(msgspec.Struct, frozen=True):
@@ -122,6 +127,13 @@ class ClusterStateStore:
         with suppress(KeyError, msgspec.DecodeError):
             return msgspec.json.decode(values[""], type=dict[str, object])
         return {}
+
+    async def read_retained_slots(self) -> tuple[str, ...]:
+        """Return the replication slots that Patroni keeps for present and absent servers."""
+        values = await self._etcd.read_prefix(_STATUS_ETCD_KEY)
+        with suppress(KeyError, msgspec.DecodeError):
+            return msgspec.json.decode(values[""], type=_PatroniStatus).retain_slots
+        return ()
 
     async def read(self) -> EtcdSnapshot:
         """Return a snapshot of the cluster's state in etcd, from a quorum read."""

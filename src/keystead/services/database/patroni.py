@@ -1,14 +1,15 @@
 """Configures and queries Patroni, which runs this host's PostgreSQL in a separate systemd unit."""
 
 import asyncio
+import re
 import shlex
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 
-from keystead.core.database_health import PatroniTags, ServerStatus
+from keystead.core.database_health import PatroniTags, ServerStatus, Standing
 from keystead.core.database_hosts import LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
 from keystead.core.protocols.introductions import (
     DATABASE_SERVER_COMMON_NAME,
@@ -50,6 +51,8 @@ _CLUSTER_DEFAULTS: Final = {
 """Default settings of all hosts. Patroni stores them in etcd, where ``patronictl edit-config`` changes them."""
 _PREVIOUS_RELEASE_DEFAULTS: Final = {"ttl": 12}
 """Defaults of earlier versions, which are updated. Any other value is an operator's choice, and stays."""
+_SHORT_SLOT_SECONDS: Final = 1
+_MAX_SLOT_NAME_LENGTH: Final = 63
 _CLONE_COMMAND: Final = (sys.executable, "-I", "-m", "keystead.bootstrap.database_clone")
 
 
@@ -80,6 +83,21 @@ def plan_settings_patch(current: Mapping[str, Any], *, require_standby: bool | N
     if require_standby is not None and current.get("synchronous_mode_strict", False) != require_standby:
         patch["synchronous_mode_strict"] = require_standby
     return patch
+
+
+def plan_slot_expiry(
+    current: Mapping[str, Any], retained_slots: Collection[str], standings: Mapping[str, Standing]
+) -> dict[str, Any]:
+    """Return the changes of the settings that end the replication slots of removed hosts.
+
+    Patroni keeps the slot of an absent server for 30 minutes, and restores it if it is dropped. That period is the same
+    for all servers, so it is cut short only while every host in ``standings``, which are those that stay, is present.
+    """
+    expected = {re.sub("[.-]", "_", host)[:_MAX_SLOT_NAME_LENGTH] for host in standings}
+    is_wanted = not expected.issuperset(retained_slots) and "away" not in standings.values()
+    period, wanted = current.get("member_slots_ttl"), _SHORT_SLOT_SECONDS if is_wanted else None
+    is_operators_choice = period not in (None, _SHORT_SLOT_SECONDS)
+    return {} if is_operators_choice or period == wanted else {"member_slots_ttl": wanted}
 
 
 def build_configuration(
@@ -237,9 +255,13 @@ class Patroni:
         """Return the status of this host's server."""
         return await self._local.request_json("GET", "/patroni", ServerStatus)
 
-    async def switch_over(self, successor: str) -> None:
-        """Have this host's primary hand over to the synchronous standby."""
-        await self._local.send("POST", "/switchover", {"leader": self._name, "candidate": successor})
+    async def switch_over(self, successor: str, primary: str | None = None) -> None:
+        """Have the primary, by default this host, hand over to the synchronous standby."""
+        await self._local.send("POST", "/switchover", {"leader": primary or self._name, "candidate": successor})
+
+    async def patch_settings(self, patch: Mapping[str, Any]) -> None:
+        """Change some of Patroni's cluster-wide settings. None restores a default."""
+        await self._local.send("PATCH", "/config", patch)
 
     async def update_settings(self, *, require_standby: bool | None) -> dict[str, Any]:
         """Update Patroni's cluster-wide settings, and return those that were changed.
@@ -250,5 +272,5 @@ class Patroni:
         current = await self._local.request_json("GET", "/config", dict[str, Any])
         patch = plan_settings_patch(current, require_standby=require_standby)
         if patch:
-            await self._local.send("PATCH", "/config", patch)
+            await self.patch_settings(patch)
         return patch

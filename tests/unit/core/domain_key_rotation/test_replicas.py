@@ -30,11 +30,11 @@ def test_a_base_backup_delays_the_drop_but_needs_no_operator():
 
 @pytest.mark.parametrize(("url", "advises_drop"), [(DATABASE_URL, False), ("postgresql://db/keystead", True)])
 def test_only_a_slot_that_stays_away_is_to_be_dropped(url, advises_drop, monkeypatch):
-    """The built-in database restores the slot of a removed host for 30 minutes."""
+    """The built-in database restores a dropped slot, and ends that of a removed host by itself."""
     database = PostgresqlDatabase(url)
     slot = Replica("host_c", "inactive", None, None, None)
     monkeypatch.setattr(database, "_wait_for_replicas", AsyncMock(return_value=[slot]))
     monkeypatch.setattr(database, "fetch", AsyncMock(return_value=[("keystead",)]))
     (obstacle,) = asyncio.run(database.list_lagging_replicas())
     assert ("pg_drop_replication_slot" in obstacle) == advises_drop
-    assert ("30 minutes" in obstacle) != advises_drop
+    assert ("within a minute" in obstacle) != advises_drop

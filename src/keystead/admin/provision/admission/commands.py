@@ -151,11 +151,23 @@ def remove_hosts(
     domain.confirm(change, "Remove these hosts?")
     if change.lost:
         domain.unblock_removal(change.members)
+    else:
+        _hand_over_database(domain, leaving)
     domain.install(change)
     print_message(
         f"next: take {', '.join(leaving)} out of the load balancer, and revoke their access to backups and archives",
         "if someone else may have a disk, see docs/how-to/join-hosts.md#remove-a-host",
     )
+
+
+def _hand_over_database(domain: RemoteDomain, leaving: Sequence[str]) -> None:
+    is_done = domain.via.call(steps.HandOverDatabase(tuple(leaving)), bool | None)
+    if is_done is None:
+        return
+    # A host that has to leave must not be able to stay by keeping the primary.
+    failure = "warning: no other host has taken over the database, so it may pause until a failover"
+    print_message("another host has taken over as the primary of the database" if is_done else failure)
+    domain.wait_for_members()  # the coordinators choose their leader again
 
 
 def _share_rotation_rights(domain: RemoteDomain) -> None:

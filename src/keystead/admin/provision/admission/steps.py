@@ -25,7 +25,7 @@ from keystead.admin.domain import installation, rotation, signing
 from keystead.admin.provision.admission import erasure_calls, host_keys, sealed_settings
 from keystead.admin.provision.admission.ssh import COMMAND_TIMEOUT_SECONDS
 from keystead.admin.provision.changes import service_restarts
-from keystead.admin.provision.database import database_servers
+from keystead.admin.provision.database import database_servers, handover
 from keystead.admin.provision.healing import renewals
 from keystead.admin.provision.setup import join_hosts
 from keystead.admin.provision.setup.install_files import prepend_root_directory
@@ -189,6 +189,16 @@ class Install(_Step, frozen=True):
             ) from None
 
 
+class HandOverDatabase(_Step, frozen=True):
+    """Return whether another host has taken over the database's primary; None if none of these hosts had it."""
+
+    leaving: tuple[str, ...]
+
+    def run(self, root: Path) -> bool | None:
+        """Run the step."""
+        return handover.hand_over_from(self.leaving) if root == _SYSTEM_ROOT else None
+
+
 class Invite(_Step, frozen=True):
     """Return an invitation."""
 
@@ -334,6 +344,7 @@ Step: TypeAlias = (
     | FinishErasures
     | RenewModules
     | Install
+    | HandOverDatabase
     | Invite
     | StartModules
     | Connect

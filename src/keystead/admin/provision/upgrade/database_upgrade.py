@@ -54,10 +54,10 @@ class PatroniClusterClient:
         """Return the status of each server that responds."""
         return asyncio.run(patroni.StatusProbe(self._folders).fetch_statuses(self._hosts))
 
-    def request_switchover(self, successor: str) -> None:
-        """Request a switchover away from this host's primary. Poll the server statuses for the result."""
+    def request_switchover(self, successor: str, primary: str | None = None) -> None:
+        """Request a switchover away from the primary, by default this host. Poll the server statuses for the result."""
         with suppress(PeerUnavailable):  # Patroni responds when it is done, which takes longer than the timeout
-            asyncio.run(patroni.Patroni(self._own, self._folders).switch_over(successor))
+            asyncio.run(patroni.Patroni(self._own, self._folders).switch_over(successor, primary))
 
 
 def require_upgradable_server() -> None:

@@ -33,7 +33,7 @@ class FakeCluster:
             for name in self.order
         }
 
-    def request_switchover(self, successor: str) -> None:
+    def request_switchover(self, successor: str, _primary: str | None = None) -> None:
         self.events.append(f"switchover to {successor}")
         self.order = [*self.order[1:], self.order[0]]
 
