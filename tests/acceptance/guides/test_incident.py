@@ -197,6 +197,7 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     host.type(replace_keys)
     host.require_left("access-key")
     host.type(*(command.replace("APP", "app") for command in issuing))
+    assert "nothing to retire" in host.type(f"{issuing[-1].replace('APP', 'app')} 2>&1")  # as if step 1 had revoked it
     host.require_left("kms-keys")
 
     (rotate,) = read_step("9.")

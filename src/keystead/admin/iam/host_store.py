@@ -16,6 +16,7 @@ from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.identities import client_certificates, principals
 from keystead.core.identities.access_jobs import omit_naming_statement
+from keystead.core.identities.key_history import list_access_keys
 from keystead.core.identities.managed_policies import index_default_versions
 from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
 from keystead.core.keys.attachments import KeyGrant
@@ -87,6 +88,11 @@ class HostStore:
         services = {service: url for service, url in urls.items() if url}
         certificates = collect_certificates(self._data, endpoint, endpoint.ca_bundle)
         return Profile(name=name, region=region, endpoint=endpoint.url, services=services, certificates=certificates)
+
+    def list_deleted_access_keys(self, user: Identity) -> list[str]:
+        """Return those that the identity store's history remembers."""
+        keys = list_access_keys(read_identity_store(self._data))
+        return [key.id for key in keys if key.is_deleted and key.id and key.owner == user.unique_id]
 
     def is_revoked(self, profile: Profile) -> bool:
         """Return whether no principal has the profile's access key."""

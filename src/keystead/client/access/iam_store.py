@@ -133,6 +133,10 @@ class IamStore:
         certificates = read_certificates(self._ca_bundle) if uses_tls else b""
         return Profile(name=name, region=region, endpoint=self._front_end, services=services, certificates=certificates)
 
+    def list_deleted_access_keys(self, _user: Identity) -> list[str]:
+        """Return nothing, because IAM does not tell."""
+        return []
+
     def is_revoked(self, profile: Profile) -> bool:
         """Ask with the profile's own access key, because it may belong to a namesake in another account."""
         if not self.read_usage([LongTermKey(profile.access_key_id, b"")]).unread:  # it exists, but may be inactive

@@ -75,6 +75,12 @@ def _warn_if_unreachable(lookup: KeyLookup) -> Iterator[Remark]:
 def retire_access_key(store: AccessStore, name: str, dialog: Dialog, *, confirmed: bool) -> Result:
     """Delete the access key that a user's other one replaces. Ask first if clients may fail."""
     user = _find_user(store.read_identities(name, "access keys"), name)
+    if len(user.keys) == 1 and store.list_deleted_access_keys(user):
+        (kept,) = user.keys
+        return Result(
+            report={"principal": user.arn, "retired": None, "kept": kept.id},
+            remarks=[Remark(f"nothing to retire: {name} has only {kept.id}, and its earlier access key is deleted")],
+        )
     old, new = _order_access_keys(user, name)
     usage = store.read_usage(user.keys)
     signs = _list_signs_of_use(old, new, usage)

@@ -86,6 +86,9 @@ class AccessStore(Protocol):
     def prepare_profile(self, name: str, region: str) -> Profile:
         """Return a profile that lacks only its access key."""
 
+    def list_deleted_access_keys(self, user: Identity) -> list[str]:
+        """Return the IDs of the user's former access keys, as far as they are known."""
+
     def is_revoked(self, profile: Profile) -> bool:
         """Return whether the access key of a profile is known to be revoked."""
 

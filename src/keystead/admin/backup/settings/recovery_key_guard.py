@@ -4,10 +4,10 @@ The database and the target are only reasons to refuse. No recipient is ever tak
 """
 
 import os
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import Survey, survey_target
@@ -20,15 +20,20 @@ from keystead.backup.state.continuous_files import read_own_notices, read_state_
 from keystead.backup.state.known_keys import list_known_fingerprints
 from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
 from keystead.backup.target.locations import open_target
+from keystead.core.backup.stream_reports import list_current_reports
 from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, RepositoryError, UnreachableError
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, DataDirectory, locate_repository
+from keystead.host.system import HostClock
 from keystead.output.result import Dialog
+from keystead.persistence.database import Database
 from keystead.persistence.domain.backups import read_last_test
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.stores.drill_log import read_backups_of_all_jobs
 from keystead.persistence.stores.stream_reports import read_stream_reports
 from keystead.primitives import age
+
+T = TypeVar("T")
 
 _NEXT_STEP: Final = (
     "give --recovery-key the key from your safe place, or add --new-recovery-key if you want another one"
@@ -76,6 +81,31 @@ def refuse_unrelated_key(data: Path, identity: age.Identity, target: ReplayOptio
     if fingerprint not in list_known_fingerprints(data) | _list_keys_of_recorded_backups(data):
         problem = f"the domain has backups elsewhere, and the recovery key {fingerprint} is not known to open any"
         raise ForbiddenError(problem, _NEXT_STEP)
+
+
+def refuse_key_of_one_host(data: Path, identity: age.Identity | None, target: ReplayOptions, dialog: Dialog) -> None:
+    """Raise ForbiddenError if other hosts have changed their recovery keys, and this one would get a different key.
+
+    No key would then open the backups of all hosts. ``identity`` is None for a key that is yet to be created.
+    """
+    own = set(recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints)
+    removed = replaced_keys.read_recorded_keys(data)
+    stored = _read_database(data, read_stream_reports)
+    reports = list_current_reports(stored or (), HostClock().now())
+    newer = {key for report in reports for key in report.recipients} - own - removed
+    if not reports[1:] or not (newer or own & removed):
+        return
+    if identity is not None:
+        is_reported = recovery_keys.compute_fingerprint(identity.recipient) in newer
+        # A host reports its new key a few seconds after its first backup for it.
+        if is_reported or _try_to_survey(target, identity, dialog).streams:
+            return
+    names = "".join(f" ({fingerprint})" for fingerprint in sorted(newer))
+    raise ForbiddenError(
+        f"nothing was changed, because another host has a newer recovery key{names}, and a restore needs one for all",
+        "give --recovery-key that key, as in docs/how-to/incidents.md#the-recovery-key-of-several-hosts. "
+        "To start again with another key on every host, add --yes",
+    )
 
 
 def refuse_replaced_key(
@@ -164,7 +194,11 @@ def _has_recovery_key(data: Path) -> bool:
 
 def _has_encrypted_backup(data: Path) -> bool:
     """Whether any host or job of the domain has recorded one."""
+    return _read_database(data, read_last_test) is not None
+
+
+def _read_database(data: Path, query: Callable[[Database], Awaitable[T]]) -> T:
     try:
-        return run_on_database(locate_repository(data), read_last_test) is not None
+        return run_on_database(locate_repository(data), query)
     except RepositoryError as error:
         raise UnreachableError(f"cannot read the database: {error}", "try again when it responds") from None

@@ -345,10 +345,13 @@ def change_recipients(
 
 def _load_new_recipient(data: Path, file: Path, dialog: Dialog, *, is_confirmed: bool) -> _GivenKey:
     settings = _require_settings(data)
+    target = ReplayOptions(settings.target, settings.s3)
+    if not (is_confirmed or file.exists()):  # before it is created
+        recovery_key_guard.refuse_key_of_one_host(data, None, target, dialog)
     key = _load_key(data, file, settings.target)
     if not is_confirmed:
-        target = ReplayOptions(settings.target, settings.s3)
         recovery_key_guard.refuse_replaced_key(data, key.identity, target, dialog, override="add --yes")
+        recovery_key_guard.refuse_key_of_one_host(data, key.identity, target, dialog)
     return key
 
 

@@ -3,6 +3,7 @@
 import shutil
 import socket
 from contextlib import chdir
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,14 +11,19 @@ import pytest
 from keystead.admin.backup.common import advice
 from keystead.admin.backup.settings import recovery_key_guard
 from keystead.admin.backup.settings.inheritance import enable_restored_backups
-from keystead.backup.full.recovery_keys import read_recovery_key
+from keystead.backup.full.recovery_keys import compute_fingerprint, read_recovery_key
 from keystead.backup.state.continuous_files import read_policy
 from keystead.backup.state.known_keys import list_known_fingerprints
 from keystead.backup.state.plan import read_backup_plan
+from keystead.core.backup.stream_reports import StreamReport
 from keystead.errors import ForbiddenError
 from keystead.host import service_names
+from keystead.host.data_directory import locate_repository
+from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
 from keystead.output.printing import TerminalDialog
+from keystead.persistence.engines.engine import run_on_database
+from keystead.persistence.stores.stream_reports import write_stream_report
 from keystead.transport.unix import parse_socket_path
 from tests.simulators import backup_host
 from tests.unit.admin.backup import commanded_host
@@ -129,3 +135,22 @@ def test_a_key_that_a_job_has_replaced_is_refused(site):
     host.run_job()
     host.run_job(recovery_key="new.key")
     assert "but not the newest" in fail_to_set_up(host, "--recovery-key", "recovery.key")
+
+
+@pytest.mark.parametrize("action", ["add", "replace"])
+def test_a_host_refuses_another_new_key_than_the_other_hosts_have(site, commanded, action):
+    site.run_command("backup", "keygen", "--recovery-key", "other.key", "--output", "keys")
+    site.run_command("backup", "keygen", "--recovery-key", "shared.key", "--output", "more-keys")
+    shared = compute_fingerprint(read_recovery_key(Path("shared.key")).recipient)
+    for name, recipients in (("host-a", (shared,)), ("host-b", commanded.keys.fingerprints)):
+        report = StreamReport(
+            stream_id=name, host=name, segment_number=1, complete_at=HostClock().now(), target="", recipients=recipients
+        )
+        assert run_on_database(locate_repository(commanded.data), partial(write_stream_report, report=report))
+    words = ("backup", "recipient", action, "--data", commanded.data, "--recovery-key")
+    for file in ("new.key", "other.key"):
+        site.run_command(*words, file, status=ExitStatus.REFUSED)
+        assert f"another host has a newer recovery key ({shared})" in site.messages
+    assert not Path("new.key").exists()
+    site.run_command(*words, "shared.key")
+    assert shared in list_known_fingerprints(commanded.data)
