@@ -5,6 +5,8 @@ from msgspec.structs import replace
 
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RenewSealingKey
+from keystead.core.domain.offer import PROPOSED_SEALING_KEY_CODEC as OFFERS
+from keystead.core.domain.offer import sign_offer
 from keystead.core.domain.state import MemberRole, RootSlotKind
 from keystead.core.domain_key_rotation import healing
 from keystead.errors import StateMismatch
@@ -40,6 +42,16 @@ def test_the_offers_of_another_member_do_not_count(domain, members):
     offers = domain.collect_offers(CHALLENGE)[members[0]], domain.collect_offers()[members[1]]
     with pytest.raises(StateMismatch, match="that was asked"):
         build_renewal(domain, offers)
+
+
+def test_a_renewal_does_not_move_a_root_secret_out_of_its_file(domain):
+    displacing, fresh = (domain.collect_offers(dropping)[0] for dropping in (CHALLENGE, b""))
+    offer = OFFERS.decode(fresh)
+    (identity,) = [host.module.identity for host in domain.hosts if host.module.identity.id == offer.member]
+    place = (offer.domain, offer.predecessor, b"", offer.number)
+    moved = sign_offer(*place, offer.sealing, RootSlotKind.MEMORY, identity.id, identity.signing)
+    with pytest.raises(StateMismatch, match="root secret in a file"):
+        build_renewal(domain, (displacing, OFFERS.encode(moved)))
 
 
 def judge(domain, begun):

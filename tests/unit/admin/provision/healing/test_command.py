@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from keystead.admin.domain.approval import Approval
 from keystead.admin.provision.healing import command, renewals
 from keystead.core.domain import change_request
-from keystead.core.domain.change_request import AddDomainKey
+from keystead.core.domain.change_request import AddDomainKey, AddOperator
+from keystead.core.domain.state import Permission
 from keystead.core.protocols.coordination import SignedRotationCommand
 from keystead.core.protocols.module_session import messages
 from keystead.errors import ForbiddenError, UnreachableError
@@ -53,6 +54,8 @@ def host(tmp_path, monkeypatch):
 
 
 def test_a_quorum_renews_every_member_and_the_coordinator_none(host):
+    carrier = host.domain.operators["carrier"]
+    host.domain.change(AddOperator(replace(carrier, permissions=(Permission.GOVERN, Permission.CARRY))))
     before = {member.sealing for member in host.domain.state.members}
     assert host.heal("carrier")[1] is None
     assert {member.sealing for member in host.domain.state.members} == before
