@@ -3,7 +3,7 @@
 import pytest
 
 from keystead.admin.provision.database import handover
-from tests.unit.admin.provision.upgrade.test_database_upgrade import FakeCluster
+from tests.unit.admin.provision.database_servers import FakeCluster
 
 
 @pytest.fixture
