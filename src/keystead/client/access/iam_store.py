@@ -27,7 +27,7 @@ from keystead.core.identities.last_used import LastUse
 from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
 from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.store_reports import CONFIRMED_WITHIN_PARAMETER, UNCONFIRMED_MEMBER
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, format_remote_command
 from keystead.host.arguments import parse_time
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
@@ -180,7 +180,7 @@ class IamStore:
             print_message(
                 f"warning: the change is stored, but not confirmed by {', '.join(sorted(lacking))}",
                 "what it revokes may still work there. A stopped host gets the change after it starts; "
-                "on a running one, see keystead status",
+                f"on a running one, see {format_remote_command('status')}",
             )
         return replace(outcome, has_asked_other_hosts=True, status=ExitStatus.WAITING if lacking else ExitStatus.DONE)
 
