@@ -5,11 +5,10 @@ Only the files that a guide tells its reader to guard may have a secret, and git
 """
 
 import base64
-import io
 import re
 import subprocess
-import tarfile
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from fnmatch import fnmatch
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,6 +16,22 @@ from tempfile import TemporaryDirectory
 from keystead.admin.iam.principals import read_identity_store
 
 CHECKOUT_IGNORE_FILE = Path(__file__).parents[1] / ".gitignore"
+GUARDED_FILES = (
+    *("*.profile", ".aws/credentials", ".aws/cli/cache/*", "signer.json"),  # credentials
+    *("*.key", "ada", "ben", "owner.pem"),  # recovery keys and private keys
+    "keystead.backup",
+)
+"""Beside data directories, the files that the guides tell their readers to guard."""
+_GUARDED_IN_PRODUCTION = (
+    *("credentials", "credentials-AKIA*", "access-key", "root.env", "s3.toml"),  # credentials
+    *("operator_key", "new_key", "cy", ".ssh/*"),  # private keys
+    *("keystead-objects/*", "operator/*", "saved-*"),
+)
+"""What the guides for hosts, containers and clusters add."""
+PRINTS_A_SECRET = re.compile(
+    r"keystead (env|principal (key|session))\b(?![^(]*\))|aws (iam create-access-key|sts )|kubectl .*get secret.* json"
+)
+"""The commands whose job that is, unless their output is captured."""
 _SECRET_FORMS = (
     re.compile(rb"""(?i)secret_?access_?key["']?\s*[=:]\s*["']?([A-Za-z0-9+/]{40})(?![A-Za-z0-9+/])"""),
     re.compile(rb"(AGE-SECRET-KEY-[A-Z0-9-]{50,})"),
@@ -38,12 +53,6 @@ def read_tree(folder: Path) -> dict[str, bytes]:
     return found
 
 
-def read_tar(archive: bytes) -> dict[str, bytes]:
-    """Return the regular files of a tar archive, such as one from a machine or a container."""
-    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        return {member.name.removeprefix("./"): tar.extractfile(member).read() for member in tar if member.isfile()}
-
-
 def read_installation_secrets(data: Path) -> set[bytes]:
     """Return the secrets of a data directory that no form gives away: root secrets, and stored access keys."""
     access_keys = {key.secret for identity in read_identity_store(data).identities for key in identity.keys}
@@ -54,6 +63,12 @@ def read_installation_secrets(data: Path) -> set[bytes]:
 def recognize_secrets(contents: Iterable[bytes]) -> set[bytes]:
     """Return the secret access keys, recovery keys and private keys that their form gives away."""
     return {secret for content in contents for form in _SECRET_FORMS for secret in form.findall(content)}
+
+
+def list_guarded(files: Iterable[str]) -> list[str]:
+    """Return patterns for what a reader is told to guard in a working directory with these files."""
+    data_directories = [f"{name.partition('/')[0]}/*" for name in files if name.endswith("/installation.toml")]
+    return [*GUARDED_FILES, *data_directories]
 
 
 def list_staged_by_git(files: Mapping[str, bytes]) -> list[str]:
@@ -97,3 +112,37 @@ def require_no_stray_secrets(
     if is_checkout:
         stray += [f"staged by git: {name}" for name in list_staged_by_git(files) if name in holders]
     assert not stray, "\n".join(["secrets lie around", *stray])
+
+
+class Traces:
+    """What a guide's test leaves on its machines. The code that runs the guide's commands fills and searches it."""
+
+    def __init__(self) -> None:
+        self.outputs: dict[str, str | bytes] = {}
+        """What was printed and logged."""
+        self.homes: list[dict[str, bytes]] = []
+        """The files of each working directory."""
+        self.secrets: set[bytes] = set()
+
+    def add_output(self, command: str, printed: str) -> None:
+        """Keep what a command has printed, unless printing a secret is its job."""
+        if PRINTS_A_SECRET.search(command):
+            self.secrets |= recognize_secrets([printed.encode()])
+        else:
+            self.outputs[f"command {len(self.outputs)}: {command}"] = printed
+
+    def learn_secrets(self, services: Path) -> None:
+        """Note the private keys and root secrets of the services whose directories are below this one."""
+        for path in (*services.rglob("*_key"), *services.rglob("root-slot-*")):
+            with suppress(FileNotFoundError, IsADirectoryError):  # a running service may have replaced it
+                content = path.read_bytes()
+                is_root_secret = path.name.startswith("root-slot-") and any(content)
+                self.secrets |= {content} if is_root_secret else recognize_secrets([content])
+
+    def search(self, *, is_checkout: bool) -> None:
+        """Fail if a secret of any machine lies around on any machine. A test that made no secret passes."""
+        secrets = self.secrets.union(*(recognize_secrets(files.values()) for files in self.homes))
+        if secrets:
+            for files in self.homes or [{}]:
+                guarded = [*list_guarded(files), *_GUARDED_IN_PRODUCTION]
+                require_no_stray_secrets(files, self.outputs, guarded=guarded, known=secrets, is_checkout=is_checkout)

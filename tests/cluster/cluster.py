@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cryptography import x509
@@ -20,12 +20,15 @@ from tests.cluster.networking import IPV4, IPV6, run_dns
 from tests.cluster.nodes import Nodes, run_nodes
 from tests.postgresql import USER, running_server
 from tests.questions import answer_questions
+from tests.secret_search import Traces, read_tree
 
 MACHINE_ADDRESS = IPV4.machine
 """The address of the operator's machine in an IPv4 cluster."""
 DATABASE_SERVICE = "postgresql.db.svc"
 """A second name in the database's certificate, for tests that reach the database through a pod."""
 _PASSWORD = "secret"
+_FILES_OF_TESTS = ("program/", "chart/", "bucket.env", "stolen/", "later/")
+"""In the operator's directory: a release, the operator's own access to a bucket, and the volumes that a thief has."""
 
 
 class Cluster:
@@ -39,6 +42,7 @@ class Cluster:
         """The address of the operator's machine."""
         self.database = database
         self._resolver = resolver
+        self._traces = Traces()
 
     def build_shell_command(self, *commands: str) -> list[str]:
         """Return a command line that runs these commands with the cluster's host names resolvable."""
@@ -52,7 +56,7 @@ class Cluster:
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
         """Run shell commands until one fails."""
-        return subprocess.run(
+        ended = subprocess.run(
             self.build_shell_command(*map(answer_questions, commands)),
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -60,12 +64,24 @@ class Cluster:
             check=False,
             timeout=3 * TIMEOUT_SECONDS,
         )
+        self._traces.add_output("\n".join(commands), ended.stdout + ended.stderr)
+        return ended
 
     def type(self, *commands: str) -> str:
         """Run shell commands and return their output; fail if one of them fails."""
         ended = self.attempt(*commands)
         assert ended.returncode == 0, "\n".join((self.nodes.read_logs(), *commands, ended.stdout, ended.stderr))
         return ended.stdout.strip()
+
+    def search_for_secrets(self) -> None:
+        """Fail if a secret is in an output, a pod's log, or a file of the operator that is not guarded or is staged."""
+        self._traces.learn_secrets(self.nodes.disks)
+        for log in self.nodes.list_log_files():
+            with suppress(FileNotFoundError):  # its pod has just been deleted
+                self._traces.outputs[str(log)] = log.read_bytes()
+        files = read_tree(self.desk)
+        self._traces.homes = [{name: files[name] for name in files if not name.startswith(_FILES_OF_TESTS)}]
+        self._traces.search(is_checkout=True)
 
 
 @contextmanager
@@ -76,7 +92,7 @@ def run_cluster(
 
     Pods know that machine as ``db.example`` and ``bucket.example``. The operator's directory has ``deploy`` of the
     checkout, and the database's ``password`` and certificate, ``database.crt``. With ``is_ipv6``, the
-    machine and the pods have only IPv6 addresses.
+    machine and the pods have only IPv6 addresses. At the end, the cluster is searched for secrets.
     """
     desk = folder / "desk"
     desk.mkdir(parents=True)
@@ -97,7 +113,9 @@ def run_cluster(
         run_dns(folder / "control", addresses.machine) as resolver,
         run_nodes(api, folder, network, machine, addresses, images) as nodes,
     ):
-        yield Cluster(nodes, desk, resolver, environment, addresses.machine, database)
+        cluster = Cluster(nodes, desk, resolver, environment, addresses.machine, database)
+        yield cluster
+        cluster.search_for_secrets()
 
 
 @contextmanager

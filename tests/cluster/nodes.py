@@ -54,11 +54,14 @@ class Nodes:
         """Disconnect a node for good. The operator's machine reaches Services through ``node-1``."""
         self._networks[_NODE_NUMBERS.index(int(node.removeprefix("node-")))].run("ip", "link", "set", "eth0", "down")
 
+    def list_log_files(self) -> list[Path]:
+        """Return the log of each container."""
+        return sorted(self._folder.glob("node-*/files/var/log/pods/*/*/*.log"))
+
     def read_logs(self) -> str:
         """Return the last lines of each container, and the cluster's last warnings."""
-        files = sorted(self._folder.glob("node-*/files/var/log/pods/*/*/*.log"))
         warnings = self._api.list_objects("/api/v1/events?fieldSelector=type=Warning")
-        lines = [f"== {file}\n{file.read_text()[-1000:]}" for file in files]
+        lines = [f"== {file}\n{file.read_text()[-1000:]}" for file in self.list_log_files()]
         lines += [f"{item['involvedObject']['name']}: {item['message']}" for item in warnings[-30:]]
         return "\n".join(lines)
 

@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +11,7 @@ from tests.acceptance.service import REPOSITORY
 from tests.containers.engine import Engine
 from tests.containers.operating import CD_COMMAND, PAGE, fit_memory_limit
 from tests.hosts import images, pages
+from tests.secret_search import Traces, read_tree
 
 
 @pytest.fixture(scope="session")
@@ -37,10 +39,14 @@ def stopped_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]
 
 @pytest.fixture
 def engine(stopped_engine: Engine) -> Iterator[Engine]:
-    """Run the engine in a network that leads nowhere, and then remove the test's installation and its image."""
+    """Run the engine in a network that leads nowhere. Then remove the installation, and search for its secrets."""
     with Namespace().enter(), stopped_engine.running():
         stopped_engine.transcript.clear()
+        traces = stopped_engine.traces = Traces()
         yield stopped_engine
+        stopped_engine.attempt("docker ps --all --quiet | xargs --no-run-if-empty -n 1 docker logs")
+        traces.learn_secrets(Path(stopped_engine.type("realpath data/volumes")))
+        traces.homes = [read_tree(Path(stopped_engine.type(CD_COMMAND, "pwd")))]
         stopped_engine.type(
             CD_COMMAND,
             "docker compose --file compose.yaml --file compose.kmip.yaml --profile '*' down --volumes --timeout 0",
@@ -48,3 +54,4 @@ def engine(stopped_engine: Engine) -> Iterator[Engine]:
             "rm -rf ~/.aws ~/disks ../../../old",
             "find . -mindepth 1 -maxdepth 1 -newer ../../../built -exec rm -r {} +",
         )
+    traces.search(is_checkout=False)

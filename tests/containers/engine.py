@@ -17,6 +17,7 @@ from tests.acceptance.service import REPOSITORY
 from tests.cluster.control_plane import find_program, run_background_process
 from tests.hosts.machines import CGROUP_PREFIX, can_lock_memory
 from tests.questions import answer_questions
+from tests.secret_search import Traces
 
 _CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 _DEBIAN_ARCHIVE = REPOSITORY / "build" / "containers" / "trixie.tar"
@@ -34,6 +35,7 @@ class Engine:
         self._entering: tuple[str, ...] = ()
         self.transcript: list[str] = []
         """What the commands have printed."""
+        self.traces = Traces()
         plugins = folder / "home" / ".docker" / "cli-plugins"
         plugins.mkdir(parents=True)
         (plugins / "docker-compose").symlink_to(find_program("docker-compose"))
@@ -90,6 +92,7 @@ class Engine:
         streams = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
         ended = subprocess.run(shell, cwd=self._folder, env=self._environment, check=False, **streams)
         self.transcript.append(ended.stdout + ended.stderr)
+        self.traces.add_output("\n".join(commands), ended.stdout + ended.stderr)
         return ended
 
     def type(self, *commands: str) -> str:

@@ -4,10 +4,12 @@ import re
 import shlex
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.host.config.schema import KMIP_PORT
+from keystead.primitives.process_hardening import HardeningStatus
 from tests import kmip_messages as kmip
 from tests import post_quantum
 from tests.acceptance.kmip_client import KmipClient
@@ -112,6 +114,27 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     require_only_guarded_secrets(engine, "operator_key", "passphrase", known=[PASSPHRASE.encode()])
     engine.type(CD_COMMAND, "docker compose stop module-1 module-2")
     wait_until(lambda: "keys cannot be used" in engine.attempt(CD_COMMAND, "keystead status").stdout)
+
+
+def test_a_default_start_protects_the_modules_as_far_as_the_host_allows(engine: Engine) -> None:
+    """Where even root cannot lift the limit of locked memory, the modules must lack nothing else."""
+    default = (CD_COMMAND, "unset KEYSTEAD_STRICT")
+    starting = read_commands("Containers")[1]
+    if not can_lock_memory():
+        assert engine.attempt(*default, starting).returncode != 0
+        refusal = engine.type(*default, "docker compose logs init")
+        assert "does not allow: locked (needs an unlimited RLIMIT_MEMLOCK)\n" in refusal
+        engine.type(*default, re.findall(r"run: (.*KEYSTEAD_STRICT.*)", refusal)[0])
+    engine.type(*default, starting)
+
+    logged = engine.type(CD_COMMAND, "docker logs $(docker compose ps --quiet module-1) 2>&1")
+    started = re.search(r'\{.*"module started".*\}', logged)
+    assert started, logged
+    protections = msgspec.json.decode(started[0], type=HardeningStatus)
+    assert protections.list_missing() == (() if can_lock_memory() else ("locked",))
+    # The engine's system call filter permits the call. MCL_FUTURE | MCL_ONFAULT stays within any limit.
+    locking = "import ctypes, os; os._exit(ctypes.CDLL(None).mlockall(6))"
+    engine.type(CD_COMMAND, f"docker compose exec --no-TTY module-1 python -c {shlex.quote(locking)}")
 
 
 def check_out_last_release(engine: Engine) -> str:

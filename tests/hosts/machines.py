@@ -229,6 +229,11 @@ class Machine:
         """Whether the machine is running."""
         return self._running is not None
 
+    @property
+    def files(self) -> Path:
+        """Its root directory while it is on."""
+        return Path(f"/proc/{self._systemd}/root")
+
     def boot(self) -> None:
         """Start the machine, and wait until systemd has started the enabled units."""
         group, console = ControlGroup(), self._disk.folder / "console"

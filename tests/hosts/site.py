@@ -13,6 +13,7 @@ import boto3
 from botocore.config import Config
 from cryptography.x509 import DNSName
 
+from keystead import __version__
 from tests.acceptance.network import Network
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
@@ -21,7 +22,7 @@ from tests.certificates import create_localhost_certificate
 from tests.hosts import pages
 from tests.hosts.machines import Disk, Ext4Disk, Machine, can_lock_memory
 from tests.postgresql import find_program_directory
-from tests.secret_search import read_tar, recognize_secrets, require_no_stray_secrets
+from tests.secret_search import Traces, read_tree, require_no_stray_secrets
 
 DNS_SUFFIX = "example"
 """The machine ``db`` is ``db.example`` to all others."""
@@ -41,6 +42,7 @@ _POSTGRESQL_SETTINGS = (
 )
 _SHOW_LOG_COMMAND = "journalctl --no-hostname --output=short-precise | grep -vE ' (systemd|dbus|runuser)' | tail -n 40"
 _INIT_OR_JOIN = re.compile(r"\bkeystead (init|join) .*")
+_PROGRAM_FILE = re.compile(r"^(build|docs|src)/|/site-packages/")
 
 
 class Site:
@@ -49,7 +51,8 @@ class Site:
     def __init__(self, folder: Path, image: Disk, stack: ExitStack, disk_bytes: int | None = None) -> None:
         """Machines start from ``image``, and are powered off when ``stack`` closes.
 
-        With ``disk_bytes``, each has an ``Ext4Disk`` of that size.
+        With ``disk_bytes``, each has an ``Ext4Disk`` of that size. At the end, what was typed and each machine on
+        which it was typed are searched for secrets.
         """
         self._disk_bytes = disk_bytes
         self._folder, self._image, self._stack = folder, image, stack
@@ -68,6 +71,9 @@ class Site:
         self.certificate, self.certificate_key = create_localhost_certificate(folder, DNSName(f"db.{DNS_SUFFIX}"))
         """Those of the database."""
         self._trusted = folder / "trusted.pem"
+        self._traces = Traces()
+        self._operated: set[Machine] = set()
+        stack.callback(self._traces.search, is_checkout=False)
         stack.enter_context(self.network.add_host("clients", CLIENT_ADDRESS).enter())
         stack.enter_context(patch("socket.getaddrinfo", self._look_up))
 
@@ -84,6 +90,7 @@ class Site:
     def create_machine(self, name: str, image: Disk | None = None) -> Machine:
         """Boot and return a new machine. An existing machine with that name is destroyed."""
         if name in self.machines:
+            self._collect_traces(self.machines[name])
             self.machines[name].lose_power()
             self.network.remove(name)
         number = next(self._numbers)
@@ -111,8 +118,15 @@ class Site:
             if machine.is_on:
                 log = machine.try_run(_SHOW_LOG_COMMAND).stdout
                 print(f"== {machine.name}\n{log}")  # noqa: T201 - shown when the test fails
+            self._collect_traces(machine)
         finally:
             machine.lose_power()
+
+    def _collect_traces(self, machine: Machine) -> None:
+        if machine.is_on and machine in self._operated:
+            self._traces.learn_secrets(machine.files / "var/lib/keystead")
+            self._traces.outputs[f"journal of {machine.address}"] = machine.try_run("journalctl --no-pager").stdout
+            self._traces.homes.append(_read_home_and_configuration(machine))
 
     def publish_names(self) -> None:
         """Write all machines' addresses to ``/etc/hosts`` of the running machines, in place of DNS."""
@@ -129,6 +143,10 @@ class Site:
         self.typed.append(command)
         printed = self.printed[command] = machine.run(command)
         shown = dict(re.findall(r"^  (region|access key|secret key) +(?:in )?(\S+)$", printed, re.MULTILINE))
+        self._operated.add(machine)
+        is_printed_by_release = "secret key" in shown and __version__ not in machine.run("keystead --version")
+        if not is_printed_by_release:
+            self._traces.add_output(command, printed)
         if "secret key" in shown:  # 0.11 and earlier print it
             key = {"aws_access_key_id": shown["access key"], "aws_secret_access_key": shown["secret key"]}
             self.credentials = {"region_name": shown["region"], **key}
@@ -138,15 +156,11 @@ class Site:
         return printed
 
     def search_for_secrets(self, machine: Machine, *guarded: str) -> None:
-        """Fail if a secret is in an output, the journal, ``/etc/keystead``, or a file of root's that is not guarded."""
-        machine.run(
-            "tar --create --file /run/secrets -C /var/lib/keystead $(cd /var/lib/keystead && echo */*_key */root-*)"
-        )
-        own = read_tar(machine.read("/run/secrets"))
-        known = recognize_secrets(own.values()) | {own[name] for name in own if "/root-slot" in name}
-        known.add(self.credentials["aws_secret_access_key"].encode())
-        files = read_tar(machine.read_archive("-C", "/root", ".", "-C", "/", "etc/keystead"))
+        """Search a machine now, at a step of a guide after which fewer files than usual may have a secret."""
+        self._traces.learn_secrets(machine.files / "var/lib/keystead")
+        known = self._traces.secrets | {self.credentials["aws_secret_access_key"].encode()}
         outputs = self.printed | {"journal": machine.run("journalctl --no-pager")}
+        files = _read_home_and_configuration(machine)
         require_no_stray_secrets(files, outputs, guarded=guarded, known=known, is_checkout=False)
 
     def format_database_url(self, user: str = "keystead") -> str:
@@ -217,6 +231,13 @@ class Site:
         client._endpoint.http_session._manager.connection_pool_kw["server_hostname"] = f"{BALANCER}.{DNS_SUFFIX}"  # noqa: SLF001
         self._stack.callback(client.close)
         return client
+
+
+def _read_home_and_configuration(machine: Machine) -> dict[str, bytes]:
+    """Return root's files and ``/etc/keystead``, without installed programs, whose texts have example keys."""
+    files = read_tree(machine.files / "root")
+    files |= {f"etc/keystead/{name}": content for name, content in read_tree(machine.files / "etc/keystead").items()}
+    return {name: content for name, content in files.items() if not _PROGRAM_FILE.search(name)}
 
 
 class Ciphertext:

@@ -5,13 +5,13 @@ import re
 import pytest
 
 from tests.acceptance.guides.transcripts import read_transcript_steps
-from tests.acceptance.probes import wait_until
+from tests.acceptance.probes import get_outcome, wait_until
 from tests.hosts import pages
 from tests.hosts.joining import approve, find_printed_command, wait_for_status
 from tests.hosts.one_host import OPERATOR_KEYS, PUBLIC_LISTEN_OPTIONS, add_module, set_up_host
 from tests.hosts.pages import substitute
 from tests.hosts.replacement import replace_lost_host
-from tests.hosts.site import Ciphertext, Site
+from tests.hosts.site import DATABASE_URL, PASSWORD, Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
@@ -40,6 +40,23 @@ def test_a_host_gets_more_cores_and_modules_and_is_restored(site: Site) -> None:
     site.credentials["aws_secret_access_key"] = re.findall(r"[\w+/]{40}", made)[0]
     old.require_decrypted()
     site.type_section(host, "users-and-roles.md", "Under systemd")
+
+
+def test_a_removed_module_leaves_no_secret_on_its_host(site: Site) -> None:
+    page, heading = "add-and-remove-modules.md", "With systemd or another service manager"
+    host = set_up_host(site)
+    old = Ciphertext(site)
+    add_module(site, host)
+    slots = list((host.files / "var/lib/keystead/module-3").glob("root-slot-*"))
+    assert any(any(slot.read_bytes()) for slot in slots)
+
+    site.type_command(
+        host, f"{pages.find_inline_code(page, heading, 'keystead module remove')} --sign-with operator_key"
+    )
+    assert not any(slot.exists() and any(slot.read_bytes()) for slot in slots)
+    site.type_command(host, pages.read_blocks(page, heading)[-1])
+    assert "problem:" not in wait_for_status(host, "2, 2 of them live")
+    old.require_decrypted()
 
 
 def test_a_recovery_member_brings_back_a_host_whose_root_secrets_are_lost(site: Site) -> None:
@@ -84,6 +101,29 @@ def test_the_data_of_a_trial_goes_into_production_and_then_to_postgresql(site: S
     approve(site, host, f"keystead domain request add-operator host-a {link} --permission link", OPERATOR_KEYS)
     site.type_command(host, "keystead host invite invitation.json")
     assert "problem:" not in wait_for_status(host, "db.example")
+
+
+def test_a_trial_on_postgresql_gets_a_new_root_key_in_production(site: Site) -> None:
+    """The database has the users too, so the trial's key must not come back from there."""
+    site.start_database()
+    host = site.create_machine("host-a")
+    host.write(".pgpass", f"*:*:*:keystead:{PASSWORD}\n", 0o600)
+    starting = f"keystead up --database '{site.format_database_url()}'"
+    host.run(f"systemd-run --unit=trial --same-dir --setenv=HOME=/root {starting}")
+    wait_until(lambda: host.try_run("keystead status").returncode == 0)
+    told = dict(re.findall(r"(AWS_\w*ACCESS_KEY\w*)='?([^'\s]+)", host.run("keystead env")))
+    host.run("systemctl stop trial")
+    *moving, starting = pages.read_commands("systemd.md", "Use another data directory")
+    site.type_command(host, "\n".join(moving))
+    site.type_command(
+        host, f"{starting}{PUBLIC_LISTEN_OPTIONS} --database {DATABASE_URL} --database-password-file password"
+    )
+    site.add_serving_host(host)
+    host.run("systemctl restart keystead-authentication")
+    site.wait_until_served()
+
+    site.credentials |= {name.lower(): value for name, value in told.items()}
+    assert get_outcome(site.create_client(host.name).list_keys) == "UnrecognizedClientException"
 
 
 def test_a_host_gets_an_archiver_and_an_identity_service_later(site: Site) -> None:

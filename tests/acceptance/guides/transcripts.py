@@ -10,7 +10,13 @@ from pathlib import Path
 from tests.acceptance.service import DEFAULT_QUOTAS, REPOSITORY, Service, running_keystead
 from tests.forking.programs import get_keystead_directory, start_aws_cli
 from tests.questions import answer_questions
-from tests.secret_search import read_installation_secrets, read_tree, require_no_stray_secrets
+from tests.secret_search import (
+    PRINTS_A_SECRET,
+    list_guarded,
+    read_installation_secrets,
+    read_tree,
+    require_no_stray_secrets,
+)
 
 BLOCK = re.compile(r"^```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
 PROMPT = "$ "
@@ -26,14 +32,6 @@ VARYING_VALUE = re.compile(
     """,
     re.VERBOSE,
 )
-GUARDED_FILES = (
-    *("*.profile", ".aws/credentials", ".aws/cli/cache/*", "signer.json"),  # credentials
-    *("*.key", "ada", "ben", "owner.pem"),  # recovery keys and private keys
-    "keystead.backup",
-)
-"""Beside data directories, the files that the guides tell their readers to guard."""
-PRINTS_A_SECRET = re.compile(r"keystead (env|principal (key|session))\b(?![^(]*\))|aws (iam create-access-key|sts )")
-"""The commands whose job that is, unless their output is captured."""
 COMMAND_SEPARATOR = "--- next command ---"
 START_COMMAND = re.compile(r"(?:`|^\$ |^ {4})(?:\.venv/bin/)?((?:make|keystead) up\b[^`#\n]*)", re.MULTILINE)
 
@@ -100,8 +98,7 @@ def search_for_secrets(folder: Path, output_by_command: dict[str, str]) -> None:
         known |= read_installation_secrets(data)
     outputs = {command: text for command, text in output_by_command.items() if not PRINTS_A_SECRET.search(command)}
     outputs |= {name: files[name] for name in files if "/logs/" in name}
-    data_directories = [f"{name.partition('/')[0]}/*" for name in files if name.endswith("/installation.toml")]
-    require_no_stray_secrets(files, outputs, guarded=[*GUARDED_FILES, *data_directories], known=known)
+    require_no_stray_secrets(files, outputs, guarded=list_guarded(files), known=known)
 
 
 def _shows_terminal(shown: list[str]) -> bool:
