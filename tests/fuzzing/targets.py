@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from tests.fuzzing import (
+    cbor_requests,
     chunked_bodies,
     documents,
     foreign_formats,
@@ -28,6 +29,7 @@ class Target(NamedTuple):
 
 TARGETS = {
     "HTTP": Target(http_requests.check, http_requests.SEEDS, 1_500),
+    "CBOR requests": Target(cbor_requests.check, cbor_requests.SEEDS, 500),
     "chunked bodies": Target(chunked_bodies.check, chunked_bodies.SEEDS, 300),
     "PROXY headers": Target(proxy_headers.check, proxy_headers.SEEDS, 100),
     "signatures for keys": Target(signatures.check_kms, signatures.KMS_SEEDS, 1_200),

@@ -117,6 +117,22 @@ def _define_kms_parser(operation, start, end=b"}"):
     return Parser(partial(decode_request, operation), get_body_limit(operation), _list_json_shapes(start, end))
 
 
+def _define_cbor_parser(operation, member):
+    start = b"\xa1" + bytes([0x60 + len(member)]) + member
+    shapes = {
+        "deep lists": repeat(start, b"\x81", b"\x00"),
+        "deep tags": repeat(start, b"\xc1", b"\x00"),
+        "many maps": repeat(start + b"\x9f", b"\xa0", b"\xff"),
+        "many maps, uncounted": lambda _: repeat(start + b"\x9f", b"\xa1\x60\xa0", b"\xff")(100_000),
+        "many names": number(start + b"\xbf", b"\x65%05x\x60", b"\xff"),
+        "many chunks": repeat(start + b"\x7f", b"\x61a", b"\xff"),
+        "control characters": lambda size: start + b"\x81\x7a" + (size - 99).to_bytes(4) + bytes(size - 99),
+        "false length of a list": lambda _: start + b"\x9a\x7f\xff\xff\xff",
+        "false length of a blob": lambda _: start + b"\x5a\x7f\xff\xff\xff",
+    }
+    return Parser(partial(decode_request, operation), get_body_limit(operation), shapes)
+
+
 _POST = b"POST / HTTP/1.1\r\nHost: a\r\n"
 _CHUNKED = _POST + b"Transfer-Encoding: chunked\r\n\r\n"
 _HTTP = {
@@ -265,6 +281,9 @@ PARSERS = {
     "KMS: list": _define_kms_parser("Decrypt", b'{"GrantTokens":'),
     "KMS: structures": _define_kms_parser("CreateKey", b'{"Tags":'),
     "KMS: pattern": _define_kms_parser("CreateGrant", b'{"GranteeServicePrincipal":'),
+    "CBOR: batch": _define_cbor_parser("Keystead.EncryptBatch", b"Items"),
+    "CBOR: list": _define_cbor_parser("Keystead.EncryptBatch", b"GrantTokens"),
+    "CBOR: map": _define_cbor_parser("Encrypt", b"EncryptionContext"),
     "KMS: batch": _define_kms_parser("Keystead.EncryptBatch", b'{"Items":'),
     "KMS: list in a batch": _define_kms_parser("Keystead.EncryptBatch", b'{"GrantTokens":'),
     "KMS: map in a batch": _define_kms_parser("Keystead.EncryptBatch", b'{"Items":[{"EncryptionContext":', b"}]}"),

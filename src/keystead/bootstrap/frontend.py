@@ -225,6 +225,7 @@ class _FrontEnd:
                 self._log.log_internal_error,
                 self._meter,
                 _build_post_authorization_stages(self._regions, self._events, self._clocks, self._clock),
+                read_format_level=lambda: min(region.domain.files.format_level for region in self._regions),
             )
 
         application = build_traced_application(

@@ -31,6 +31,7 @@ MAX_READ_CALLS_PER_CBOR_DOCUMENT: Final = 100_000
 """Limit on the reads to decode one document. A CBOR item takes one to three reads. A domain token would reach the limit
 with about 10,000 module keys in its history.
 """
+CBOR_TIMESTAMP_TAG: Final = 1
 Document = TypeVar("Document", bound=msgspec.Struct)
 MAX_DOCUMENT_BYTES: Final = 4 * 1024 * 1024
 
@@ -84,10 +85,15 @@ def _reject_cbor_tag(*_: object) -> NoReturn:
     raise ValueError("CBOR tags are not allowed")
 
 
-class _CborTagRejecter(Mapping[int, Callable[..., NoReturn]]):
-    """Rejects all CBOR tags. With shared values (tags 28 and 29), 300 bytes could expand to 2^40 rules."""
+class _CborTagRejecter(Mapping[int, Callable[..., object]]):
+    """Rejects CBOR tags. With shared values (tags 28 and 29), 300 bytes could expand to 2^40 rules."""
 
-    def __getitem__(self, tag: int) -> Callable[..., NoReturn]:
+    def __init__(self, kept_tag: int | None = None) -> None:
+        self._kept_tag = kept_tag
+
+    def __getitem__(self, tag: int) -> Callable[..., object]:
+        if tag == self._kept_tag:
+            return lambda value, _: cbor2.CBORTag(tag, value)
         return _reject_cbor_tag
 
     def __iter__(self) -> Iterator[int]:
@@ -97,7 +103,8 @@ class _CborTagRejecter(Mapping[int, Callable[..., NoReturn]]):
         return 0
 
 
-_CBOR_TAG_REJECTER: Final = _CborTagRejecter()
+_DOCUMENT_OPTIONS: Final = {"semantic_decoders": _CborTagRejecter(), "allow_indefinite": False}
+_CLIENT_OPTIONS: Final = {"semantic_decoders": _CborTagRejecter(CBOR_TIMESTAMP_TAG), "max_depth": 32}
 
 
 class _ReadLimitedStream(BytesIO):
@@ -125,16 +132,19 @@ def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> An
     Map keys must be strings or bytes unless ``any_keys`` is set. Other key types let an attacker force hash collisions,
     so that decoding 4 MB takes minutes. A caller that sets ``any_keys`` must therefore limit the size of the input.
     """
+    return _load_cbor(encoded, description, strict_hashable_types=not any_keys, **_DOCUMENT_OPTIONS)
+
+
+def load_cbor_of_client(encoded: bytes) -> object:
+    """Decode the body of a request like ``load_cbor``, but accept indefinite lengths, and timestamps as ``CBORTag``."""
+    return _load_cbor(encoded, "a request", strict_hashable_types=True, **_CLIENT_OPTIONS)
+
+
+def _load_cbor(encoded: bytes, description: str, **options: Any) -> object:  # noqa: ANN401 - those of cbor2
     # The limited stream is five times slower, so short documents do without it.
     source = BytesIO(encoded) if len(encoded) <= MAX_READ_CALLS_PER_CBOR_DOCUMENT else _ReadLimitedStream(encoded)
     try:
-        value = cbor2.load(
-            source,
-            semantic_decoders=_CBOR_TAG_REJECTER,
-            allow_indefinite=False,
-            allow_duplicate_keys=False,
-            strict_hashable_types=not any_keys,
-        )
+        value = cbor2.load(source, allow_duplicate_keys=False, **options)
     except (cbor2.CBORError, ValueError, TypeError, RecursionError, OverflowError):
         raise FormatError(f"not {description}") from None
     # Trailing bytes could smuggle data that another parser would interpret.

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from contextlib import contextmanager
@@ -18,6 +19,10 @@ CUSTODIAN = REPOSITORY / ".venv-custodian" / "bin" / "custodian"
 CUSTODIAN_FILTERS = {
     "untagged": {"tag:owner": "absent"},
     "unrotated": {"type": "key-rotation-status", "key": "KeyRotationEnabled", "value": False},
+}
+SDK_PROGRAMS = {
+    "Go": ("go", "-C", PROGRAMS / "go_tagging", "run", "."),
+    "Java": ("mvn", "-q", "-B", "-f", PROGRAMS / "java_tagging", "compile", "exec:java"),
 }
 SPIRE_MODULE = PROGRAMS / "go_spire"
 SPIRE_CONFIGURATION = """
@@ -73,6 +78,24 @@ def test_cloud_custodian_finds_an_untagged_and_an_unrotated_key(tmp_path):
     for name in CUSTODIAN_FILTERS:
         found = json.loads((tmp_path / "found" / name / "resources.json").read_text())
         assert [key["Arn"] for key in found] == [keys[name]]
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1_200)
+@pytest.mark.parametrize("sdk", SDK_PROGRAMS)
+def test_an_sdk_that_sends_cbor_finds_keys_and_shows_a_refusal(sdk, tmp_path):
+    with running_keystead(tmp_path / "data") as service:
+        kms = service.create_client()
+        *red, _ = [
+            kms.create_key(Tags=[{"TagKey": "team", "TagValue": team}])["KeyMetadata"]["Arn"]
+            for team in ("red", "red", "blue")
+        ]
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
+        environment = build_environment(service, tmp_path) | inherited  # with the home of the build caches
+        ended = subprocess.run(SDK_PROGRAMS[sdk], env=environment, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    assert re.findall(r"key: (\S+) red application/cbor", ended.stdout) == sorted(red), ended.stdout
+    assert re.search("refused: .*between 1 and 100", ended.stdout), ended.stdout
 
 
 def choose_go() -> tuple[str, str]:

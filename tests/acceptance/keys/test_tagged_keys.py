@@ -1,7 +1,5 @@
 """GetResources with boto3 and a real database."""
 
-from urllib.error import HTTPError
-from urllib.request import Request, urlopen
 from uuid import uuid4
 
 import boto3
@@ -40,14 +38,6 @@ def test_errors_have_their_types_and_other_operations_are_refused(tagging):
         tagging.get_resources(ResourcesPerPage=101)
     with pytest.raises(ClientError, match=r"UnknownOperationException.*only GetResources is supported"):
         tagging.get_tag_keys()
-
-
-def test_a_request_in_the_cbor_protocol_is_refused_with_the_reason(service):
-    url = f"{service.endpoint}/service/ResourceGroupsTaggingAPI_20170126/operation/GetResources"
-    with pytest.raises(HTTPError) as refusal:
-        urlopen(Request(url, b"\xa0", {"Content-Type": "application/cbor"}))  # noqa: S310 - the test's own service
-    with refusal.value as response:
-        assert b"only in the JSON protocol" in response.read()
 
 
 def test_the_request_is_audited(service, tagging):

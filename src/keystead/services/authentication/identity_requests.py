@@ -59,6 +59,7 @@ from keystead.core.protocols.authentication import (
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_query import decoding, rendering
 from keystead.core.protocols.proof import CallerClaims
+from keystead.core.protocols.rpc_cbor.paths import PATH_HEADER
 from keystead.core.protocols.sigv4.canonical import index_header_names
 from keystead.core.protocols.sigv4.verification import RequestTemplateCache, UnverifiedRequest, parse_signed_request
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
@@ -93,7 +94,7 @@ _EMPTY_CONDITION_CONTEXT: Final[Mapping[str, ConditionValue]] = MappingProxyType
 _MAX_AUDITED_ARN_CHARACTERS: Final = 200
 """The ARN in a denied request is truncated in the audit trail, because the caller can choose it freely."""
 _MILLISECONDS_PATTERN: Final = re.compile(r"[0-9]{1,9}")
-_TARGET_HEADER: Final = "x-amz-target"
+_TARGET_HEADERS: Final = frozenset({"x-amz-target", PATH_HEADER})
 _USER_AGENT_POSITION_IN_HEADERS: Final = -1
 """The position of the User-Agent value among the headers that signature verification extracts."""
 
@@ -445,12 +446,12 @@ def _reject_ambiguous_request(request: IdentityRequest) -> None:
     """Raise ServiceError if the request has both a query string and a body, or an X-Amz-Target header.
 
     Next to a body, the query parameters would be ignored, although the client might rely on them to restrict the
-    request. With an X-Amz-Target header, the signed request could also pass as a KMS request.
+    request. With an X-Amz-Target header or a path, the signed request could also pass as a KMS request.
     """
     signed = request.signed
     if signed.query and request.body:
         raise decoding.build_validation_error("Send parameters in the request body, not in the query string.")
-    if _TARGET_HEADER in index_header_names(signed.names).indexes:
+    if not _TARGET_HEADERS.isdisjoint(index_header_names(signed.names).indexes):
         raise ServiceError("InvalidAction", "STS and IAM requests must not have an X-Amz-Target header.")
 
 

@@ -6,7 +6,9 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.protocols.authentication import AuthenticationRequest
+from keystead.core.protocols.rpc_cbor.paths import find_target
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import Region
@@ -16,6 +18,7 @@ from keystead.services.frontend import caller_identity, request_memory
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.frontend.ports import Authenticator, PostAuthorizationStage
 from keystead.services.frontend.request_meter import CALLER_IDENTITY_OPERATION, UNKNOWN_LABEL, RequestMetrics
+from keystead.services.frontend.stages.cbor import CborProtocol
 from keystead.services.frontend.stages.cross_region import CrossRegionStage
 from keystead.services.frontend.stages.principals import replace_ids_with_arns, resolve_named_principals
 from keystead.services.frontend.stages.receive import build_unknown_operation_error, receive_request
@@ -32,7 +35,7 @@ Reporter: TypeAlias = Callable[[str, str], None]
 class KmsApplication:
     """Handles the HTTP requests of the AWS KMS API. Owned by one event loop."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the parts of the pipeline
         self,
         authentication: Authenticator,
         admission: AdmissionController,
@@ -42,6 +45,8 @@ class KmsApplication:
         report: Reporter,
         meter: RequestMetrics | None = None,
         permitted_stages: Mapping[tuple[Region, str], PostAuthorizationStage] = MappingProxyType({}),
+        *,
+        read_format_level: Callable[[], int] = lambda: MAX_SUPPORTED_FORMAT_LEVEL,
     ) -> None:
         """Serve the regions in ``executors``; ``report`` logs internal errors, and ``meter`` counts requests.
 
@@ -57,6 +62,7 @@ class KmsApplication:
         self._report = report
         self._meter = meter or RequestMetrics()
         self._permitted_stages = permitted_stages
+        self._read_format_level = read_format_level
 
     def __call__(self, request: HttpRequest, client: Responder) -> None:
         """Respond to one request, immediately or later. Never raises."""
@@ -66,7 +72,7 @@ class KmsApplication:
             run_coroutine_inline(self._serve(request, client))
 
     def _serve_without_target_header(self, request: HttpRequest, client: Responder) -> None:
-        """Serve the few requests that have no ``X-Amz-Target``: health, GetCallerIdentity, CORS preflight."""
+        """Serve the requests that have no ``X-Amz-Target``: health, GetCallerIdentity, CORS preflight, and CBOR."""
         if request.path in health.READINESS_PATHS and request.method in health.HEALTH_CHECK_METHODS:
             run_coroutine_inline(self._serve_health(client))
         elif request.path == health.LIVENESS_PATH and request.method in health.HEALTH_CHECK_METHODS:
@@ -75,19 +81,21 @@ class KmsApplication:
             run_coroutine_inline(self._serve_sts_caller_identity_request(request, client))
         elif cross_origin.is_preflight(request):
             client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
+        elif target := find_target(request.path):
+            run_coroutine_inline(self._serve(request, client, CborProtocol(target, self._read_format_level)))
         else:
             started = self._meter.now()
             error = self._send_error(client, build_unknown_operation_error(request), self._request_ids.generate())
             self._meter.record_request(UNKNOWN_LABEL, error, started)
 
-    async def _serve(self, request: HttpRequest, client: Responder) -> None:
+    async def _serve(self, request: HttpRequest, client: Responder, cbor: CborProtocol | None = None) -> None:
         """Take an AWS KMS request through all stages.
 
         This runs without an asyncio task, which is faster, as long as it awaits only ``PendingReply`` objects.
         """
         started, operation, request_id = self._meter.now(), UNKNOWN_LABEL, b""
         try:
-            received_request = receive_request(request)
+            received_request = receive_request(request) if cbor is None else cbor.receive(request)
             operation, signed = received_request.operation.name, received_request.signed
             authenticated = await self._authentication.authenticate(signed)
             request_id = authenticated.request_id
@@ -103,10 +111,12 @@ class KmsApplication:
             executed = await self._get_executor(authenticated.region).execute(admitted)
             if received_request.operation.has_extra_stages:
                 executed = await self._run_post_execution_stages(signed, admitted, executed)
-            client.respond(render_response(executed, request_id))
+            render = render_response if cbor is None else cbor.render_response
+            client.respond(render(executed, request_id))
             failure = executed.outcome.code
         except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
-            failure = self._send_error(client, error, request_id or self._request_ids.generate())
+            render_failure = render_error if cbor is None else cbor.render_error
+            failure = self._send_error(client, error, request_id or self._request_ids.generate(), render_failure)
         self._meter.record_request(operation, failure, started)
 
     async def _run_post_execution_stages(

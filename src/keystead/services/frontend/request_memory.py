@@ -5,7 +5,9 @@ from typing import Final
 from keystead.core.operations.quotas import build_throttling_error
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.aws_json import extension
+from keystead.core.protocols.aws_json.constraints import MAX_REQUEST_BODY_BYTES
 from keystead.core.protocols.aws_json.model import GET_RESOURCES_OPERATION
+from keystead.core.protocols.rpc_cbor.decoding import is_cbor_map
 from keystead.errors import ServiceError
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.transport.http.messages import Responder
@@ -38,7 +40,10 @@ def reserve_for_request(body: bytes, client: Responder) -> None:
         copies = _COPIES_OF_BODY
         if not body.isascii() or b"\\" in body:
             copies += _MAX_BYTES_PER_CHARACTER
-        size = min(size, copies * len(body) + _BYTES_PER_JSON_VALUE * body.count(b","))
+        if is_cbor_map(body):  # its values are shorter, and no separator reveals their number
+            size = min(2 * size, _MAX_EXPANSION_FACTOR * MAX_REQUEST_BODY_BYTES)
+        else:
+            size = min(size, copies * len(body) + _BYTES_PER_JSON_VALUE * body.count(b","))
     if not client.reserve_memory(_REQUEST_BYTES + size):
         raise _build_memory_error()
 

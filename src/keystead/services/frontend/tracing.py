@@ -14,8 +14,9 @@ from opentelemetry.context import Context
 from opentelemetry.trace import Span, SpanKind, StatusCode, Tracer, set_span_in_context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from keystead.core.operations.table import OPERATIONS
+from keystead.core.protocols.rpc_cbor.paths import find_target
 from keystead.services.frontend.application import KmsApplication
+from keystead.services.frontend.stages.receive import OPERATIONS_BY_TARGET
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder
 
 DependencyWrapper: TypeAlias = Callable[[Any], Any]
@@ -31,7 +32,6 @@ SPAN_NAMES: Final[Mapping[str, str]] = MappingProxyType(
     }
 )
 """Span names, by the name of the method that each span measures."""
-_OPERATION_NAMES_BY_TARGET: Final = {operation.target.encode(): operation.name for operation in OPERATIONS.values()}
 _PROPAGATOR: Final = TraceContextTextMapPropagator()
 _REQUEST_ID_HEADER: Final = b"x-amzn-RequestId: "
 
@@ -47,11 +47,13 @@ class TracedApplication:
 
     def __call__(self, request: HttpRequest, client: Responder) -> None:
         """Respond to one request, immediately or later. Never raises."""
-        target = request.names.target
-        name = None if target is None else _OPERATION_NAMES_BY_TARGET.get(request.values[target])
-        if name is None:
+        operation = OPERATIONS_BY_TARGET.get(
+            request.get_header(request.names.target) or find_target(request.path) or b""
+        )
+        if operation is None:
             self._untraced(request, client)
             return
+        name = operation.name
         attributes = {"rpc.system": "aws-api", "rpc.service": "KMS", "rpc.method": name}
         span = self._tracer.start_span(name, _extract_parent_context(request), SpanKind.SERVER, attributes)
         if span.is_recording():

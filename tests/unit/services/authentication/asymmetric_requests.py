@@ -22,15 +22,21 @@ def make_signed_request(
     version: type[botocore.auth.BaseSigner] = CrtSigV4AsymAuth,
     region: str = REGION,
     target: str = "TrentService.DescribeKey",
+    path: str = "",
 ) -> tuple[AuthenticationRequest, int]:
-    """Return a request as the client signs it, and its time in milliseconds; it is for AWS STS without a target."""
-    headers = {"Host": "localhost"} | ({"X-Amz-Target": target} if target else {})
-    request = AWSRequest(method="POST", url="http://localhost/", data=BODY, headers=headers)
+    """Return a request as the client signs it, and its time in milliseconds.
+
+    It is for AWS STS without a target. With a path, the target only selects the service.
+    """
+    headers = {"Host": "localhost"} | ({"X-Amz-Target": target} if target and not path else {})
+    request = AWSRequest(method="POST", url=f"http://localhost{path or '/'}", data=BODY, headers=headers)
     service = "tagging" if target == GET_RESOURCES_TARGET else "kms" if target else "sts"
     version(owner, service, region).add_auth(request)  # type: ignore[call-arg]
     names, values = split_headers(
         (name.lower().encode(), str(value).encode()) for name, value in request.headers.items()
     )
+    if path:
+        names, values = b":path;" + names, (path.encode(), *values)
     moment = datetime.strptime(request.headers["X-Amz-Date"], "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
     digest = hashlib.sha256(BODY).digest()
     return AuthenticationRequest(b"", names, values, digest, "192.0.2.7", secure=True), int(moment.timestamp() * 1000)

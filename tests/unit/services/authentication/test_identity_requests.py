@@ -92,6 +92,12 @@ def test_a_signature_is_for_one_service(service):
     assert (status, read["Error"]["Code"]) == (400, "InvalidAction")
 
 
+def test_a_request_with_the_path_of_a_kms_operation_is_refused(service):
+    path = {":path": "/service/TrentService/operation/Encrypt"}
+    status, read = service.send_request("iam", "Action=GetUser&UserName=ben", **path)
+    assert (status, read["Error"]["Code"]) == (400, "InvalidAction")
+
+
 def test_parameters_in_the_url_are_refused_next_to_a_body(service):
     """A session policy there would restrict nothing."""
     request = make_signed_identity_request("sts", "Action=GetCallerIdentity")

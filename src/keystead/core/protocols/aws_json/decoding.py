@@ -11,6 +11,7 @@ from keystead.core.protocols.aws_json.constraints import get_body_limit
 from keystead.core.protocols.aws_json.extension import OPERATIONS
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.validation import DECODE_ERRORS, decode_strictly, is_utf8
+from keystead.core.protocols.rpc_cbor.decoding import is_cbor_map, translate_request
 from keystead.errors import ServiceError
 
 # Letters before the padding whose unused bits are zero, as canonical base64 requires (RFC 4648, section 3.5).
@@ -30,11 +31,12 @@ class _RequestDecoder(msgspec.Struct, frozen=True):
 def decode_request(operation: str, body: bytes) -> Shape:
     """Decode a request body, and validate it against all constraints of the service model.
 
-    Ignores unknown members, treats null as absent, and uses the last of duplicate members.
+    Ignores unknown members, treats null as absent, and uses the last of duplicate members. A body in CBOR is
+    translated first. Its first byte tells it from JSON, so the signature fixes how a body is read.
 
     Raises:
         ServiceError: UnknownOperationException; RequestEntityTooLargeException if the body exceeds
-            ``get_body_limit(operation)``; SerializationException unless it is a JSON object whose members have the
+            ``get_body_limit(operation)``; SerializationException unless it is an object whose members have the
             declared types; ValidationException with all violated constraints, quoting only non-sensitive values.
     """
     decoder = _get_request_decoder(operation)
@@ -48,6 +50,8 @@ def decode_request(operation: str, body: bytes) -> Shape:
     # msgspec does not validate the strings that it skips, ignores stray bits in base64, and has its own error messages.
     # The strict decoder handles all three cases.
     if request is None or not is_utf8(body) or _may_have_noncanonical_base64(body):
+        if is_cbor_map(body):
+            return decode_request(operation, translate_request(decoder.shape, body))
         return decode_strictly(decoder.shape, body)
     return request
 

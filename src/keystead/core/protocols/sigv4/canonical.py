@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from keystead.core.encoding import Bytes32
+from keystead.core.protocols.rpc_cbor.paths import PATH_HEADER
 from keystead.core.protocols.sigv4.authorization import (
     ALGORITHM,
     SCOPE_TERMINATOR,
@@ -28,6 +29,7 @@ HEADERS_READ_BY_VERIFIER: Final = (
     "date",
     "x-amz-security-token",
     "x-amz-target",
+    PATH_HEADER,
     "user-agent",
 )
 """The headers that ``verification.parse_signed_request`` reads, in the order in which it unpacks them."""
@@ -73,7 +75,10 @@ def sign_post_request(
 
 
 class SignedRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A request for the path ``/`` as received, and not verified yet. ``RequestTemplateCache`` infers its method."""
+    """A request as received, and not verified yet. ``RequestTemplateCache`` infers its method.
+
+    Its path is ``/``, unless the headers include ``PATH_HEADER``.
+    """
 
     query: bytes
     """As received, without the question mark."""

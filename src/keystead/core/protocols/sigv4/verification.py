@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.protocols.aws_json.model import GET_RESOURCES_TARGET
+from keystead.core.protocols.rpc_cbor.paths import find_target
 from keystead.core.protocols.sigv4.authorization import (
     SIGNATURE_HEX_DIGITS,
     Authorization,
@@ -71,10 +72,10 @@ class RequestTemplateCache:
         self._query_method = query_method
         self._regions = regions
         self._service = service
-        self._cache: Cache[tuple[bytes, bytes, bytes, str], RequestTemplate] = Cache("request_templates")
+        self._cache: Cache[tuple[bytes, bytes, bytes, bytes | str], RequestTemplate] = Cache("request_templates")
 
     def get_template(
-        self, request: SignedRequest, header: bytes | None, target: bytes | None
+        self, request: SignedRequest, header: bytes | None, target: bytes | None, path: bytes | None = None
     ) -> tuple[RequestTemplate, bytes]:
         """Return the signature in an Authorization header, and the cached template of the request's string to sign.
 
@@ -86,10 +87,10 @@ class RequestTemplateCache:
         claims, signature = header[:-SIGNATURE_HEX_DIGITS], header[-SIGNATURE_HEX_DIGITS:]
         # The request itself determines its service, so that no signature for one service is valid for another.
         service = self._service if target is None else get_signing_name(target)
-        cache_key = (claims, request.names, request.query, service)
+        cache_key = (claims, request.names, request.query, path or service)  # a path implies its service
         template = self._cache.get(cache_key)
         if template is None or not is_well_formed_sigv4_signature(signature):
-            template, signature = self._parse(request, header.decode("latin-1"), service)
+            template, signature = self._parse(request, header.decode("latin-1"), service, path)
             # Only Version 4 requests are cached, and only their signatures have this length. Version 4A takes its
             # region from a header value, which is not part of the cache key.
             key_bytes = sum(map(len, cache_key))
@@ -99,7 +100,9 @@ class RequestTemplateCache:
                 self._cache.put(cache_key, template, size if template.alternative is None else 2 * size)
         return template, signature
 
-    def _parse(self, request: SignedRequest, header: str, service: str) -> tuple[RequestTemplate, bytes]:
+    def _parse(
+        self, request: SignedRequest, header: str, service: str, path: bytes | None
+    ) -> tuple[RequestTemplate, bytes]:
         if b"x-amz-signature=" in request.query.lower():
             raise _build_missing_token_error()
         authorization, signature = parse_authorization_header(header)
@@ -120,11 +123,13 @@ class RequestTemplateCache:
             query = query.replace(b"+", b"%20")  # botocore sends a space in the first way, and signs it in the second
             # GDAL does not list the date as signed. The signature covers it anyway, as part of the string to sign.
             covered = (*covered, *indexes.keys() & {"x-amz-date"})
-        _check_signed_headers(covered, indexes, _REQUIRED_SIGNED_HEADERS[service])
-        template = build_request_template(authorization, b"/", canonicalize_query(query).encode(), indexes, method)
+        _check_signed_headers(covered, indexes, ("host",) if path else _REQUIRED_SIGNED_HEADERS[service])
+        template = build_request_template(
+            authorization, path or b"/", canonicalize_query(query).encode(), indexes, method
+        )
         if query:
             # Some clients sign the query as they spell it. Both spellings decode to the same parameters.
-            as_sent = build_request_template(authorization, b"/", query, indexes, method)
+            as_sent = build_request_template(authorization, path or b"/", query, indexes, method)
             template = replace(template, alternative=as_sent)
         return template, signature
 
@@ -132,6 +137,14 @@ class RequestTemplateCache:
 def get_signing_name(target: bytes) -> str:
     """Return the service that the credential scope must name in a request with this ``X-Amz-Target``."""
     return TAGGING_SIGNING_NAME if target == _GET_RESOURCES_TARGET else KMS_SIGNING_NAME
+
+
+def require_target_in_path(path: bytes, target_header: bytes | None) -> bytes:
+    """Return the target that a path names; raises ServiceError if it names none, or a header names one too."""
+    target = find_target(path)
+    if target is None or target_header is not None:
+        raise ServiceError("UnknownOperationException", "The path must name the operation, and no header may.")
+    return target
 
 
 def _build_missing_token_error() -> ServiceError:
@@ -183,9 +196,11 @@ class UnverifiedRequest(msgspec.Struct, frozen=True, gc=False):
     token: bytes | None
     """The session token, if any."""
     target: bytes | None
-    """``X-Amz-Target``; None if the request is for AWS STS."""
+    """``X-Amz-Target``, or its equivalent in the path; None if the request is for AWS STS."""
     agent: bytes | None
     """``User-Agent``, which need not be signed."""
+    path: bytes | None
+    """None for ``/``."""
 
 
 def parse_signed_request(request: SignedRequest, templates: RequestTemplateCache, now: int) -> UnverifiedRequest:
@@ -197,13 +212,15 @@ def parse_signed_request(request: SignedRequest, templates: RequestTemplateCache
     """
     headers = index_header_names(request.names)
     values = headers.merge_repeated(request.values)
-    authorization, date, other_date, token, target, agent = headers.extract((*values, None))
-    template, signature = templates.get_template(request, authorization, target)
+    authorization, date, other_date, token, target, path, agent = headers.extract((*values, None))
+    if path is not None:
+        target = require_target_in_path(path, target)
+    template, signature = templates.get_template(request, authorization, target, path)
     timestamp = date or other_date
     age_ms = now - parse_signing_time(timestamp, template.authorization.date)
     if not -MAX_REQUEST_TIME_SKEW_MS <= age_ms <= MAX_REQUEST_TIME_SKEW_MS:
         raise _build_clock_skew_error(timestamp.decode(), age_ms, now)
-    return UnverifiedRequest(template, signature, timestamp, values, request.body_digest, token, target, agent)
+    return UnverifiedRequest(template, signature, timestamp, values, request.body_digest, token, target, agent, path)
 
 
 def verify(claim: UnverifiedRequest, key: Mac) -> None:

@@ -13,8 +13,7 @@ from keystead.transport.http.messages import HttpResponse, encode_response_head
 
 STATUS_OK: Final = HTTPStatus.OK.value
 """A plain integer, because looking up an enum member for every request is slower."""
-_COMMON_HEADERS: Final = {
-    "Content-Type": CONTENT_TYPE,
+NO_CACHE_HEADERS: Final = {
     "Cache-Control": "no-cache, no-store, must-revalidate, private",
     "Expires": "0",
     "Pragma": "no-cache",
@@ -77,4 +76,4 @@ def _build_response(status: int, body: Buffer, request_id: bytes) -> HttpRespons
 @cache
 def _encode_status_line_and_common_headers(status: int) -> bytes:
     """Return the status line and the headers that are the same in all responses with this status."""
-    return encode_response_head(status, _COMMON_HEADERS)
+    return encode_response_head(status, {"Content-Type": CONTENT_TYPE, **NO_CACHE_HEADERS})
