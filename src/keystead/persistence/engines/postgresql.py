@@ -421,6 +421,8 @@ class _Transaction(database.Transaction):
 
     async def execute_all(self, statements: Sequence[database.Statement]) -> list[int]:
         """Run all statements as one, and return how many rows each changed."""
+        if not statements:
+            return []
         together = combine_statements(tuple([statement for statement, _ in statements]))
         try:
             row = await self._connection.fetchrow(together, *chain.from_iterable(values for _, values in statements))
