@@ -244,13 +244,13 @@ def require_rotation_to_heal(hosts: ThreeHosts, folder: Path) -> None:
     retry_slowly(lambda: first.run("! keystead status | grep 'can change keys, but'"))
     copies = [keep_modules(host, folder / f"earlier-{host.name}") for host in machines]
     before = copy_files(first, "installation.toml domain", folder / "before")
-    assert [list_openers_of_newest_key(copy, before) for copy in copies] == [MODULES] * 3
+    assert [list_openers_of_newest_key(copy, before) for copy in copies] == [MODULES, ["module-1"], ["module-1"]]
 
     printed = hosts.laptop.run("keystead rotation begin --via root@host-b.example --key operator_key")
     assert "healed     yes" in printed, printed
     retry_slowly(lambda: first.run("keystead rotation status | grep ': retired'"))
     healing = json.loads(first.run("keystead rotation status --json"))["healing"]
-    assert (healing["healed"], len(healing["renewed"]), healing["left_out"]) == (True, 6, {})
+    assert (healing["healed"], len(healing["renewed"]), healing["left_out"]) == (True, 4, {})
     after = copy_files(first, "installation.toml domain", folder / "after")
     assert [list_openers_of_newest_key(copy, after) for copy in copies] == [[]] * 3
     assert list_openers_of_newest_key(keep_modules(first, folder / "present"), after) == MODULES

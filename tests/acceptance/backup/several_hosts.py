@@ -107,7 +107,9 @@ class Installation:
 
     def replace_domain_key(self, host, before_drop=lambda: None):
         self.request(host, "change-parameters", "--retirement", "1s")
-        (old,) = run_json_command("rotation", "begin", "--data", str(host.state), "--key", self.key)["old"]
+        # This key renews no module, which would need the services to run without the restarts of ``retry``.
+        key = str(host.state / "coordinator/operator_key")
+        (old,) = run_json_command("rotation", "begin", "--data", str(host.state), "--key", key)["old"]
         self.request(host, "add-domain-key")
         self.request(host, "retire-domain-key", old)
         self.retry(before_drop)

@@ -69,8 +69,9 @@ class Host:
         wait_until(lambda: all(get_outcome(client.generate_random, NumberOfBytes=1) == "served" for _ in range(10)))
 
     def retire_domain_keys(self, count):
+        """Rotate as the coordinator does by itself, without renewals and their backups."""
         for _ in range(count):
-            self.run("rotation begin")
+            self.run("rotation begin --key keystead-data/coordinator/operator_key")
             self.operator.wait_for_stage("retired")
 
     def require_no_drop(self, options, status, reason):
