@@ -475,6 +475,14 @@ def test_a_host_of_another_domain_is_not_reported_as_joined(root: Path) -> None:
         join_domain(make_host_options(root, name="host-b", address="host-b.example:7601"), invitation, as_json=True)
 
 
+def test_no_host_joins_with_an_expired_certificate(root: Path) -> None:
+    create_localhost_certificate(root, ends=1_600_000_000)
+    tls = {"tls_cert": Path("/certificate.pem"), "tls_key": Path("/key.pem"), "given": frozenset({"--tls-cert"})}
+    options = make_host_options(root, name="host-b", address="host-b.example:7601", **tls)
+    with pytest.raises(ForbiddenError, match="expired at"):
+        join_domain(options, Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {}), as_json=True)
+
+
 def test_the_operator_key_is_kept_apart(root: Path) -> None:
     """It would be in backups otherwise, and on the same disk."""
     with pytest.raises(UsageError, match="inside the services' state directory"):
