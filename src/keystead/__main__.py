@@ -13,8 +13,8 @@ from typing import Final
 
 from keystead.bootstrap import ServiceName
 
-_NEW_OBJECTS_PER_COLLECTION: Final = 20_000
-"""Most objects of a command belong to its modules, and are never garbage. Python's default scans them many times."""
+_OBJECTS_BEFORE_FIRST_COLLECTION: Final = 300_000
+"""More than the modules of a command have. They are never garbage, and to scan them takes a tenth of its time."""
 
 
 def main() -> int:
@@ -69,8 +69,20 @@ def _run_on_linux() -> int:
     return _run_cli(sys.argv[1:])
 
 
+def _postpone_first_collection() -> None:
+    usual = gc.get_threshold()
+
+    def restore_threshold(*_: object) -> None:
+        gc.callbacks.remove(restore_threshold)
+        if gc.get_threshold()[0] == _OBJECTS_BEFORE_FIRST_COLLECTION:  # a service sets its own
+            gc.set_threshold(*usual)
+
+    gc.set_threshold(_OBJECTS_BEFORE_FIRST_COLLECTION)
+    gc.callbacks.append(restore_threshold)
+
+
 def _run_cli(arguments: list[str]) -> int:
-    gc.set_threshold(_NEW_OBJECTS_PER_COLLECTION)
+    _postpone_first_collection()
     from keystead.cli.app import run_cli  # noqa: PLC0415
 
     return run_cli(arguments)

@@ -113,6 +113,20 @@ main()
     assert "rich.console" not in loaded
 
 
+def test_a_long_command_collects_garbage_as_usual_after_its_start() -> None:
+    loaded = list_imported_modules("""
+import gc, sys
+from keystead.__main__ import main
+sys.argv[1:] = ["version"]
+usual = gc.get_threshold()
+main()
+assert gc.get_threshold() > usual
+objects = [[] for _ in range(gc.get_threshold()[0])]
+assert (gc.get_threshold(), gc.callbacks) == (usual, [])
+""")
+    assert "keystead.cli.app" in loaded
+
+
 def test_the_file_commands_load_no_library_that_they_do_not_use() -> None:
     loaded = list_imported_modules("from keystead.client import files, reencryption, signatures")
     assert "aws_encryption_sdk" in loaded
