@@ -134,7 +134,8 @@ class Batch:
         reopen_closed_standard_streams()
         self.files: list[InputFile] = []
         self.results: list[FileResult] = []
-        self._failures: list[errors.OperatorError] = []
+        self._failures: list[type[errors.OperatorError]] = []
+        """Only their kinds, because a traceback would keep the data of its file in memory."""
         self.paths = expand_wildcards(paths)
         skipped: list[str] = []
         for path in self.paths:
@@ -185,14 +186,14 @@ class Batch:
             failed = len(self._failures) + sum(result.error == _NOT_TRIED for result in self.results)
             problem = f"{failed} of {len(self.results)} files were not {participle}"
             if failed == len(self.results):
-                raise type(self._failures[0])(problem, advice)
+                raise self._failures[0](problem, advice)
             unfinished = [Unread(problem, advice), *unfinished]
         return report_unfinished(unfinished)
 
     def _note_failure(self, name: str, error: errors.OperatorError, message: str) -> None:
         print_message(message, error.next_step)
         self.results.append(FileResult(name, error=error.problem))
-        self._failures.append(error)
+        self._failures.append(type(error))
 
 
 def _run_action(action: Action, file: InputFile) -> tuple[str, FileResult]:
