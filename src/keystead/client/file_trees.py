@@ -13,16 +13,7 @@ from keystead.client import files, messages, streams
 from keystead.client.connection import connect, explain_service_errors
 from keystead.client.file_headers import ENCRYPTED_SUFFIXES, begins_like_message, skip_unencrypted_files
 from keystead.client.kms_client import KmsClient
-from keystead.client.many_files import (
-    OVERWRITE_ADVICE,
-    REPEAT_ADVICE,
-    Batch,
-    FileResult,
-    InputFile,
-    is_below,
-    print_skipped,
-)
-from keystead.client.windows import expand_wildcards
+from keystead.client.many_files import OVERWRITE_ADVICE, REPEAT_ADVICE, Batch, FileResult, InputFile, is_below
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import TEMPORARY_NAME, create_output_directory, create_output_file
 
@@ -81,12 +72,11 @@ def decrypt_files(connection: ConnectionOptions, paths: Sequence[str], options: 
 def _search(paths: Sequence[str], directory: str) -> Batch:
     if streams.STANDARD_STREAM_ARGUMENT in (*paths, directory):
         raise errors.UsageError("--output-dir works with files, not with -", "name the files, or use --output")
-    paths = expand_wildcards(paths)
-    # When a command with * is repeated, it also names the directory that it has created.
-    others = [path for path in paths if os.path.realpath(path) != os.path.realpath(directory)]
-    if others and len(others) < len(paths):
-        print_skipped([directory], "the output directory")
-    batch = Batch(list(dict.fromkeys(others or paths)))
+    batch = Batch(list(dict.fromkeys(paths)))
+    # When a command with * is repeated, it also names the directory that it has created. That directory is searched
+    # like the others, but it need not hold an input, and must not change the names of their outputs.
+    resolved = os.path.realpath(directory)
+    batch.paths = [path for path in batch.paths if os.path.realpath(path) != resolved] or batch.paths
     batch.skip(lambda file: not file.is_named and Path(file.name).match(_TEMPORARY_NAMES), "left by a killed command")
     return batch
 
@@ -94,7 +84,7 @@ def _search(paths: Sequence[str], directory: str) -> Batch:
 def _find_base(batch: Batch, file: InputFile) -> Path:
     """Return the directory that the output directory mirrors: the only one that is named, or else the path's parent."""
     top = Path(os.path.abspath(file.named_path))  # noqa: PTH100 - also removes ".."
-    return top if len(batch.paths) == 1 and not file.is_named else top.parent
+    return top if batch.paths == [file.named_path] and not file.is_named else top.parent
 
 
 def _is_earlier_output(batch: Batch, directory: str, file: InputFile) -> bool:
@@ -102,7 +92,7 @@ def _is_earlier_output(batch: Batch, directory: str, file: InputFile) -> bool:
     return (
         file.name.endswith(_SUFFIX)
         and is_below(directory, file.name)
-        and is_below(str(_find_base(batch, file)), directory)
+        and (is_below(file.named_path, directory) or is_below(str(_find_base(batch, file)), directory))
         and begins_like_message(file.name)
     )
 
@@ -130,13 +120,13 @@ class _Outputs:
                     f"nothing was done, because both {other} and {file.name} would be written to {output}",
                     "name a directory that contains both, or give each its own --output-dir",
                 )
-        outputs = {Path(output).absolute(): name for output, name in inputs.items()}
-        batch.skip(lambda file: outputs.get(Path(file.name).absolute(), file.name) != file.name, "outputs")
+        outputs = {_locate(output): name for output, name in inputs.items()}
+        batch.skip(lambda file: outputs.get(_locate(file.name), file.name) != file.name, "outputs")
 
     def find_existing(self, file: InputFile) -> InputFile | None:
         """Return the output if it exists and is not to be replaced."""
         output = self._names[file]
-        if self._force or not os.path.lexists(output) or Path(output).absolute() == Path(file.name).absolute():
+        if self._force or not os.path.lexists(output) or _locate(output) == _locate(file.name):
             return None
         return InputFile(output, self._directory)
 
@@ -155,6 +145,12 @@ class _Outputs:
             streams.write_with_progress(chunks, source, target.write)
         self._protected.add(_identify(output))
         return output
+
+
+def _locate(name: str) -> tuple[str, str]:
+    """Return the directory and the name in it, however the path to that directory is spelt."""
+    directory, last = os.path.split(name)
+    return os.path.realpath(directory), last
 
 
 def _identify(name: str) -> tuple[int, int] | None:

@@ -172,7 +172,7 @@ def verify_file(connection: ConnectionOptions, name: str, signature_file: str | 
 def sign_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> int:
     """Write a signature beside each file, even if others fail."""
     batch = _search(paths)
-    batch.skip(lambda file: file.name.endswith(_SUFFIX) and not file.is_named, "signatures without their files")
+    batch.skip(lambda file: file.name.endswith(_SUFFIX), "signatures without their files")
     batch.require_files("file")
     with connect(connection) as client:
         batch.run(partial(_sign_one_of_many, _ServiceKey(client, options), force=options.force))

@@ -193,6 +193,43 @@ def test_an_output_is_never_an_input(run, key, monkeypatch, pattern, directory, 
         assert read_tree(".").keys() == {*TREE, *(str(Path(directory, f"{name}.enc")) for name in TREE)}
 
 
+def test_an_output_directory_that_is_named_as_an_input_has_its_files_done(run, key):
+    for _ in range(2):
+        run(f"encrypt plain/a plain/sub -k {key} --output-dir plain/sub")
+        assert read_tree("plain").keys() - TREE.keys() == {"sub/a.enc", "sub/sub/-.enc", "sub/sub/deep/b.enc.enc"}
+    run("decrypt plain/sub/a.enc plain/sub/sub --output-dir plain/sub/sub")
+    assert Path("plain/sub/sub/sub/-").read_bytes() == b"dash"
+
+
+def test_naming_the_output_directory_in_a_repeated_run_changes_no_output(run, key):
+    Path("disk").mkdir()
+    Path("plain/sealed").symlink_to("../disk")
+    run(f"encrypt plain/sub plain/sealed -k {key} --output-dir plain/sealed")
+    Path("plain/sub/-").unlink()
+    run(f"encrypt plain/sub plain/sealed -k {key} --output-dir plain/sealed")
+    assert read_tree("disk").keys() == {"-.enc", "deep/b.enc.enc"}
+    run("decrypt disk --output-dir back")
+    assert run("decrypt disk back --output-dir back").count("was already decrypted") == len(read_tree("disk"))
+
+
+@pytest.mark.parametrize("directory", ["plain/../sealed/out", "link/out"])
+def test_a_decrypted_output_is_no_input_under_another_spelling_of_its_path(run, key, directory):
+    run(f"encrypt plain/a -k {key} -o inner.enc")
+    run(f"encrypt inner.enc -k {key} --output-dir sealed")
+    Path("link").symlink_to("sealed")
+    for _ in range(2):
+        run(f"decrypt sealed --output-dir {directory}")
+        assert read_tree("sealed/out").keys() == {"inner.enc"}
+
+
+def test_a_signature_whose_file_is_gone_is_not_signed(run, signer):
+    run(f"sign plain/a plain/empty -k {signer}")
+    Path("plain/empty").unlink()
+    printed = run(f"sign plain/a plain/a.sig plain/empty.sig -k {signer}")
+    assert "skipped as signatures without their files: plain/empty.sig" in printed
+    assert not Path("plain/empty.sig.sig").exists()
+
+
 def test_force_replaces_no_input(run, key):
     Path("plain/a.enc").write_text("mine")
     assert "would replace plain/a.enc" in run(f"encrypt plain -k {key} --output-dir plain --force", ExitStatus.WAITING)
