@@ -51,6 +51,36 @@ def test_only_a_checked_signature_is_valid(tmp_path, monkeypatch, arguments, sta
     assert run_cli(["verify", *arguments.split(), "--signature", "signature"]) == status
 
 
+@pytest.mark.parametrize(
+    ("line", "status", "text"),
+    [
+        ("verify good good.sig --public-key public", ExitStatus.DONE, "good is verified"),
+        ("verify good bad --public-key public", ExitStatus.WAITING, "signature of bad is not valid"),
+        ("verify good lost.sig --public-key public", ExitStatus.WAITING, "signature without its file"),
+        ("verify good bad --public-key public --signature good.sig", ExitStatus.USAGE, "belongs to one file"),
+        ("sign good bad --key releases", ExitStatus.WAITING, "bad.sig already exists"),
+    ],
+)
+def test_each_of_many_files_needs_its_own_valid_signature(tmp_path, monkeypatch, capsys, line, status, text):
+    monkeypatch.chdir(tmp_path)
+    key = ec.generate_private_key(ec.SECP256R1())
+    Path("public").write_bytes(
+        key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+    )
+    for name in ("good", "bad", "lost"):
+        Path(name).write_text(name)
+        Path(f"{name}.sig").write_bytes(key.sign(b"good", ec.ECDSA(hashes.SHA256())))
+    Path("lost").unlink()
+    metadata = {"Arn": "arn", "KeyUsage": "SIGN_VERIFY", "SigningAlgorithms": ["ECDSA_SHA_256"]}
+
+    def respond(_operation, **members):
+        return {"KeyMetadata": metadata, "SignatureValid": members.get("Message") == sha256(b"good")}
+
+    monkeypatch.setattr(signatures, "connect", lambda _: nullcontext(Mock(request=respond)))
+    assert run_cli(line.split()) == status
+    assert text in capsys.readouterr().err
+
+
 def check_only_the_signed_file_verifies(key, signature, algorithm):
     Path("public").write_bytes(
         key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
