@@ -27,7 +27,7 @@ def test_no_request_fails_while_modules_are_added_and_removed(tmp_path: Path) ->
             load.wait_until_served(time.monotonic())
             record_installed_states(service.data, load.history)
             refused = run_keystead_command("module", "add", "--data", str(service.data), "--sign-with", key)
-            assert refused.returncode == ExitStatus.FAILED
+            assert refused.returncode == ExitStatus.REFUSED
             shown = refused.stderr.split("its fingerprint is ")[1].splitlines()[0]
             assert shown in (service.data / "logs" / "module-3.log").read_text()
             wrong = run_keystead_command(

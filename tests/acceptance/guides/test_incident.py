@@ -26,7 +26,13 @@ from tests.acceptance.guides.transcripts import run_in_one_shell
 from tests.acceptance.incident import Ciphertexts, KeptCopy, Report, read_step
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
-from tests.acceptance.service import only_sqlite, read_rotation, run_keystead_command, running_keystead
+from tests.acceptance.service import (
+    only_sqlite,
+    query_repository,
+    read_rotation,
+    run_keystead_command,
+    running_keystead,
+)
 from tests.hosts import pages
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), only_sqlite("the copy of the disk has the database")]
@@ -164,6 +170,7 @@ def show_that_rotations_are_not_enough(host: Host, copy: KeptCopy, stolen: dict[
     commands = re.findall(r"(?m)^ {6}(\S.*)", host.run(f"status --exposed-at {host.exposed_at}").stdout)
     assert len(commands) <= 15, commands
     assert sum("host replace-keys" in command for command in commands) == 1
+    assert any(re.fullmatch(r"keystead principal revoke AKIA\w+ AKIA\w+", command) for command in commands)
 
 
 def follow_procedure(host: Host, old_key_id: str) -> None:
@@ -223,9 +230,12 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
 
 def show_that_routine_work_lists_nothing_again(host: Host) -> None:
     """The drops prune the version that added the first new domain key, and with it its date."""
+    (key,) = read_domain(DomainDocumentLocation(data=host.data)).state.domain_keys
     begin, drop = read_step("6.")
     for _ in range(2):
         host.type(begin, f"{drop} --yes")
+    select_token = "SELECT 1 FROM domain_tokens WHERE version = ?"
+    wait_until(lambda: not query_repository(host.data, select_token, key.added_version))
     host.type("keystead backup recipient replace --recovery-key newest.key")
     assert host.read_report().kinds == ["unrotatable-keys"]
     assert host.run(f"status --exposed-at {host.exposed_at}").returncode == ExitStatus.DONE

@@ -269,6 +269,14 @@ def test_a_trust_policy_can_name_only_existing_principals(shell: Shell, data: Pa
     assert shell.run_for_exit_status(*put[:-1], "43201") == ExitStatus.USAGE
 
 
+def test_several_access_keys_are_revoked_together_or_not_at_all(shell: Shell) -> None:
+    shell.run_for_json("put", "user/alice")
+    keys = [shell.run_for_json("key", "user/alice")["AccessKeyId"] for _ in range(2)]
+    assert shell.run_for_exit_status("revoke", keys[0], "AKIAAAAAAAAAAAAAAAAA") == ExitStatus.NOT_FOUND
+    assert shell.run_for_json("revoke", *keys) == {"revoked": keys}
+    assert {shell.run_for_exit_status("revoke", key) for key in keys} == {ExitStatus.NOT_FOUND}
+
+
 def test_sessions_are_revoked_by_principal_name(shell: Shell, data: Path) -> None:
     """Or by their own access key. Others go on."""
     shell.run_for_json("put", "user/alice")
