@@ -145,6 +145,7 @@ def test_commands_write_files_only_through_this_module():
     assert writers <= {
         *("admin/pod_agent.py", "client/streams.py"),  # pipes and devices
         "admin/provision/changes/operator_keys.py",  # overwrites a key in order to destroy it
+        "admin/provision/key_replacement/command.py",  # a tar stream into an output file
         "admin/provision/setup/compose_host.py",  # appends to the operator's .env
         # The others fill temporary directories:
         *("admin/backup/common/replay_options.py", "admin/backup/common/writer.py", "admin/backup/restore/contents.py"),

@@ -3,10 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.domain.approval import Approval
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.installation import install_request_file
 from keystead.admin.domain.operators import gather_signatures
 from keystead.admin.provision import modules
+from keystead.admin.provision.key_replacement.command import Incident, replace_keys
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AddDomainKey
 from keystead.core.domain.state import Permission
@@ -15,6 +17,7 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, publish_genesis_document
 from tests.simulators.forgery import forge_genesis
 from tests.simulators.modules import ModuleDomain
@@ -109,6 +112,13 @@ def test_no_module_is_removed_in_the_directory_of_another_user(data, monkeypatch
     give_to_another_user(data, monkeypatch)
     assert run_cli(["module", "remove", "module-9", "--data", str(data)]) == ExitStatus.REFUSED
     assert "belongs to another user" in capsys.readouterr().err
+
+
+def test_no_key_is_replaced_in_the_directory_of_another_user(data, monkeypatch):
+    give_to_another_user(data, monkeypatch)
+    incident = Incident(0, lambda: pytest.fail("the command went on"), "")
+    with pytest.raises(ForbiddenError, match="belongs to another user"):
+        replace_keys(data, incident, Approval(), TerminalDialog())
 
 
 @pytest.mark.parametrize("command", ["domain show", "domain history", "domain request add-domain-key"])
