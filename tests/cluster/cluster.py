@@ -56,8 +56,9 @@ class Cluster:
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
         """Run shell commands until one fails."""
+        is_last_release = "export PYTHONPATH=$PWD/program" in commands  # which asks none of those questions
         ended = subprocess.run(
-            self.build_shell_command(*map(answer_questions, commands)),
+            self.build_shell_command(*(commands if is_last_release else map(answer_questions, commands))),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
