@@ -130,6 +130,11 @@ def test_each_refusal_changes_nothing_and_names_the_command_that_goes_on(host: H
     later = f"host replace-keys --exposed-at {datetime.now(UTC).isoformat()} --not-exposed operator --key key --yes"
     assert "recovery keys (step 3) come first" in host.run(later, ExitStatus.REFUSED)
 
+    host.run("operator keygen stranger")
+    refusal = host.run(f"{command} --key stranger --yes", ExitStatus.REFUSED)
+    assert "stranger is not the key of a current operator" in refusal
+    assert "operator" in host.run(refusal.partition("this lists: ")[2])
+
     question = host.run(command, ExitStatus.REFUSED)
     assert "module-1: replaced by module-3" in question
     assert host.read_state() == host.exposed

@@ -86,7 +86,7 @@ def replace_keys(data: Path, incident: Incident, approval: Approval, dialog: Dia
             host.confirm(plan)
             disk.write(_PLAN_FILE, msgspec.msgpack.encode(plan))
         else:
-            approval.check_files()
+            host.check_keys()
             dialog.report_progress("continuing the replacement that was begun earlier")
         if obstacle := host.carry_out(plan):
             report = ReplacementReport(is_finished=False, plan=plan.describe())
@@ -129,9 +129,19 @@ class _Host(NamedTuple):
         regions = {name: _read_region(directory) for name, directory in self.directories.items()}
         return make_plan(regions, list(services.read_keys(self.directories)), exposed, HostClock().now())
 
+    def check_keys(self) -> None:
+        """Refuse a key that no region knows, such as the one that the step before has replaced."""
+        self.approval.check_files()
+        for key in self.approval.keys:
+            if all(signing.is_key_obsolete(key, directory) for directory in self.directories.values()):
+                raise errors.ForbiddenError(
+                    f"nothing was changed, because {key} is not the key of a current operator",
+                    f"give --key the key of an operator that this lists: {format_command('domain', 'show')}",
+                )
+
     def confirm(self, plan: Plan) -> None:
         """Ask the operator, and find out before the first change whether backups work."""
-        self.approval.check_files()
+        self.check_keys()
         for directory in self.directories.values():
             require_policy(directory)
         self.dialog.report_progress("the plan, which restarts the services:", *plan.describe())
