@@ -235,7 +235,7 @@ def _describe_healing(healing: Healing | None) -> Iterator[str]:
         yield "healed     no: no member was renewed"
     else:
         verdict, names = "yes" if healing.healed else "partly", ", ".join(healing.renewed)
-        yield f"healed     {verdict}: copies of {names} from before their renewals do not open the new domain key"
+        yield f"healed     {verdict}: copies of {names} from before their renewals began do not open the new domain key"
         yield "remains    a copy keeps existing key versions, access keys, and the means to pose as its module"
         yield "           after a known theft, follow all of docs/how-to/incidents.md"
     for reason in dict.fromkeys(healing.left_out.values()):
