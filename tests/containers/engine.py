@@ -100,6 +100,8 @@ class Engine:
         ended = self.attempt(*commands)
         if ended.returncode:
             logs = self.attempt("docker ps --all --quiet | xargs -n 1 docker logs --tail 10 2>&1").stdout
+            unhealthy = "docker ps --quiet --filter health=unhealthy"
+            logs += self.attempt(unhealthy + " | xargs docker inspect --format '{{json .State.Health}}'").stdout
             raise AssertionError("\n".join((logs, *commands, ended.stdout, ended.stderr)))
         return ended.stdout.strip()
 

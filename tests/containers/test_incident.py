@@ -72,7 +72,7 @@ def replace_modules(operator: Operator) -> None:
 def replace_service_keys(operator: Operator) -> None:
     begin, restart, finish = (command.replace("TIME", operator.time) for command in read_step("Under Compose"))
     (advised,) = set(operator.read_report().list_commands("service-key"))
-    assert advised.replace("OPERATOR_KEY", "operator_key") == begin
+    assert advised.replace("OPERATOR_KEY", "operator_key") == f"{begin} --data /var/lib/keystead"
     for command in (f"{begin} --yes", finish):  # no key is removed while a service runs with it
         printed = operator.type(f'{command} 2>&1 || echo "status $?"')
         assert f"next: {restart}" in printed
