@@ -33,6 +33,7 @@ def run(regions, capsys):
 
 def test_each_key_is_rotated_skipped_or_named(regions, run):
     client = regions.create_client()
+    of_other_tests = {key["KeyId"] for key in client.list_keys()["Keys"]}
 
     def create(**options):
         return client.create_key(**options)["KeyMetadata"]["KeyId"]
@@ -42,7 +43,7 @@ def test_each_key_is_rotated_skipped_or_named(regions, run):
         outcomes = json.loads(printed.out)
         assert f"{len(outcomes)} of {len(outcomes)}: " in printed.err
         assert all(f"{outcome['name']}: {outcome['reason']}" in printed.err for outcome in outcomes)
-        return {outcome["id"]: outcome["result"] for outcome in outcomes}
+        return {outcome["id"]: outcome["result"] for outcome in outcomes if outcome["id"] not in of_other_tests}
 
     first, second, disabled, related = create(), create(), create(), create(MultiRegion=True)
     others = [create(KeySpec="HMAC_256", KeyUsage="GENERATE_VERIFY_MAC"), create(Origin="EXTERNAL"), disabled]

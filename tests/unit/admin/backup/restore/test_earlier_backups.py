@@ -127,6 +127,7 @@ def test_those_for_a_replaced_recovery_key_stay_and_are_named_whatever_the_new_t
     for_old_key = set(site.target.rglob("*.age"))
     write_state_file(original.data, PREDECESSORS_FILE, {original.stream.name: 1_000})
     (newest,) = original.set_up().stream.glob("*.age")
+    original.idle()  # a file from the same second as the last segment might have later changes
     site.create_host("stranger").run_job(recovery_key="stranger.key")
     host = site.restore_host("restored", *["--from", newest] * is_single_file)
     copy_mark.take_over(host.data)

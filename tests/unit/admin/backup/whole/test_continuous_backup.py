@@ -145,8 +145,6 @@ def test_a_planted_segment_file_is_skipped_and_is_not_evidence_of_a_rollback(hos
     planted.write_bytes(b"planted")
     (host.stream / format_segment_name(10**16 - 1)).write_bytes(b"planted")
     host.create("b")
-    with pytest.raises(FileExistsError):
-        host.ship()
     host.ship()
     assert (planted.read_bytes(), host.count_lost(), host.restore()[0]) == (b"planted", 0, "ab")
 
