@@ -10,6 +10,8 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 MIN_SUPPORTED_FORMAT_LEVEL: Final = 1
 """The formats of version 0.1.0, which predates format levels."""
+MIN_WRITTEN_FORMAT_LEVEL: Final = 11
+"""The floor: services never run below this level, because older data is first migrated to it."""
 MAX_SUPPORTED_FORMAT_LEVEL: Final = 12
 """The newest level that this version reads."""
 VERSION_BY_LEVEL: Final = {
