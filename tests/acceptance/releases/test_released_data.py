@@ -156,7 +156,7 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
         assert_complete(released, service)
         for receipt in set(released.folder.glob("*.receipt")) - {released.folder / "forged.receipt"}:
             run_successfully("shred", "verify", receipt, "--data", released.data)
-        if is_main_archive:
+        if released.archive == LAST_ARCHIVE:
             assert_commands_have_the_same_output(released.release, released.data)
         write_copy(released.data, released.folder)
         if is_main_archive:
