@@ -10,9 +10,9 @@ from urllib.parse import urlencode
 
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES
 from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
+from keystead.services.storage.handlers.changes import ObjectMetadataHandler
 from keystead.services.storage.store.write_locks import WriteLockManager
 from tests.effort import choose_repetitions, use_random_seed
 from tests.simulators.checks.linearizability import Call, ImpossibleResponseError, is_linearizable
@@ -144,8 +144,8 @@ class NoLocks:
 class Hosts:
     """Two storage services in front of one object store, and the history of what clients asked them."""
 
-    def __init__(self, seed, level):
-        self.loop, self.dice, self.level = asyncio.get_running_loop(), Random(seed), level
+    def __init__(self, seed):
+        self.loop, self.dice = asyncio.get_running_loop(), Random(seed)
         self.store, self.randomness = SimObjectStore(self.dice), SeededRandomness(seed, "service")
         self.vault = FakeKms(self.randomness)
         key_count, self.kinds, self.has_locks = VARIANTS[seed % len(VARIANTS)]
@@ -157,7 +157,7 @@ class Hosts:
     def start(self):
         """Start another service."""
         owner, clock = PermissiveAuthorizer(self.keys[0]), SimClock(self.loop)
-        service = make_storage_service(self.store, self.vault, owner, clock, self.randomness, self.level, self.locks)
+        service = make_storage_service(self.store, self.vault, owner, clock, self.randomness, self.locks)
         return SimProcess("storage", self.loop), service
 
     def kill(self):
@@ -178,9 +178,9 @@ class Hosts:
             self.calls[place] = replace(self.calls[place], ended=self.loop.time(), answer=answer)
 
 
-async def run_random_history(seed, level):
+async def run_random_history(seed):
     """Return the keys and the calls of a random history."""
-    hosts = Hosts(seed, level)
+    hosts = Hosts(seed)
     for name in NAMES:
         await hosts.start_call("put", name, "1")
         if hosts.dice.random() < 0.8:  # otherwise the bucket has no amendments yet
@@ -197,9 +197,9 @@ async def run_random_history(seed, level):
     return hosts.keys, hosts.calls
 
 
-def is_history_linearizable(seed, level):
+def is_history_linearizable(seed):
     """Whether a random history has an order."""
-    keys, calls = simulate(lambda: run_random_history(seed, level), seed)
+    keys, calls = simulate(lambda: run_random_history(seed), seed)
     return is_linearizable(
         tuple(split_copy_calls(calls)), (None, None, ()), lambda state, one: apply_call(keys, state, one)
     )
@@ -209,11 +209,14 @@ def test_concurrent_object_changes_are_linearizable():
     """Whoever writes, deletes, copies, tags, describes or rewraps at the same time."""
     with use_random_seed() as seed:
         for one in range(choose_repetitions(100, 20_000)):
-            assert is_history_linearizable(seed + one, MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES), (
-                f"KEYSTEAD_SEED={seed + one}"
-            )
+            assert is_history_linearizable(seed + one), f"KEYSTEAD_SEED={seed + one}"
 
 
-def test_the_object_store_alone_loses_changes():
-    """As long as processes of version 0.2.0 may run: this also shows that the simulation finds such faults."""
-    assert not all(is_history_linearizable(seed, MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1) for seed in range(40))
+def test_the_simulation_finds_a_lost_change(monkeypatch):
+    """A service that acknowledges new tags without storing them has histories that no order explains."""
+
+    async def forget_tags(*_arguments):
+        return {}
+
+    monkeypatch.setattr(ObjectMetadataHandler, "_replace_tags", forget_tags)
+    assert not all(is_history_linearizable(seed) for seed in range(40))

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Mapping
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 from aiohttp import HttpVersion11
@@ -13,6 +14,8 @@ from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
 from keystead.core.objects.buckets import Bucket
+from keystead.core.objects.data_keys import ENVELOPE_HEADER, EnvelopeMetadata, StoredDataKey
+from keystead.core.objects.descriptions import list_metadata_names_with_empty_value
 from keystead.core.objects.key_requests import build_key_requests
 from keystead.core.objects.requests import parse_s3_request
 from keystead.core.ports import Clock, Randomness
@@ -21,7 +24,10 @@ from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, key_arn, parse_arn
 from keystead.primitives.digest import sha256
+from keystead.primitives.secret import Secret
+from keystead.services.storage import application
 from keystead.services.storage.application import StorageApplication
+from keystead.services.storage.encryption.envelopes import EnvelopeBuilder
 from keystead.services.storage.store.write_locks import WriteLockManager
 from tests.simulators.object_store import SimObjectStore
 
@@ -141,25 +147,42 @@ class PermissiveAuthorizer:
         return SimpleNamespace(request=S3AuthorizationSuccess(0, ACCOUNT, REGION, tuple(proven)), voucher=b"")
 
 
+class SeparateHeaders(EnvelopeBuilder):
+    """Writes objects as 0.3 and 0.4 did: the envelope seals the headers, and the object store keeps them."""
+
+    def build(
+        self, data_key: StoredDataKey, seal: bytes, headers: Mapping[str, str]
+    ) -> tuple[EnvelopeMetadata, dict[str, str]]:
+        """Return an envelope without headers, and all headers for the object store."""
+        envelope = EnvelopeMetadata(data_key, seal, list_metadata_names_with_empty_value(headers))
+        return envelope, {**headers, ENVELOPE_HEADER: envelope.encode()}
+
+
+class UnsealedHeaders(SeparateHeaders):
+    """Writes objects as 0.2 did: nothing authenticates the headers."""
+
+    def seal_headers(self, _headers: Mapping[str, str], _key: Secret) -> bytes:
+        """Return no seal."""
+        return b""
+
+
 def make_storage_service(
     store: SimObjectStore,
     keys: FakeKms,
     owner: PermissiveAuthorizer,
     clock: Clock,
     randomness: Randomness,
-    level: int,
     locks: WriteLockManager | None = None,
+    envelopes: type[EnvelopeBuilder] = EnvelopeBuilder,
 ) -> StorageApplication:
-    """Return a storage service of an installation with this format level. By default it shares no locks."""
-
-    async def current_level() -> int:
-        return level
+    """Return a storage service that writes with ``envelopes``. By default it shares no locks."""
 
     def fail(_request: str, kind: str) -> None:
         raise AssertionError(kind)
 
     locks = locks or WriteLockManager(None, {}, randomness)
-    return StorageApplication(store, owner, keys, locks, clock, randomness, "localhost", current_level, fail)
+    with patch.object(application, "EnvelopeBuilder", envelopes):
+        return StorageApplication(store, owner, keys, locks, clock, randomness, "localhost", fail)
 
 
 async def send_s3_request(

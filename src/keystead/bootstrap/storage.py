@@ -37,7 +37,6 @@ from keystead.key_requests.admission import AdmissionController
 from keystead.persistence.domain.domain_directory import poll_for_new_domain_tokens
 from keystead.persistence.engines.engine import is_postgresql_url
 from keystead.persistence.locking.locks import FileLockTable
-from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.storage import connections
@@ -123,9 +122,6 @@ def serve(config: Path) -> int:
         clock,
         randomness,
         configuration.domain_name,
-        partial(
-            _read_lowest_format_level_of_regions, [SqlDataFormatLevelRepository(region.database) for region in regions]
-        ),
         log.log_internal_error,
     )
     renew = partial(reencrypt_bucket_records, network, configuration.authentication, identity)
@@ -210,11 +206,6 @@ def _create_key_service(
     for executor in executions.values():
         executor.watch_forwarded_uses()
     return SecurityModuleKmsClient(admission, executions)
-
-
-async def _read_lowest_format_level_of_regions(repositories: Sequence[SqlDataFormatLevelRepository]) -> int:
-    """Return the lowest format level of all regions."""
-    return min([await repository.read_data_format_level() for repository in repositories])
 
 
 def _accept_clients(

@@ -47,9 +47,7 @@ def run_in_this_process(installation, upload, scenario):
     keys = FakeKms(randomness)
 
     async def run():
-        service = make_storage_service(
-            store, keys, PermissiveAuthorizer(keys.create_key(1)), HostClock(), randomness, level=5
-        )
+        service = make_storage_service(store, keys, PermissiveAuthorizer(keys.create_key(1)), HostClock(), randomness)
         await store.start()
         try:
             await scenario(partial(send_s3_request, service), quote(f"/{upload.bucket}/{KEY}"))

@@ -82,10 +82,7 @@ async def _decrypt_to_file(name: ObjectName, output: BinaryIO, url: str, signer:
     store, clock = ObjectStore(url, signer, HostClock()), HostClock()
     await store.start()
     try:
-        reader = ObjectReader(
-            store,
-            _AmendmentStoreWithoutCache(store, TtlCache(store, clock), _get_format_level_that_prevents_writes),
-        )
+        reader = ObjectReader(store, _AmendmentStoreWithoutCache(store, TtlCache(store, clock)))
         stored_object = await reader.find(name, {})
         stored_object.response.close()
         with _decrypt_data_key_with_fallback(stored_object) as key:
@@ -94,14 +91,6 @@ async def _decrypt_to_file(name: ObjectName, output: BinaryIO, url: str, signer:
         return stored_object.size
     finally:
         await store.close()
-
-
-async def _get_format_level_that_prevents_writes() -> int:
-    """Return format level 0, which keeps this command from writing to the object store.
-
-    Updates to an object's metadata are written only at higher format levels.
-    """
-    return 0
 
 
 def _decrypt_data_key_with_fallback(stored_object: StoredObject) -> Secret:

@@ -18,8 +18,6 @@ from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.primitives.digest import sha256
 
-MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES: Final = 3
-"""The first format level that has metadata update records."""
 METADATA_UPDATES_PREFIX: Final = "amendments/"
 """In the system bucket."""
 MAX_DATA_KEY_COPIES_PER_OBJECT: Final = 32

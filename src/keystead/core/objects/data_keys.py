@@ -63,7 +63,6 @@ _enclosing_envelope_codec: Final[StrictCodec[_EnclosingEnvelope]] = StrictCodec(
     _EnclosingEnvelope, "the data key of an object"
 )
 _ENCLOSING_ENVELOPE_PREFIX: Final = b"\x94\x03"
-MIN_FORMAT_LEVEL_FOR_ENCLOSED_HEADERS: Final = 5
 
 
 class EnvelopeMetadata(msgspec.Struct, frozen=True, gc=False):

@@ -52,9 +52,6 @@ def build_key_requests(
     if bucket is None or use is KmsKeyRequirement.NONE or not (stored or use is KmsKeyRequirement.NEW):
         return ()
     objects = [name for name in (source, target) if name is not None]
-    # Version 0.7 submits one data key, and would store the old ciphertext with the new key, which cannot decrypt it.
-    if use is KmsKeyRequirement.COPY and len(stored) == 1:
-        raise build_mixed_versions_error()
     if len(stored) != (0 if use is KmsKeyRequirement.NEW else len(objects)):
         raise ServiceError("InvalidRequest", "The number of data keys does not match the operation.")
     if use is KmsKeyRequirement.READ:
@@ -75,15 +72,6 @@ def build_key_requests(
     key = request.key_id or bucket.key
     generate = _build_request("GenerateDataKey", KeyId=key, KeySpec="AES_256", EncryptionContext=context)
     return (generate,) if source is None else (generate, build_decrypt_request(source, stored[0]))
-
-
-def build_mixed_versions_error() -> ServiceError:
-    """Return the error for a copy whose storage service or authentication service still runs version 0.7."""
-    return ServiceError(
-        "ServiceUnavailable",
-        "CopyObject needs the storage service and the authentication service to run the same version of Keystead. "
-        "Try again when both have been upgraded.",
-    )
 
 
 def build_decrypt_request(name: ObjectName, data_key: StoredDataKey, expected_key: str | None = None) -> KmsApiRequest:

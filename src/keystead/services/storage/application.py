@@ -26,7 +26,6 @@ from keystead.services.storage.encryption.data_key_provider import (
     KeyService,
 )
 from keystead.services.storage.encryption.envelopes import EnvelopeBuilder
-from keystead.services.storage.format_level import FormatLevelCache, FormatLevelReader
 from keystead.services.storage.handlers.acls import serve_acl
 from keystead.services.storage.handlers.bucket_changes import WHOLE_BUCKET_OPERATIONS
 from keystead.services.storage.handlers.buckets import BucketHandler
@@ -74,7 +73,7 @@ _REQUEST_METHOD_HEADER: Final = "Access-Control-Request-Method"
 class StorageApplication:
     """The HTTP application of the storage service. Owned by one event loop."""
 
-    def __init__(  # noqa: PLR0913, PLR0917 - the entry point supplies each dependency
+    def __init__(
         self,
         store: ObjectStore,
         authorization: AuthenticationService,
@@ -83,16 +82,14 @@ class StorageApplication:
         clock: Clock,
         randomness: Randomness,
         domain: str,
-        level: FormatLevelReader,
         report: FailureReporter,
     ) -> None:
         """``domain`` is the service's own host name; ``report`` is called for internal errors."""
         cache = TtlCache(store, clock)
-        records, amendments = BucketRecordStore(store, cache), AmendmentStore(store, cache, level)
+        records, amendments = BucketRecordStore(store, cache), AmendmentStore(store, cache)
         key_provider = DataKeyProvider(authorization, keys, records)
         reader = ObjectReader(store, amendments)
-        cached_level = FormatLevelCache(level, clock)
-        envelopes = EnvelopeBuilder(store, amendments, cached_level, randomness)
+        envelopes = EnvelopeBuilder(store, randomness)
         changes = ObjectMetadataHandler(store, key_provider, reader, amendments, clock)
         transfers = TransferLimiter(clock)
         components = (store, key_provider, reader, changes, amendments, envelopes, transfers, randomness)
@@ -104,7 +101,7 @@ class StorageApplication:
         self._key_provider = key_provider
         self._authorizer = RequestAuthorizer(key_provider, records, uploads)
         self._write_locks = write_locks
-        self._cors = CorsHandler(store, cached_level)
+        self._cors = CorsHandler(store)
         self._changes = changes
         self._clock = clock
         self._domain = domain

@@ -5,11 +5,11 @@ from random import Random  # noqa: TID251 - the seed is the same in each run
 
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES
 from keystead.core.objects.data_keys import (
     parse_tagging_document,
 )
 from keystead.core.objects.headers import KMS_KEY_HEADER
+from keystead.services.storage.encryption.envelopes import EnvelopeBuilder
 from keystead.services.storage.store.write_locks import WriteLockManager
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore
@@ -32,28 +32,28 @@ class Installation:
         """Return locks that exclude no other service, like those of a host that has lost the database."""
         return WriteLockManager(None, {}, self.randomness)
 
-    async def call(self, method, path, headers=None, body=b"", level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES):
+    async def call(self, method, path, headers=None, body=b"", envelopes=EnvelopeBuilder):
         """Send a request to a service that has just started."""
         clock = SimClock(asyncio.get_running_loop())
         service = make_storage_service(
-            self.store, self.keys, self.owner, clock, self.randomness, level, self.create_lock_manager()
+            self.store, self.keys, self.owner, clock, self.randomness, self.create_lock_manager(), envelopes
         )
         return await send_s3_request(service, method, path, headers, body)
 
-    async def read(self, path="/bucket/old", level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES):
+    async def read(self, path="/bucket/old"):
         """Return content, key and tags of an object."""
-        got = await self.call("GET", path, level=level)
-        tags = await self.call("GET", f"{path}?tagging", level=level)
+        got = await self.call("GET", path)
+        tags = await self.call("GET", f"{path}?tagging")
         return got.content, got.headers[KMS_KEY_HEADER], parse_tagging_document(tags.content)
 
 
-def run_with_installation(scenario, **headers):
+def run_with_installation(scenario, envelopes=EnvelopeBuilder, **headers):
     """Run a scenario with an installation whose object was stored with these headers."""
 
     async def main():
         installation = Installation()
         given = {name.replace("_", "-"): value for name, value in headers.items()}
-        await installation.call("PUT", "/bucket/old", given, CONTENT)
+        await installation.call("PUT", "/bucket/old", given, CONTENT, envelopes)
         await scenario(installation)
 
     simulate(main)

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from keystead.core.objects.access import ASKS_FOR_FURTHER_PERMISSIONS
 from keystead.core.objects.buckets import DEFAULT_KEY_ALIAS
 from keystead.core.objects.data_keys import StoredDataKey
-from keystead.core.objects.key_requests import build_mixed_versions_error
 from keystead.core.protocols.authentication import AuthenticatedKmsRequest, StorageRequest
 from keystead.core.protocols.sigv4.s3 import SignedChunks
 from keystead.errors import FormatError, ServiceError
@@ -92,7 +91,7 @@ class DataKeyProvider:
     ) -> set[str]:
         """Return the names of the permissions that ``question`` asks about, and that the caller lacks.
 
-        An authentication service of version 0.10 names none. Raises the same errors as ``authorize_request``.
+        Raises the same errors as ``authorize_request``.
         """
         decision = await self.authorize_request(request, deleted=deleted, body=question)
         return set(decision.request.content.split())
@@ -141,12 +140,7 @@ class DataKeyProvider:
 
         async def obtain(chosen: tuple[StoredDataKey, ...]) -> tuple[Secret, DataKey]:
             fields = {"data_keys": chosen, "copies_tags": copies_tags}
-            try:
-                permitted = await self.authorize_request(request, **fields)
-            except ServiceError as error:
-                if error.code == "InvalidRequest":  # version 0.7 expects one data key
-                    raise build_mixed_versions_error() from None
-                raise
+            permitted = await self.authorize_request(request, **fields)
             decrypted = await self._execute_key_request(permitted, 1)
             source_key = Secret.from_bytes_erasing_original(decrypted.plaintext)
             try:

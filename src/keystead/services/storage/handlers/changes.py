@@ -4,7 +4,7 @@ The changes go into a separate record in the object store, an *amendment*. Modif
 another client's concurrent write (``spec/storage-service.md``, section 6).
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from http import HTTPStatus
 from typing import TypeAlias
@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from keystead.core.objects import data_keys
 from keystead.core.objects.amendments import Amendment
-from keystead.core.objects.data_keys import DATA_KEY_TAG
 from keystead.core.objects.descriptions import check_tags
 from keystead.core.objects.locks import is_locked
 from keystead.core.objects.requests import ObjectName
@@ -26,13 +25,11 @@ from keystead.services.storage.records.amendments import AmendmentStore
 from keystead.services.storage.records.orphans import find_orphaned_amendments
 from keystead.services.storage.requests import AuthorizedRequest
 from keystead.services.storage.responses import build_encryption_headers, build_xml_response
-from keystead.services.storage.store.object_store import ObjectStore, require_success
+from keystead.services.storage.store.object_store import ObjectStore
 from keystead.services.storage.store.stored_objects import (
     ObjectReader,
     Replaced,
     StoredObject,
-    build_object_path,
-    build_query_string_for_object,
     retry_on_conflict,
 )
 from keystead.services.storage.store.versions import VERSION_HEADER
@@ -73,8 +70,6 @@ class ObjectMetadataHandler:
                 )
             return stored_object.state.with_data_key(new)
 
-        if not await self._amendments.is_enabled():
-            raise ServiceError("InvalidRequest", "Finish the upgrade of the service first: keystead upgrade finish")
         amended = await self.update_metadata(target, lambda: self._reader.find(target, {}), rewrap_data_key)
         return Response(status=HTTPStatus.NO_CONTENT, headers=build_encryption_headers(amended.data_keys[0].key_arn))
 
@@ -103,23 +98,8 @@ class ObjectMetadataHandler:
             headers.update(_get_version_id_header(stored_object))
             return replace(stored_object.state, tags=tags)
 
-        if await self._amendments.is_enabled():
-            await self.update_metadata(target, lambda: self._reader.find(target, {}), apply_tags)
-        else:
-            await self._replace_tags_in_store(target, tags)
+        await self.update_metadata(target, lambda: self._reader.find(target, {}), apply_tags)
         return headers
-
-    async def _replace_tags_in_store(self, name: ObjectName, tags: Mapping[str, str]) -> None:
-        """Replace the tags in the object store itself, which is where Keystead 0.2.0 reads them."""
-        stored_object = await self._reader.find(name, {})
-        stored_object.response.close()
-        data_key_tag = {DATA_KEY_TAG: stored_object.data_key.encode()} if stored_object.state.data_keys else {}
-        document = data_keys.render_tagging_document({**tags, **data_key_tag})
-        require_success(
-            *await self._store.read(
-                "PUT", build_object_path(name), build_query_string_for_object(name, "tagging"), {}, document
-            )
-        )
 
     async def update_metadata(
         self, name: ObjectName, find: FindObject, change: Callable[[StoredObject], Awaitable[Amendment]]

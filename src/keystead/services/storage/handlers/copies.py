@@ -72,7 +72,7 @@ class CopyHandler(ObjectHandlerBase):
         """
         replaces_source = await self._would_overwrite_source(request.parsed)
         needs_write = any(name.startswith(_HEADERS_THAT_NEED_A_WRITE) for name in request.parsed.headers)
-        if replaces_source and not needs_write and await self._amendments.is_enabled():
+        if replaces_source and not needs_write:
             # If the new tags matter to a lifecycle rule, make a real copy: the store applies its rules only to the tags
             # that an object was written with.
             with suppress(_NeedsNewObject, LifecycleConflict):

@@ -54,8 +54,8 @@ class ObjectHandlerBase:
         stored_size = layout.compute_object_size(size)
         self._store.require_capacity(stored_size)
         key = data_key.secret
-        seal = await self._envelopes.seal_headers(described, key)
-        envelope, headers = await self._envelopes.build(data_key.stored, seal, described)
+        seal = self._envelopes.seal_headers(described, key)
+        envelope, headers = self._envelopes.build(data_key.stored, seal, described)
         headers |= {**conditions, "content-length": str(stored_size)}
         stream = streams.encrypt_stream(plaintext, layout.Part(0, size), envelope.label, key.view, self._randomness)
         return await write_object(self._store, name, headers, _pad_stream(stream, stored_size))

@@ -63,7 +63,7 @@ class ObjectLockHandler(ObjectHandlerBase):
                 "Copy it to the same object key, and lock the copy.",
             )
         is_saved = stored_object.envelope.headers is not None or stored_object.state.description is not None
-        if not is_saved and await self._amendments.is_enabled():
+        if not is_saved:
             await self._changes.update_metadata(name, lambda: self._reader.find(name, {}), _snapshot_metadata_headers)
 
 

@@ -105,8 +105,8 @@ class MultipartUploadHandler:
         described = parse_object_metadata_headers(request.parsed.headers)
         data_key = await self._key_provider.generate_data_key(request, has_parts=True)
         with data_key.secret as key:
-            seal = await self._envelopes.seal_headers(described, key)
-        envelope, headers = await self._envelopes.build(data_key.stored, seal, described)
+            seal = self._envelopes.seal_headers(described, key)
+        envelope, headers = self._envelopes.build(data_key.stored, seal, described)
         await check_new_upload(self._store, target.bucket, headers)
         response, response_body = await self._store.read("POST", build_object_path(target), "uploads", headers)
         require_success(response, response_body)

@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from typing import Final
 
 from keystead.core.objects.amendments import (
-    MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES,
     Amendment,
     build_amendment_path,
     build_amendment_prefix,
@@ -20,7 +19,6 @@ from keystead.core.objects.amendments import (
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import FormatError, ServiceError
-from keystead.services.storage.format_level import FormatLevelReader
 from keystead.services.storage.records.ttl_cache import CACHE_TTL_SECONDS, TtlCache
 from keystead.services.storage.store.object_store import ObjectStore, quote_name
 from keystead.services.storage.store.stored_listings import iter_object_listing_pages
@@ -46,19 +44,9 @@ class DamagedAmendment(ServiceError):
 class AmendmentStore:
     """Stores the records of later changes to objects' metadata, for all buckets. Owned by one event loop."""
 
-    def __init__(self, store: ObjectStore, cache: TtlCache, level: FormatLevelReader) -> None:
+    def __init__(self, store: ObjectStore, cache: TtlCache) -> None:
         self._store = store
         self._cache = cache
-        self._read_format_level = level
-        self._is_enabled = False
-
-    async def is_enabled(self) -> bool:
-        """Whether changes to an object's metadata may be stored in a separate record. Once true, this stays true.
-
-        Older Keystead versions ignore such records, so they are enabled only after the upgrade is finished.
-        """
-        self._is_enabled = self._is_enabled or await self._read_format_level() >= MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES
-        return self._is_enabled
 
     async def read(self, name: ObjectName, envelope: str) -> tuple[Amendment | None, str]:
         """Return the record of later changes to an object's metadata and its ETag, or ``(None, "")`` if none exists.

@@ -1,28 +1,22 @@
 """Keeps buckets' CORS rules in the system bucket. Only this service evaluates them, and stores reject valid ones."""
 
 from http import HTTPStatus
-from typing import Final
 
 from aiohttp.web import BaseRequest, Response
 
 from keystead.core.objects.cors import check_cors_rules
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.errors import ServiceError
-from keystead.services.storage.format_level import FormatLevelCache
 from keystead.services.storage.requests import AuthorizedRequest
 from keystead.services.storage.responses import build_xml_response
 from keystead.services.storage.store.object_store import ObjectStore, require_success
-
-MIN_FORMAT_LEVEL_FOR_CORS_RECORDS: Final = 5
-"""Below this level, the rules are the CORS configuration of the bucket in the object store."""
 
 
 class CorsHandler:
     """Serves GetBucketCors, PutBucketCors and DeleteBucketCors. Owned by one event loop."""
 
-    def __init__(self, store: ObjectStore, level: FormatLevelCache) -> None:
+    def __init__(self, store: ObjectStore) -> None:
         self._store = store
-        self._level = level
 
     async def read_rules(self, bucket: str) -> bytes:
         """Return a bucket's rules, or empty bytes if it has none; raises ServiceError."""
@@ -40,14 +34,8 @@ class CorsHandler:
         """Replace the rules."""
         check_cors_rules(request.document)
         bucket = request.parsed.target.bucket
-        path = _build_record_path(bucket)
-        # Another service may have learned of the new format level first.
-        record, _ = await self._store.get(path)
-        if record or await self._level.has_reached(MIN_FORMAT_LEVEL_FOR_CORS_RECORDS):
-            require_success(*await self._store.read("PUT", path, body=request.document))
-            await self._delete_store_configuration(bucket)
-        else:
-            require_success(*await self._store.read("PUT", bucket, "cors", body=request.document))
+        require_success(*await self._store.read("PUT", _build_record_path(bucket), body=request.document))
+        await self._delete_store_configuration(bucket)
         return Response()
 
     async def delete(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
@@ -58,6 +46,7 @@ class CorsHandler:
         return Response(status=HTTPStatus.NO_CONTENT)
 
     async def _read_store_configuration(self, bucket: str) -> bytes:
+        """Return the rules that were set below format level 5, as the bucket's configuration in the object store."""
         response, rules = await self._store.read("GET", bucket, "cors")
         if response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED):
             return b""

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES, decode_amendment
+from keystead.core.objects.amendments import decode_amendment
 from keystead.core.objects.data_keys import (
     DATA_KEY_TAG,
     ENVELOPE_HEADER,
@@ -13,7 +13,9 @@ from keystead.core.objects.data_keys import (
     render_tagging_document,
 )
 from keystead.core.objects.headers import KMS_KEY_HEADER
+from keystead.services.storage.encryption.envelopes import EnvelopeBuilder
 from keystead.services.storage.handlers.objects import parse_byte_range
+from tests.simulators.storage_service import SeparateHeaders, UnsealedHeaders
 from tests.unit.services.storage.installation import CONTENT, change_stored_headers, run_with_installation
 
 COPY_SOURCE_HEADER = "x-amz-copy-source"
@@ -40,7 +42,8 @@ def test_a_copy_does_not_inherit_the_lock_of_its_source():
         await one.call("PUT", "/bucket/new", copied)
         headers = one.store.entries["bucket/new"].headers
         assert "x-amz-object-lock-mode" not in headers
-        assert (headers["x-amz-object-lock-legal-hold"], headers["content-type"]) == ("ON", "text/x")
+        assert headers["x-amz-object-lock-legal-hold"] == "ON"
+        assert (await one.call("GET", "/bucket/new")).headers["content-type"] == "text/x"
 
     lock = {"x_amz_object_lock_mode": "COMPLIANCE", "x_amz_object_lock_retain_until_date": "2999-01-01T00:00:00Z"}
     run_with_installation(scenario, **lock, content_type="text/x")
@@ -82,15 +85,9 @@ def test_a_data_key_in_a_tag_still_counts():
         entry = one.store.entries["bucket/old"]
         one.store.entries["bucket/old"] = replace(entry, tags={"a": "b", DATA_KEY_TAG: newer.encode()})
         del one.keys.versions[one.first]
-        for level, tag in (
-            (MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1, "c"),
-            (MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES, "d"),
-        ):
-            assert (await one.read(level=level))[:2] == (CONTENT, one.second)
-            assert (
-                await one.call("PUT", "/bucket/old?tagging", {}, render_tagging_document({"a": tag}), level)
-            ).status == 200
-            assert await one.read(level=level) == (CONTENT, one.second, {"a": tag})
+        assert await one.read() == (CONTENT, one.second, {"a": "b"})
+        assert (await one.call("PUT", "/bucket/old?tagging", {}, render_tagging_document({"a": "c"}))).status == 200
+        assert await one.read() == (CONTENT, one.second, {"a": "c"})
 
     run_with_installation(scenario)
 
@@ -120,16 +117,6 @@ def test_a_former_key_never_opens_an_object():
     run_with_installation(scenario)
 
 
-def test_data_keys_are_rewrapped_only_after_the_upgrade_is_finished():
-    """Processes of the version before would look for the new one in a tag."""
-
-    async def scenario(one):
-        refused = await one.call("POST", "/bucket/old?rewrap", level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1)
-        assert (refused.status, b"keystead upgrade finish" in refused.content) == (400, True)
-
-    run_with_installation(scenario)
-
-
 def test_nothing_is_left_of_a_deleted_object():
     """But the mark of its bucket."""
 
@@ -152,8 +139,8 @@ def test_an_object_with_altered_metadata_cannot_be_read(change):
 
     async def scenario(one):
         replacing = {COPY_SOURCE_HEADER: "bucket/old", "x-amz-metadata-directive": "REPLACE", "content-type": "text/y"}
-        await one.call("PUT", "/bucket/copied", {COPY_SOURCE_HEADER: "bucket/old"})
-        await one.call("PUT", "/bucket/described", replacing)
+        await one.call("PUT", "/bucket/copied", {COPY_SOURCE_HEADER: "bucket/old"}, envelopes=SeparateHeaders)
+        await one.call("PUT", "/bucket/described", replacing, envelopes=SeparateHeaders)
         for name, described in (("old", "text/x"), ("copied", "text/x"), ("described", "text/y")):
             assert (await one.call("GET", f"/bucket/{name}")).headers["content-type"] == described
             change_stored_headers(one, f"bucket/{name}", change)
@@ -162,7 +149,7 @@ def test_an_object_with_altered_metadata_cannot_be_read(change):
         await one.call("PUT", "/bucket/old", replacing)
         assert (await one.call("GET", "/bucket/old")).headers["content-type"] == "text/y"
 
-    run_with_installation(scenario, content_type="text/x", x_amz_meta_a="b")
+    run_with_installation(scenario, SeparateHeaders, content_type="text/x", x_amz_meta_a="b")
 
 
 @pytest.mark.parametrize("change", [{"cache-control": "private"}, {"x-amz-storage-class": "OTHER"}])
@@ -173,7 +160,7 @@ def test_headers_added_by_the_object_store_do_no_harm(change):
         change_stored_headers(one, "bucket/old", change)
         assert (await one.read())[0] == CONTENT
 
-    run_with_installation(scenario)
+    run_with_installation(scenario, SeparateHeaders)
 
 
 def test_an_object_whose_content_type_the_store_guessed_is_read_with_its_sealed_type():
@@ -188,10 +175,11 @@ def test_an_object_whose_content_type_the_store_guessed_is_read_with_its_sealed_
         change_stored_headers(one, "bucket/old", {"x-amz-meta-added": "1"})
         assert (await one.call("GET", "/bucket/old")).status == 500
 
-    run_with_installation(scenario, content_type="application/octet-stream")
+    run_with_installation(scenario, SeparateHeaders, content_type="application/octet-stream")
 
 
-def test_removing_the_metadata_seal_of_an_object_is_detected():
+@pytest.mark.parametrize("envelopes", [SeparateHeaders, EnvelopeBuilder])
+def test_removing_the_metadata_seal_of_an_object_is_detected(envelopes):
     """Objects of earlier versions have none."""
 
     async def scenario(one):
@@ -201,20 +189,14 @@ def test_removing_the_metadata_seal_of_an_object_is_detected():
         )
         assert (await one.call("GET", "/bucket/old")).status == 500
 
-    run_with_installation(scenario)
+    run_with_installation(scenario, envelopes)
 
 
 def test_objects_of_earlier_versions_are_read_and_described():
     """Their content does not depend on a description."""
 
     async def scenario(one):
-        await one.call(
-            "PUT",
-            "/bucket/earlier",
-            {"content-type": "text/x"},
-            CONTENT,
-            level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1,
-        )
+        await one.call("PUT", "/bucket/earlier", {"content-type": "text/x"}, CONTENT, UnsealedHeaders)
         replacing = {
             COPY_SOURCE_HEADER: "bucket/earlier",
             "x-amz-metadata-directive": "REPLACE",
@@ -278,12 +260,13 @@ def test_a_conditional_request_for_a_missing_object_reports_it_missing():
     run_with_installation(scenario)
 
 
-def test_metadata_without_a_value_stays():
+@pytest.mark.parametrize("envelopes", [SeparateHeaders, EnvelopeBuilder])
+def test_metadata_without_a_value_stays(envelopes):
     """Object stores such as SeaweedFS lose it."""
 
     async def scenario(one):
         note, other = "x-amz-meta-note", "x-amz-meta-other"
-        await one.call("PUT", "/bucket/a", {note: "", other: "x"}, CONTENT)
+        await one.call("PUT", "/bucket/a", {note: "", other: "x"}, CONTENT, envelopes)
         assert note not in one.store.entries["bucket/a"].headers
         await one.call("PUT", "/bucket/b", {COPY_SOURCE_HEADER: "bucket/a"})
         await one.call(

@@ -66,10 +66,10 @@ class FakeDataKeyProvider:
 class Envelopes:
     """Builds envelopes without a seal."""
 
-    async def seal_headers(self, _headers, _key):
+    def seal_headers(self, _headers, _key):
         return b""
 
-    async def build(self, data_key, _seal, headers):
+    def build(self, data_key, _seal, headers):
         return EnvelopeMetadata(data_key), headers
 
 
