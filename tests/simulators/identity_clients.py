@@ -12,7 +12,6 @@ import botocore.session
 from botocore.awsrequest import AWSPreparedRequest, AWSResponse
 from botocore.config import Config
 
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.principals import find_identity
 from keystead.core.identities.session import StsSession
 from keystead.core.protocols import authentication
@@ -37,7 +36,7 @@ _SESSION = botocore.session.get_session()
 class IdentityClients:
     """An authentication service with a root user, and clients of it."""
 
-    def __init__(self, level: int = MAX_SUPPORTED_FORMAT_LEVEL, **options: Any) -> None:
+    def __init__(self, **options: Any) -> None:
         """Start with an empty disk; ``options`` are passed to ``IdentityRequestHandler``."""
         randomness = SeededRandomness(5, "identity clients")
         self.disk = MemoryDisk(randomness)
@@ -45,7 +44,7 @@ class IdentityClients:
         self.root = self.credentials.create_root_user(ACCOUNT)
         self.reported: list[str] = []
         self.log = MemoryLog()
-        self.trail = make_memory_trail(self.log, level)
+        self.trail = make_memory_trail(self.log)
         self.verifier = SignatureVerifier(self.credentials)
 
         def change(witness: ChangeRecorder) -> AbstractContextManager[CredentialStore]:

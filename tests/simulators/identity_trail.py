@@ -8,7 +8,6 @@ from keystead.bootstrap.identity_trail import format_audit_trail_directory_name,
 from keystead.core.audit.identity_events import build_event_for_local_action
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.domain.state import Permission
-from keystead.core.identities.history import MIN_FORMAT_LEVEL_FOR_HISTORY
 from keystead.core.ports import AppendOnlyLog
 from keystead.host.service_names import AUTHENTICATION_SERVICE, OPERATOR_KEY_FILE
 from keystead.host.system import HostDisk, HostLog
@@ -25,10 +24,10 @@ KEY = SERVICE.key
 AUDIT_EVENT = build_event_for_local_action(bytes(16), "ada", "principal-put", SERVICE.operator.id)
 
 
-def make_memory_trail(log: MemoryLog | None = None, level: int = MIN_FORMAT_LEVEL_FOR_HISTORY) -> IdentityAuditTrail:
+def make_memory_trail(log: MemoryLog | None = None) -> IdentityAuditTrail:
     """Return an audit trail in memory."""
     disk = MemoryDisk(SeededRandomness(1, "trail"))
-    return IdentityAuditTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: level)
+    return IdentityAuditTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock())
 
 
 def initialize_authentication(data: Path, account: AccountId) -> tuple[str, str]:
@@ -42,7 +41,7 @@ def initialize_authentication(data: Path, account: AccountId) -> tuple[str, str]
 def change_identity_store(folder: Path, repository: str) -> Iterator[CredentialStore]:
     """Open the identity store in this directory for a change, as a command on the host does."""
     with (
-        open_authentication_audit_trail(folder, KEY, folder) as trail,
+        open_authentication_audit_trail(folder, KEY) as trail,
         lock_for_change(
             HostDisk(folder), SystemRandomness(), repository, ChangeRecorder(trail, AUDIT_EVENT)
         ) as credentials,

@@ -38,7 +38,6 @@ from keystead.identifiers import Region
 from keystead.persistence.domain.domain_directory import (
     DomainDirectory,
     poll_for_new_domain_tokens,
-    read_data_format_level,
 )
 from keystead.persistence.engines.engine import is_emergency_switch_on, open_database_context
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
@@ -80,8 +79,7 @@ def serve(config_path: Path) -> int:
         joining.wait_for_identity_store(system.HostDisk(Path(configuration.directory)))
     identity = service_config.load_operator_identity(configuration.operator_key)
     domains = service_config.load_pinned_domains(configuration.regions)
-    domain_directory = Path(configuration.regions[0].domain_directory)
-    with open_authentication_audit_trail(Path(configuration.directory), identity.key, domain_directory) as trail:
+    with open_authentication_audit_trail(Path(configuration.directory), identity.key) as trail:
         run_event_loop(_serve(config_path, configuration, identity, domains, trail, process_number))
     return 0
 
@@ -165,7 +163,6 @@ class _AuthenticationProcess:
             self._credentials,
             disk,
             lambda: self._first_domain.state,
-            lambda: self._first_domain.files.format_level,
             self._clock,
             log.create_throttled_logger("register_not_shared"),
         )
@@ -259,7 +256,6 @@ class _AuthenticationProcess:
         }
 
     def _create_storage_authorizer(self) -> StorageAuthorizer:
-        domain_disk = system.HostDisk(Path(self._configuration.regions[0].domain_directory), public=True)
         return StorageAuthorizer(
             self._credentials,
             self._authenticator.signature_verifier,
@@ -268,7 +264,6 @@ class _AuthenticationProcess:
             self._randomness,
             self._configuration.longest_presigned_url,
             self._authenticator.last_uses,
-            lambda: read_data_format_level(domain_disk),
         )
 
     def _create_identity_request_handler(self) -> IdentityRequestHandler:

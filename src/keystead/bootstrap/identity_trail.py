@@ -22,24 +22,15 @@ def format_audit_trail_directory_name(operator: OperatorId) -> str:
 
 
 @contextmanager
-def open_authentication_audit_trail(
-    directory: Path, key: OperatorKey, domain_directory: Path
-) -> Iterator[IdentityAuditTrail]:
+def open_authentication_audit_trail(directory: Path, key: OperatorKey) -> Iterator[IdentityAuditTrail]:
     """Open the authentication service's audit trail, to be signed with ``key``.
 
-    Each signing key has its own audit trail below ``directory``. The format level, which limits the record formats that
-    the trail may use, is read from ``domain_directory``.
+    Each signing key has its own audit trail below ``directory``.
     """
     trail_directory = directory / format_audit_trail_directory_name(derive_operator_id(key.public_key))
     log = HostLog(trail_directory)
     try:
-        yield IdentityAuditTrail(
-            lambda: HostDisk(trail_directory),
-            log,
-            key,
-            HostClock(),
-            lambda: read_data_format_level(HostDisk(domain_directory, public=True)),
-        )
+        yield IdentityAuditTrail(lambda: HostDisk(trail_directory), log, key, HostClock())
     finally:
         log.close_without_truncating()
 
@@ -47,7 +38,7 @@ def open_authentication_audit_trail(
 def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivableAuditTrail:
     """Open the authentication service's audit trail so that the archiver can read and remove its files.
 
-    The trail appears empty until the format level, read from ``domain_directory``, is high enough for it.
+    The archiver also asks for the format level, which is read from ``domain_directory``.
     """
     trail_directory, domain_disk = (
         directory / format_audit_trail_directory_name(derive_operator_id(key.public_key)),

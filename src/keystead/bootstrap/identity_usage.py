@@ -10,7 +10,6 @@ from keystead.errors import NotWrittenDown
 from keystead.host.config.request_quotas import compute_sts_and_iam_rate_limits
 from keystead.host.config.schema import AuthenticationConfiguration
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.last_use_store import DIRECTORY_NAME, LastUsedTimeSynchronizer
 
@@ -19,12 +18,10 @@ def build_last_use_store(
     configuration: AuthenticationConfiguration, tracker: LastUseTracker, credentials: CredentialStore, log: ServiceLog
 ) -> LastUsedTimeSynchronizer:
     """Return the component that saves the last-used times of access keys and roles."""
-    domain_disk = HostDisk(Path(configuration.regions[0].domain_directory), public=True)
     return LastUsedTimeSynchronizer(
         tracker,
         lambda: credentials.contents_without_secrets.identities,
         lambda: HostDisk(Path(configuration.directory) / DIRECTORY_NAME),
-        lambda: read_data_format_level(domain_disk),
         log.create_throttled_logger("register_not_shared"),
         HostClock(),
     )

@@ -24,7 +24,7 @@ _ROLLED_BACK_STATE: Final = "RolledBack"
 _SEARCH_PAGE_SIZE: Final = 100
 _UNKNOWN_CELL: Final = "(unknown)"
 _FREE_TEXT_FIELDS: Final = ("names", "description", "tags", "kmip_client")
-_ROTATION_NEEDS: Final = "kms:ListKeyRotations and kms:GetKeyRotationStatus on the key, and Keystead 0.9 on all hosts"
+_ROTATION_NEEDS: Final = "kms:ListKeyRotations and kms:GetKeyRotationStatus on the key"
 
 
 class ListedKey(KeyReport, frozen=True):

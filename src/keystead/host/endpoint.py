@@ -363,11 +363,7 @@ async def is_healthy(host: str, port: int, *, tls: bool) -> bool:
 
 
 async def fetch_component_health(host: str, port: int, *, tls: bool) -> Mapping[str, bool]:
-    """Return the health of each component from ``GET /healthz``; empty without a valid response.
-
-    This path is used because it is the only one that front ends of version 0.1.0 support, and they may still be running
-    during an upgrade.
-    """
+    """Return the health of each component from ``GET /healthz``; empty without a valid response."""
     raw_response = await fetch_raw_response(host, port, "/healthz", create_loopback_tls_context() if tls else None)
     try:
         return msgspec.json.decode(raw_response.partition(b"\r\n\r\n")[2], type=dict[str, bool])

@@ -12,7 +12,6 @@ from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.core.audit.identity_events import IdentityAuditEvent, build_event_for_local_action
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import service_names
-from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import IdentityAuditTrail
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -41,7 +40,7 @@ def open_audit_trail_for_command(
     The event's operation is ``GROUP-COMMAND``. Raises OperatorError if the key that signs the trail is missing.
     """
     with open_authentication_audit_trail(
-        data / service_names.AUTHENTICATION_SERVICE, _load_service_identity(data).key, data / DOMAIN_DIRECTORY
+        data / service_names.AUTHENTICATION_SERVICE, _load_service_identity(data).key
     ) as trail:
         yield (
             trail,

@@ -484,7 +484,7 @@ class AuditSearch:
         if self._last_time_without_access_key:
             terminal.print_message(
                 f"events name their access key only since {format_time(self._last_time_without_access_key)}",
-                "they do once the upgrade to Keystead 0.6 is finished; search earlier events with --principal",
+                "search earlier events with --principal",
             )
         elif self._first_time:
             terminal.print_message(f"the oldest event that was searched is from {format_time(self._first_time)}")

@@ -18,7 +18,7 @@ from keystead.transport.unix import UnixNetwork
 
 
 async def compare_with_hosts(data: Path, connected: list[str] | None) -> dict[str, list[str]]:
-    """Return the differences of each connected host that has any. Hosts of version 0.5 do not answer.
+    """Return the differences of each connected host that has any.
 
     If it is unknown which hosts are connected, all are asked.
     """

@@ -14,7 +14,7 @@ from keystead.admin.common.monitoring import query_first_process
 from keystead.admin.domain.changes import require_no_hsm_key_loss
 from keystead.core.domain import change_request, hosts
 from keystead.core.domain.change_preview import format_request_kind, format_short_id
-from keystead.core.domain.change_request import MAX_OPERATORS_PER_HOST, DomainChange, RemoveHost, RemoveMember
+from keystead.core.domain.change_request import DomainChange, RemoveHost, RemoveMember
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.core.domain.succession import verify_next_domain_token
@@ -30,7 +30,6 @@ from keystead.transport.unix import UnixNetwork, parse_socket_path
 RECONNECT_TIMEOUT_SECONDS: Final = 15.0
 """How long a coordinator that has just started or become the leader may need to reach the running modules."""
 _POLL_INTERVAL_SECONDS: Final = 0.25
-_MIN_FORMAT_LEVEL_FOR_BULK_REMOVAL: Final = 4
 
 
 def read_host_history(domain: DomainDirectory) -> hosts.HostHistory:
@@ -107,24 +106,6 @@ def build_change_to_abandon_rotation_step(
     if not isinstance(pending.request.change, change_request.AddDomainKey | change_request.RetireDomainKey):
         raise ForbiddenError(f"the change {format_request_kind(pending.request.kind)} waits for a lost module", advice)
     return change_request.AbandonPendingDomainToken(pending.hash, lost)
-
-
-def check_removal_request_size(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:
-    """Raise ForbiddenError if the request removes more services than version 0.3.0 can decode.
-
-    The limit applies until the upgrade is finished, because that version may still be running.
-    """
-    if len(removal.operators) <= MAX_OPERATORS_PER_HOST or level >= _MIN_FORMAT_LEVEL_FOR_BULK_REMOVAL:
-        return
-    one_by_one = "remove the hosts one at a time"
-    raise ForbiddenError(
-        f"this request removes {len(removal.operators)} services, "
-        f"but until you run {format_command('upgrade', 'finish')} "
-        f"one request can remove at most {MAX_OPERATORS_PER_HOST}",
-        f"first: {_format_recovery_command(state, removal.members, data)}; then {one_by_one}"
-        if removal.lost
-        else one_by_one,
-    )
 
 
 def does_change_remove_lost_modules(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:

@@ -29,16 +29,15 @@ from keystead.errors import (
     UnreachableError,
     UsageError,
 )
-from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.questions import require_matching_fingerprints
 from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME
-from keystead.host.system import HostClock, HostDisk
+from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, choose_error_type, print_json, print_message
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.output.plain_words import explain_terms, reword
 from keystead.output.preview import Preview, announce_preview
 from keystead.output.printing import create_console
-from keystead.persistence.domain.domain_directory import DomainDirectory, read_data_format_level
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.randomness import SystemRandomness
 
 _NONCE_BYTES = 16
@@ -139,8 +138,6 @@ def request_host_removal(
         )
     except FormatError as error:
         raise NotFoundError(str(error), f"run {format_command('domain', 'show')} to list names and ids") from None
-    level = read_data_format_level(HostDisk(source.directory or source.data / DOMAIN_DIRECTORY, public=True))
-    host_removal.check_removal_request_size(domain.state, removal, level, source.data)
     return write_request(source, domain, removal, options)
 
 

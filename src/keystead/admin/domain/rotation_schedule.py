@@ -57,7 +57,7 @@ def _list_quorum_duties(schedule: RotationSchedule, due: int | None) -> Iterator
 def describe_schedule(report: ScheduleReport | None) -> list[str]:
     """Return the lines for people, with their label."""
     if report is None:
-        return ["rotation   unknown whether it is automatic: the coordinator does not answer, or is an older version"]
+        return ["rotation   unknown whether it is automatic: the coordinator does not answer"]
     if not report.enabled:
         return ["rotation   automatic rotation is off; to turn it on: keystead help rotate-domain-keys"]
     limits = []

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from keystead.admin.domain import documents, peers, requests
 from keystead.core.domain.change_request import MAX_KEYS_PER_UNDELETION, DeletedKey, UndeleteKeys
 from keystead.core.protocols.module_session import messages
-from keystead.errors import DeletionIsFinal, ForbiddenError, NeedsHigherLevel, PeerUnavailable, Refusal, UsageError
+from keystead.errors import DeletionIsFinal, ForbiddenError, PeerUnavailable, Refusal, UsageError
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.terminal import ExitStatus, choose_error_type, print_json, print_message
 from keystead.output.formatting import format_time
@@ -47,10 +47,6 @@ def _inspect_deletion(source: documents.DomainDocumentLocation, key: str) -> mes
         return client.call_any_module(messages.InspectDeletion(record), messages.DeletionResponse)
     except DeletionIsFinal as error:
         raise ForbiddenError(str(error), "nothing was changed; see docs/how-to/undelete-a-key.md") from None
-    except NeedsHigherLevel:
-        raise ForbiddenError(
-            "keys cannot be undeleted until the upgrade is finished", format_command("upgrade", "finish", data=data)
-        ) from None
     except (PeerUnavailable, Refusal) as error:
         raise choose_error_type(error)(
             f"cannot inspect the key {key}: {error}", f"check {format_command('status', data=data)}"

@@ -114,10 +114,6 @@ def query_database(query: Callable[[Database], Awaitable[T]]) -> T:
     """Run a query, which may also ask a module; raises OperatorError."""
     try:
         return run_on_database(locate_repository(Path()), query)
-    except errors.NeedsHigherLevel:
-        raise errors.ForbiddenError(
-            "erasures cannot be listed until the upgrade is finished", format_command("upgrade", "finish")
-        ) from None
     except (errors.RepositoryError, errors.PeerUnavailable, errors.Refusal) as error:
         raise errors.UnreachableError(f"cannot list the erasures: {error}", f"run {format_command('status')}") from None
 

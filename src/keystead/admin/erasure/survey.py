@@ -124,7 +124,7 @@ async def find_erasures(
 ) -> Survey:
     """Ask a module about keys, beginning with ``likely``. ``skipped`` are known tombstones, which the result omits.
 
-    Raises NeedsHigherLevel, PeerUnavailable and RepositoryError.
+    Raises PeerUnavailable and RepositoryError.
     """
     count = await ended_keys.count_ended_keys(database) - len(skipped)
     if count <= 0:
@@ -136,7 +136,7 @@ async def find_erasures(
                 async with keep_connected(module):
                     erasures = await _inspect_candidates(database, module, skipped, likely, count, is_short=is_short)
                 return Survey(erasures, count - len(erasures))
-    raise errors.PeerUnavailable("no security module of version 0.8 or later responds")
+    raise errors.PeerUnavailable("no security module responds")
 
 
 async def _inspect_candidates(

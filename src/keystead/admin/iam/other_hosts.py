@@ -28,9 +28,7 @@ def warn_of_hosts_without_change(data: Path, database_url: str, own: OperatorId,
     try:
         domain = read_domain(DomainDocumentLocation(data=data))
         others = domain.state.get_operators_with_permission(Permission.VOUCH).keys() - {own}
-        if others and domain.files.format_level < store_reports.MIN_FORMAT_LEVEL_FOR_STORE_REPORTS:
-            print_message("the other hosts cannot confirm this change until the upgrade is finished")
-        elif others and (lacking := asyncio.run(_wait_for_hosts(database_url, domain.state, others, generation))):
+        if others and (lacking := asyncio.run(_wait_for_hosts(database_url, domain.state, others, generation))):
             print_message(
                 f"warning: the change is stored, but not confirmed by {', '.join(_name_hosts(domain, lacking))}",
                 "what it revokes may still work there. A stopped host gets the change after it starts; "

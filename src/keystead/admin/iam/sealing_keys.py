@@ -19,18 +19,16 @@ from keystead.admin.iam.principals import (
     translate_store_errors,
 )
 from keystead.core.identities.differences import describe_differences
-from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS, IdentityStore, SealingKeyPurpose
-from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY
+from keystead.core.identities.store import IdentityStore, SealingKeyPurpose
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.questions import require_yes
 from keystead.host.service_names import AUTHENTICATION_SERVICE
-from keystead.host.system import HostClock, HostDisk
+from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.changes import lock_to_restore_old_version
-from keystead.services.authentication.credentials import CredentialStore
 
 
 class KeyReplacementReport(msgspec.Struct, frozen=True):
@@ -48,7 +46,6 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
     change = IdentityChange(data, "replace-keys")
     with change.lock() as credentials:
         is_first = not credentials.has_rotatable_keys
-        _require_finished_upgrade(data, credentials)
         purposes = [purpose for purpose in SealingKeyPurpose if is_first or not chosen or purpose in chosen]
         if end_sessions and SealingKeyPurpose.SESSIONS not in purposes:
             raise errors.UsageError(
@@ -97,7 +94,6 @@ def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool
             shared_generation,
         ),
     ):
-        _require_finished_upgrade(data, credentials)
         own_generation = credentials.file.generation
         if state is not None and shared_generation > own_generation:
             if asyncio.run(other_hosts.is_newer_store_in_use(database, state, own_generation)):
@@ -201,18 +197,3 @@ def _describe_changes(before: IdentityStore, after: IdentityStore) -> list[str]:
         changes = ", ".join(f"{name} {value}" for name, value in details.items())
         lines.append(f"{resource}: {changes}")
     return lines
-
-
-def _require_finished_upgrade(data: Path, credentials: CredentialStore) -> None:
-    """Raise ForbiddenError if ``keystead upgrade finish`` has to be run first.
-
-    Older versions of Keystead cannot read an identity store whose encryption keys have been replaced.
-    """
-    if (
-        not credentials.has_rotatable_keys
-        and read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < MIN_FORMAT_LEVEL_FOR_SEALING_KEYS
-    ):
-        raise errors.ForbiddenError(
-            "this change would make the identity store unreadable for earlier versions of Keystead",
-            f"first run {format_command('upgrade', 'finish', data=data)}",
-        )

@@ -16,7 +16,7 @@ from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
-from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL, find_affected_keys
+from keystead.core.journal import find_affected_keys
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, KeysteadError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError
 from keystead.host import service_names
@@ -44,7 +44,6 @@ from keystead.persistence.history.journal_copy import build_copy_path
 from keystead.persistence.history.journal_pending import has_journal
 from keystead.persistence.history.lost_changes import DataLossSummary
 from keystead.persistence.keys import held_keys
-from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.digest import sha256
 from keystead.transport import unix
 
@@ -409,13 +408,6 @@ def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> 
         async with open_database_context(locate_repository(data)) as database:
             if not await has_journal(database):
                 raise ForbiddenError("the database has no change journal yet", "start the coordinator, which adds it")
-            if await SqlDataFormatLevelRepository(
-                database
-            ).read_data_format_level() < MIN_FORMAT_LEVEL_FOR_JOURNAL and not await _has_losses(database):
-                raise ForbiddenError(
-                    "lost changes cannot be detected until the Keystead upgrade is finished, which starts the journal",
-                    format_command("upgrade", "finish", data=data),
-                )
             return await action(database)
 
     try:
@@ -424,7 +416,3 @@ def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> 
         raise OperatorError(
             f"cannot use the database: {error}", f"check {format_command('status')}, and run this again"
         ) from None
-
-
-async def _has_losses(database: Database) -> bool:
-    return await lost_changes.summarize_losses(database) is not None

@@ -7,10 +7,8 @@ from typing import Final
 
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.rotation_schedule import MANY_RETIRED_KEYS
-from keystead.core.domain import change_request
 from keystead.core.domain.history_size import MAX_DROPPED_KEYS, MAX_HISTORY_BYTES, HistorySize, measure_history
 from keystead.core.domain.state import DomainState
-from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.host.advice import format_command
 from keystead.persistence.domain.domain_directory import parse_file_version
 
@@ -28,16 +26,11 @@ def measure_directory(directory: Path, state: DomainState) -> HistorySize:
     return measure_history(state, documents)
 
 
-def find_risks(
-    state: DomainState, size: HistorySize, levels: FormatLevelStatus | None, data: Path
-) -> Iterator[Finding]:
+def find_risks(state: DomainState, size: HistorySize, data: Path) -> Iterator[Finding]:
     """Yield a note while there is time, and a warning once the operators must act."""
-    is_upgraded = levels is None or levels.level >= change_request.MIN_FORMAT_LEVEL_FOR_BOUNDED_HISTORY
-    can_salt = levels is None or levels.level >= change_request.MIN_FORMAT_LEVEL_FOR_SALTED_BRANCH_IDS
     is_bounded = state.parameters.has_bounded_history
     drop = format_command("shred", "finish", "--retired-keys", data=data)
-    options = ["--bounded-history", "--salted-branch-ids"] if can_salt else ["--bounded-history"]
-    switch = _advise_switch(data, *options) if is_upgraded else format_command("upgrade", "finish", data=data)
+    switch = _advise_switch(data, "--bounded-history", "--salted-branch-ids")
     pause = ", so automatic rotation is paused" if size.pauses_automatic_rotation else ""
     limit = MAX_HISTORY_BYTES // _BYTES_PER_MIB
     usage = f"the domain's history takes {size.total_bytes // _BYTES_PER_MIB} MiB of the supported {limit} MiB"
@@ -46,13 +39,13 @@ def find_risks(
         yield Finding("history-not-pruned", Severity.WARNING, what, drop)
     elif size.needs_pruning:
         yield Finding("history-too-large", Severity.WARNING, f"{usage}, and is not bounded{pause}", switch)
-    elif not is_bounded and is_upgraded:
+    elif not is_bounded:
         what = "the domain's history is not bounded, so each rotation enlarges it permanently"
         yield Finding("history-not-bounded", Severity.WARNING, what, switch)
     elif is_bounded and len(state.retired_key_ids) >= MANY_RETIRED_KEYS:
         what = f"{len(state.retired_key_ids)} retired domain keys have not been dropped"
         yield Finding("many-retired-keys", Severity.NOTE, what, drop)
-    if is_bounded and can_salt and not state.parameters.has_salted_branch_ids:
+    if is_bounded and not state.parameters.has_salted_branch_ids:
         what = "branch IDs are not salted, so a restored domain can repeat a drop, and match that drop's receipts"
         yield Finding("branch-ids-not-salted", Severity.WARNING, what, _advise_switch(data, "--salted-branch-ids"))
     if size.has_large_permanent_part:

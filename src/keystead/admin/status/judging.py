@@ -102,8 +102,7 @@ def list_findings(facts: HostFacts) -> list[Finding]:
     found += facts.database.replication_findings
     found += _find_drill_findings(facts)
     if facts.domain_state and facts.history_size:
-        levels = facts.services.format_levels
-        found += domain_history.find_risks(facts.domain_state, facts.history_size, levels, facts.data)
+        found += domain_history.find_risks(facts.domain_state, facts.history_size, facts.data)
     return sorted(dict.fromkeys(found), key=lambda finding: list(Severity).index(finding.severity))
 
 

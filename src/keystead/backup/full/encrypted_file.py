@@ -27,7 +27,6 @@ _TAG_STANZA: Final = ("keystead-tag",)
 _PREDECESSORS_STANZA: Final = ("keystead-follows",)
 _DOMAIN_STANZA: Final = ("keystead-domain",)
 DOMAIN_PREFIX_CHARACTERS: Final = 8
-MIN_FORMAT_LEVEL_FOR_REGIONS: Final = 6
 _LABEL: Final = DomainSeparationLabel.BACKUP_DESCRIPTION
 
 
@@ -46,7 +45,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     predecessors: dict[str, int] = {}
     """The last segment of each other stream, as of when this host was restored or copied, or left it."""
     regions: dict[str, str] = {}
-    """The domain of each region of the host, beginning with the first region; empty below format level 6."""
+    """The domain of each region of the host, beginning with the first region; empty in backups of format level 5."""
 
 
 class Claims(NamedTuple):
@@ -54,7 +53,7 @@ class Claims(NamedTuple):
 
     predecessors: dict[str, int]
     domain_prefix: str
-    """Empty below format level 6."""
+    """Empty in backups of format level 5."""
 
 
 class OpenedHeader(NamedTuple):

@@ -16,7 +16,6 @@ from keystead.host.system import HostDisk
 from keystead.primitives import age
 from keystead.primitives.randomness import SystemRandomness
 
-MIN_FORMAT_LEVEL_FOR_PARTS: Final = 6
 PART_FILE: Final = "part.age"
 """In a service's directory, in place of its files."""
 _FileName: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"^\w[\w.-]*\Z")]

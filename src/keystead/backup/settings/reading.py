@@ -20,12 +20,11 @@ from keystead.host.certificate_store import read_certificates, uses_generated_fi
 from keystead.host.config import production, shared_fields, supervised_settings
 from keystead.host.config.reconfigure import find_edits
 from keystead.host.config.toml_io import read_fields
-from keystead.host.data_directory import DOMAIN_DIRECTORY, RUN_DIRECTORY
+from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.endpoint import read_endpoint_file
 from keystead.host.safe_paths import read_regular_file, require_trusted_link
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.certificates import extract_certificates
 
 
@@ -60,16 +59,12 @@ def read_settings(root: Path) -> InstallationSettings:
 def add_settings_to_copy(data: Path, copy: Path) -> None:
     """Add the settings of a host to a copy of its data. Keys are backed up even if that fails."""
     directory = production.find_configuration_directory(data)
-    level = read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY))
     if directory is None or not (directory / f"{names.FRONT_END_SERVICE}.toml").exists():
-        has_run = (data / RUN_DIRECTORY / f"{names.COORDINATOR_SERVICE}.toml").exists()
-        if has_run and level >= supervised_settings.MIN_FORMAT_LEVEL_FOR_SUPERVISED_SETTINGS:
+        if (data / RUN_DIRECTORY / f"{names.COORDINATOR_SERVICE}.toml").exists():
             encoded = msgspec.json.encode(supervised_settings.collect_supervised_settings(data))
             HostDisk(copy).write(supervised_settings.SUPERVISED_SETTINGS_FILE, encoded)
         return
     HostDisk(copy).remove(supervised_settings.SUPERVISED_SETTINGS_FILE)  # from before the move to production
-    if level < value.MIN_FORMAT_LEVEL_FOR_SETTINGS:
-        return
     try:
         settings = read_settings(directory.parents[1])
     except (OperatorError, OSError) as error:

@@ -17,7 +17,6 @@ from keystead.host.system import HostDisk
 
 SETTINGS_FILE: Final = "settings.json"
 """In a backup, and in the directory that is restored from it."""
-MIN_FORMAT_LEVEL_FOR_SETTINGS: Final = 6
 TLS_FIELDS: Final = ("tls_cert", "tls_key")
 FILE_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     names.SECURITY_MODULE: ("attestation_roots",),

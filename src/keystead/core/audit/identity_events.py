@@ -52,9 +52,7 @@ def is_identity_event(claims: CallerClaims) -> bool:
     return ":" in claims.action
 
 
-def build_audit_block_from_events(
-    events: Sequence[IdentityAuditEvent], now: int, *, with_access_keys: bool = True
-) -> RecordBlock:
+def build_audit_block_from_events(events: Sequence[IdentityAuditEvent], now: int) -> RecordBlock:
     """Return the audit trail block that records these events."""
     names: dict[str, int] = {}
     uses = [
@@ -67,5 +65,5 @@ def build_audit_block_from_events(
         )
         for index, event in enumerate(events)
     ]
-    claims = [encode_audited_claims(event.standing, with_access_keys=with_access_keys) for event in events]
+    claims = [encode_audited_claims(event.standing) for event in events]
     return RecordBlock(now, tuple(claims), tuple(names), tuple(uses))

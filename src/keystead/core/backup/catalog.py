@@ -10,7 +10,6 @@ from keystead.core.backup.drills import Drill
 from keystead.core.backup.last_backups import ROOT_SECRETS, BackupSecrets, KeptBackup, select_last_backups
 from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 
-MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS: Final = 5
 DAY_MS: Final = 86_400_000
 DEFAULT_KEPT_BACKUPS: Final = 7
 DEFAULT_KEPT_DAYS: Final = 14

@@ -12,8 +12,6 @@ import msgspec
 from keystead.core.encoding import Milliseconds, OperatorIdField
 from keystead.identifiers import OperatorId
 
-MIN_FORMAT_LEVEL_FOR_HISTORY: Final = 4
-"""Format level from which the identity store has a history."""
 MAX_HISTORY_ITEMS: Final = 1_000
 """Maximum number of versions plus changed fields in a history."""
 

@@ -45,8 +45,7 @@ _FORBIDDEN_MEMBERSHIP_CLAIMS: Final = frozenset(
     )
 )
 LEGACY_ISSUER_FIELD_COUNT: Final = 6
-"""Number of fields that an issuer has before format level 4."""
-MIN_FORMAT_LEVEL_FOR_UNVERIFIED_EMAIL: Final = 10
+"""Number of fields that every stored issuer has. Later fields are omitted if they have their defaults."""
 DEFAULT_SUBJECT_CLAIM: Final = "sub"
 
 
@@ -80,11 +79,6 @@ class Issuer(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """Whether access tokens are accepted, whichever application they were issued to."""
     accepts_unverified_email: bool = False
     """Whether an email address is accepted as the subject even if the token says that it is not verified."""
-
-    @property
-    def needs_format_level_4(self) -> bool:
-        """Whether the issuer has a field that version 0.3 cannot read."""
-        return bool(self.membership_claims) or self.accepts_access_tokens
 
     def format_arn(self, account: str) -> str:
         """Return the ARN by which trust policies of this account refer to the issuer."""

@@ -8,8 +8,6 @@ import msgspec
 from keystead.core.encoding import StrictCodec
 from keystead.core.identities.session import StsSession
 
-MIN_FORMAT_LEVEL_FOR_LAST_USED_TIMES: Final = 4
-"""The format level from which last uses are stored."""
 LAST_USED_RESOLUTION_MS: Final = 3_600_000
 """A new use is recorded only if the previous one is at least this old."""
 _Name: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"\A[!-~]{1,128}\Z")]

@@ -98,7 +98,7 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     managed: tuple[str, ...] = ()
     """The ARNs of the attached managed policies, in order of attachment."""
     certificates: tuple[ClientCertificate, ...] = ()
-    """TLS client certificates for KMIP. Only IAM users can have them, and only from format level 4 on."""
+    """TLS client certificates for KMIP. Only IAM users can have them."""
 
     @property
     def account(self) -> AccountId:

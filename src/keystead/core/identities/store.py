@@ -21,8 +21,6 @@ from keystead.core.identities.principals import Identities
 from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS, Revocations
 from keystead.identifiers import OperatorId
 
-MIN_FORMAT_LEVEL_FOR_SEALING_KEYS: Final = 3
-"""The lowest format level at which the identity store may contain encryption keys."""
 _SESSION_KEY_ROTATION_MS: Final = 30 * 86_400_000
 _MIN_OLD_KEY_RETENTION_MS: Final = 600_000
 """Minimum time for which a replaced bucket record key is kept. After it, all hosts are assumed to use the new key."""
@@ -104,7 +102,7 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
     issuers: Issuers = ()
     """The OpenID Connect issuers whose tokens can be used to assume roles."""
     history: History | None = None
-    """This version and its predecessors; None before format level 4."""
+    """This version and its predecessors; None in a store that was last changed below format level 4."""
 
 
 def set_audit_trail_position(

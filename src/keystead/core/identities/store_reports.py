@@ -19,7 +19,6 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import verify_ed25519
 
-MIN_FORMAT_LEVEL_FOR_STORE_REPORTS: Final = 9
 REPORT_INTERVAL_SECONDS: Final = 2.0
 MAX_SILENCE_SECONDS: Final = 8.0
 """A host whose report has not changed for this long counts as lost."""

@@ -7,7 +7,6 @@ from xml.etree.ElementTree import Element
 from msgspec.structs import astuple, replace
 
 from keystead.core.objects.buckets import (
-    MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS,
     Bucket,
     EncryptionRule,
     PublicAccessBlock,
@@ -30,39 +29,24 @@ from keystead.core.objects.headers import (
 from keystead.errors import ServiceError
 from keystead.identifiers import alias_arn, is_key_id, key_arn, parse_arn
 
+INITIAL_PUBLIC_ACCESS_BLOCK: Final = PublicAccessBlock(
+    block_public_acls=True, ignore_public_acls=True, block_public_policy=True, restrict_public_buckets=True
+)
+"""A new bucket has all four settings, as in Amazon S3."""
 _PUBLIC_ACCESS_ELEMENTS: Final = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
 """In the order of the fields of ``PublicAccessBlock``."""
 _MAX_KEY_ID_CHARACTERS: Final = 2_048
 _BLOCKED_ENCRYPTION_TYPES: Final = frozenset({"NONE", "SSE-C"})
 
 
-def change_setting(bucket: Bucket, operation: str, body: bytes, level: int) -> Bucket:
+def change_setting(bucket: Bucket, operation: str, body: bytes) -> Bucket:
     """Apply an operation such as PutBucketEncryption to a bucket record, and return the changed record.
 
-    During an unfinished upgrade, older Keystead versions must still be able to read the record. The result therefore
-    has only the fields that are allowed at ``level``, the deployment's current data format level.
-
-    Raises ServiceError if the setting is invalid, is unsupported, or cannot be stored until the upgrade is finished.
+    Raises ServiceError if the setting is invalid or unsupported.
     """
     if operation in SCHEMA_BY_OPERATION:
         body = rebuild_document(operation, body, MAX_BUCKET_RECORD_ELEMENTS)
-    changed = SETTING_UPDATER_BY_OPERATION[operation](bucket, body)
-    if level >= MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS:
-        return changed
-    if changed.public_access_block != bucket.public_access_block or (
-        bucket.has_ownership_controls and not changed.has_ownership_controls
-    ):
-        raise ServiceError("InvalidRequest", "Finish the upgrade of the service first: keystead upgrade finish")
-    return replace(changed, encryption=None)  # the rule is not stored, but default_key still applies
-
-
-def choose_initial_block(level: int) -> PublicAccessBlock | None:
-    """Return a new bucket's public access block: all four settings as in Amazon S3, if this level can store them."""
-    if level < MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS:
-        return None
-    return PublicAccessBlock(
-        block_public_acls=True, ignore_public_acls=True, block_public_policy=True, restrict_public_buckets=True
-    )
+    return SETTING_UPDATER_BY_OPERATION[operation](bucket, body)
 
 
 def _put_encryption(bucket: Bucket, body: bytes) -> Bucket:

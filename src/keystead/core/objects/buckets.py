@@ -30,8 +30,7 @@ _MAX_BYTES_UNDER_OLD_KEYS: Final = 32_768
 authentication service with every request for the bucket.
 """
 _LEGACY_RECORD_FIELD_COUNT: Final = 6
-"""Number of fields that a record has below ``MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS``."""
-MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS: Final = 4
+"""Number of fields that every record has. Later fields are omitted if they have their defaults."""
 
 
 class EncryptionRule(msgspec.Struct, frozen=True, array_like=True):

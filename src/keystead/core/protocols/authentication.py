@@ -227,7 +227,7 @@ class IdentityStoreUpdateRequest(msgspec.Struct, frozen=True, array_like=True, t
 class IdentityStoreSyncRequest(IdentityStoreUpdateRequest, frozen=True, array_like=True, tag=16, kw_only=True):
     """A request for the other service's identity store if it differs in any way, not only if it is newer.
 
-    Used from format level 4 on. A copy that has diverged can have the same or a lower generation.
+    A copy that has diverged can have the same or a lower generation.
     """
 
     fingerprint: Bytes32

@@ -20,7 +20,6 @@ SUPERVISED_SETTINGS_FILE: Final = "up-settings.json"
 """In a backup, and in the directory that is restored from it."""
 OPTIONS_FILE: Final = "options"
 """In the run directory. It has the options of the last start."""
-MIN_FORMAT_LEVEL_FOR_SUPERVISED_SETTINGS: Final = 9
 
 
 class SupervisedSettings(msgspec.Struct):

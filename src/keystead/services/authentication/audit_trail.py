@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS
 from keystead.core.audit.identity_events import (
     IDENTITY_STORE_RESOURCE,
     OS_USER_NAME_PREFIX,
@@ -23,16 +22,13 @@ from keystead.core.audit.writing import MultiProcessAuditTrail, OperatorKeySigne
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.entry_fields import record_change_in_history
-from keystead.core.identities.history import MIN_FORMAT_LEVEL_FOR_HISTORY
-from keystead.core.identities.issuers import MIN_FORMAT_LEVEL_FOR_UNVERIFIED_EMAIL
 from keystead.core.identities.store import (
-    MIN_FORMAT_LEVEL_FOR_SEALING_KEYS,
     AuditTrailPosition,
     IdentityStore,
     set_audit_trail_position,
 )
-from keystead.core.ports import AppendOnlyLog, Clock, LockableDirectory, LogDiskUsage
-from keystead.errors import NeedsHigherLevel, NotWrittenDown, OperatorError
+from keystead.core.ports import AppendOnlyLog, Clock, LockableDirectory
+from keystead.errors import NotWrittenDown, OperatorError
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.authentication.reconciling import PendingIdentityStoreMerge
@@ -66,13 +62,8 @@ class IdentityAuditTrail:
         log: AppendOnlyLog,
         key: OperatorKey,
         clock: Clock,
-        level: Callable[[], int],
     ) -> None:
-        """``lock`` returns a new handle of the trail's directory; ``key`` is the service's operator key.
-
-        ``level`` returns the current format level.
-        """
-        self._level = level
+        """``lock`` returns a new handle of the trail's directory; ``key`` is the service's operator key."""
         self._lock = lock
         self._clock = clock
         self._log = log
@@ -81,11 +72,6 @@ class IdentityAuditTrail:
         self.operator: Final = derive_operator_id(key.public_key)
         self.has_inspection_failed = False
         """Whether the trail could not be read, or still not be written after a failed write."""
-
-    @property
-    def records_access_keys(self) -> bool:
-        """Whether the format level allows events to name access keys."""
-        return self._level() >= MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS
 
     def record(self, *events: IdentityAuditEvent) -> None:
         """Write the events durably to the audit trail, and sign them.
@@ -99,33 +85,11 @@ class IdentityAuditTrail:
                 raise NotWrittenDown(
                     f"the disk is almost full: its last {usage.free} free bytes are reserved for revoking access"
                 )
-            trail.record(
-                build_audit_block_from_events(events, self._clock.now(), with_access_keys=self.records_access_keys)
-            )
+            trail.record(build_audit_block_from_events(events, self._clock.now()))
             trail.sign()
 
     def add_to_history(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
-        """Return the new identity store (``after``) with this change added to its version history.
-
-        A history is kept only from format level 4 on. At lower levels, the new store is returned unchanged. Raises
-        NeedsHigherLevel if the new store contains client certificates or issuer settings that the level does not allow.
-        """
-        had_option = any(issuer.accepts_unverified_email for issuer in before.issuers)
-        has_option = any(issuer.accepts_unverified_email for issuer in after.issuers)
-        if has_option and not had_option and self._level() < MIN_FORMAT_LEVEL_FOR_UNVERIFIED_EMAIL:
-            raise NeedsHigherLevel(
-                "Keystead 0.9 cannot read this issuer's settings. Run keystead upgrade finish first."
-            )
-        if before.history is None and self._level() < MIN_FORMAT_LEVEL_FOR_HISTORY:
-            if any(issuer.needs_format_level_4 for issuer in after.issuers):
-                raise NeedsHigherLevel(
-                    "Keystead 0.3 cannot read this issuer's settings. Run keystead upgrade finish first."
-                )
-            if any(identity.certificates for identity in after.identities):
-                raise NeedsHigherLevel(
-                    "Keystead 0.3 cannot read KMIP client certificates. Run keystead upgrade finish first."
-                )
-            return after
+        """Return the new identity store (``after``) with this change added to its version history."""
         return record_change_in_history(before, after, self.operator, self._clock.now())
 
     def read_current_position(self) -> AuditTrailPosition | None:
@@ -180,28 +144,15 @@ class ArchivableAuditTrail(MultiProcessAuditTrail):
         key: OperatorKey,
         level: Callable[[], int],
     ) -> None:
-        """``level`` returns the format level. The trail appears empty until all archive readers support it."""
+        """``level`` returns the format level, which the archiver asks for."""
         super().__init__(log, OperatorKeySigner(key))
         self._lock = lock
         self._level = level
-
-    def _is_supported(self) -> bool:
-        return self._level() >= MIN_FORMAT_LEVEL_FOR_SEALING_KEYS
 
     @property
     def format_level(self) -> int:
         """The installation's format level."""
         return self._level()
-
-    @property
-    def last_finished_file_number(self) -> int:
-        """The number of the last completed audit file; 0 if there is none."""
-        return super().last_finished_file_number if self._is_supported() else 0
-
-    def get_disk_usage(self) -> LogDiskUsage:
-        """Return the oldest audit file's number, and the used and free disk space."""
-        usage = super().get_disk_usage()
-        return usage if self._is_supported() else usage._replace(oldest=0)
 
     def rotate_file_if_old(self, now: int) -> None:
         """Finish the current audit file if its first record is old.

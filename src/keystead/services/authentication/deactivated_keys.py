@@ -70,7 +70,7 @@ class DeactivatedKeyRecorder:
         self._has_pending.clear()
         events, self._pending = self._pending, []
         try:
-            if events and self._trail.records_access_keys:
+            if events:
                 await asyncio.to_thread(self._trail.record, *events)
         except (NotWrittenDown, OSError) as error:
             self._report(str(error))

@@ -36,14 +36,12 @@ class LagMonitor:
         credentials: CredentialStore,
         disk: Disk,
         state: Callable[[], DomainState],
-        format_level: Callable[[], int],
         clock: Clock,
         report_error: Callable[[str], None],
     ) -> None:
         """``disk`` is the service's directory, and ``state`` returns the newest state of the domain."""
         self._credentials = credentials
         self._state = state
-        self._format_level = format_level
         self._clock = clock
         self._report_error = report_error
         self._disk = disk
@@ -126,7 +124,7 @@ class LagMonitor:
                 if generation == reported_generation and now < due:
                     continue
                 reported_generation, due = generation, now + store_reports.REPORT_INTERVAL_SECONDS
-                if self._has_other_hosts() and self._format_level() >= store_reports.MIN_FORMAT_LEVEL_FOR_STORE_REPORTS:
+                if self._has_other_hosts():
                     report = store_reports.StoreReport(reporter.operator, generation, is_serving(), self._clock.now())
                     signed = store_reports.sign_report(report, reporter.key)
                     await write_store_report(database, reporter.operator, signed)

@@ -10,7 +10,6 @@ from contextlib import AsyncExitStack
 from typing import Final
 
 from keystead.core.identities.last_used import (
-    MIN_FORMAT_LEVEL_FOR_LAST_USED_TIMES,
     LastUses,
     LastUseTracker,
     choose_later_use,
@@ -39,7 +38,6 @@ class LastUsedTimeSynchronizer:
         tracker: LastUseTracker,
         identities: Callable[[], Identities],
         open_disk: Callable[[], LockableDirectory],
-        format_level: Callable[[], int],
         report: Callable[[str], None],
         clock: Clock,
     ) -> None:
@@ -47,7 +45,6 @@ class LastUsedTimeSynchronizer:
         self._tracker = tracker
         self._identities = identities
         self._open_disk = open_disk
-        self._format_level = format_level
         self._report = report
         self._clock = clock
 
@@ -67,12 +64,9 @@ class LastUsedTimeSynchronizer:
         The file is rewritten only if its content changes.
         """
         try:
-            if self._format_level() >= MIN_FORMAT_LEVEL_FOR_LAST_USED_TIMES:
-                self._merge_into_tracker(
-                    await asyncio.to_thread(
-                        self._merge_times_into_file, dict(self._tracker.uses), self._list_tracked_ids()
-                    )
-                )
+            own = dict(self._tracker.uses)
+            merged = await asyncio.to_thread(self._merge_times_into_file, own, self._list_tracked_ids())
+            self._merge_into_tracker(merged)
         except (OSError, OperatorError) as error:
             self._report(f"cannot store the last uses of access keys: {error}")
 
@@ -83,8 +77,6 @@ class LastUsedTimeSynchronizer:
         repeats it.
         """
         try:
-            if self._format_level() < MIN_FORMAT_LEVEL_FOR_LAST_USED_TIMES:
-                return
             generation, content = await read_credential_usage_times(database)
             shared = self._decode(content, "the database")
             self._merge_into_tracker(shared)

@@ -12,17 +12,16 @@ from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from keystead.core.format_level import MIN_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.store import SealingKeys
 from keystead.core.objects import access, bucket_creation, buckets, conditions, key_requests, missing_objects, requests
 from keystead.core.objects.acls import ACL_OPERATIONS
 from keystead.core.objects.bucket_settings import (
+    INITIAL_PUBLIC_ACCESS_BLOCK,
     SETTING_RENDERER_BY_OPERATION,
     SETTING_UPDATER_BY_OPERATION,
     change_setting,
-    choose_initial_block,
 )
 from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.policy_validation import check_bucket_policy
@@ -127,14 +126,11 @@ class StorageAuthorizer:
         randomness: Randomness,
         max_presigned_url_seconds: int = s3.MAX_PRESIGNED_URL_SECONDS,
         last_uses: LastUseTracker | None = None,
-        format_level: Callable[[], int] = lambda: MIN_SUPPORTED_FORMAT_LEVEL,
     ) -> None:
         """Serve these ``regions``. The first is the default for requests that concern no particular region.
 
-        ``bucket_keys`` returns the keys that encrypt bucket records, and ``format_level`` returns the format level that
-        these records must be written in.
+        ``bucket_keys`` returns the keys that encrypt bucket records.
         """
-        self._format_level = format_level
         self._credentials = credentials
         self._verifier = verifier
         self._bucket_keys = bucket_keys
@@ -259,8 +255,7 @@ class StorageAuthorizer:
         if verified.new_bucket.tags:
             accesses = (*accesses, access.RequiredS3Permission("s3:PutBucketTagging", verified.parsed.target))
         decide = self._make_permission_evaluator(verified)
-        is_batch = verified.parsed.operation.name == "DeleteObjects"
-        can_skip = is_batch and verified.request.body == access.SKIPS_DENIED_OBJECTS
+        can_skip = verified.parsed.operation.name == "DeleteObjects"
         listing = access.RequiredS3Permission("s3:ListBucket", verified.parsed.target)
         may_list = can_skip and isinstance(decide(listing, ())[1], Allow)
         deletable = set(verified.request.deleted)
@@ -423,12 +418,12 @@ class StorageAuthorizer:
         """
         bucket, name = verified.bucket, verified.parsed.operation.name
         if name == _CREATE_BUCKET:
-            return _build_new_bucket(verified, self._format_level())
+            return _build_new_bucket(verified)
         if bucket is None or name not in _OPERATIONS_THAT_CONFIGURE_BUCKETS:
             return None
         body = _require_signed_body(verified.request, verified.claims) if name.startswith("Put") else b""
         if name in SETTING_UPDATER_BY_OPERATION:
-            return change_setting(bucket, name, body, self._format_level())
+            return change_setting(bucket, name, body)
         if name == "DeleteBucketPolicy":
             return replace(bucket, policy="")
         policy = self._prepare_bucket_policy(bucket, body)
@@ -526,7 +521,7 @@ def _evaluate_request_or_alternatives(
     return next((found for found in decisions if isinstance(found, Allow)), decision)
 
 
-def _build_new_bucket(verified: _VerifiedRequest, level: int) -> Bucket | None:
+def _build_new_bucket(verified: _VerifiedRequest) -> Bucket | None:
     """Return the record for a new bucket; None if the caller's account already owns it.
 
     Raises ServiceError BucketAlreadyExists if another account does.
@@ -538,7 +533,7 @@ def _build_new_bucket(verified: _VerifiedRequest, level: int) -> Bucket | None:
             account=account,
             region=verified.location,
             created=verified.now,
-            public_access_block=choose_initial_block(level),
+            public_access_block=INITIAL_PUBLIC_ACCESS_BLOCK,
         )
     if existing.account == account:
         return None

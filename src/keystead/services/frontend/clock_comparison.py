@@ -98,7 +98,7 @@ class ClockMonitor:
         sent_at_ms, started = self._clock.now(), self._clock.monotonic()
         try:
             report = await read_report(self._network, address)
-        except PeerUnavailable:  # version 0.2.0 does not report its time either
+        except PeerUnavailable:
             return None
         time = report.get_timestamp(metrics.HOST_TIME_METRIC)
         if time is None:

@@ -40,8 +40,8 @@ class KeyFetcherForKeyStoreRegistry:
         """Return the keys that encrypt the key store registry, newest first; empty if none has been created yet.
 
         The authentication service stores them in the identity store. Raises PeerUnavailable if that service does not
-        respond, for example because it runs version 0.2 or does not know the caller's signing key. Raises Refusal if
-        the response is invalid.
+        respond, for example because it does not know the caller's signing key. Raises Refusal if the response is
+        invalid.
         """
         recipient = RecipientKey.generate(self._randomness)
         connection = AuthenticationConnection(authentication.decode_message_to_key_store_service)

@@ -1,6 +1,5 @@
 """``keystead domain request remove-host`` removes all that its hosts have, and nothing of others."""
 
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -8,7 +7,6 @@ from msgspec.structs import replace
 
 from keystead.admin.domain.host_removal import (
     build_change_to_abandon_rotation_step,
-    check_removal_request_size,
     require_users_on_this_host,
 )
 from keystead.admin.provision.admission.commands import remove_hosts
@@ -25,8 +23,8 @@ from keystead.core.failures import FailureCode
 from keystead.core.protocols.monitoring import build_report
 from keystead.errors import ForbiddenError, FormatError
 from tests.simulators.modules import ModuleDomain
-from tests.simulators.parties import approve_request, make_domain_member, make_person
-from tests.simulators.three_hosts import ADA, SERVICES, Domain
+from tests.simulators.parties import make_domain_member, make_person
+from tests.simulators.three_hosts import SERVICES, Domain
 
 FIRST_HOST_NAMES = {"host-a", "host-a-module-1", "host-a-module-2", "identity", *SERVICES}
 
@@ -142,15 +140,6 @@ def test_the_services_of_a_host_leave_after_its_modules(domain: Domain, host: st
 
 
 def test_two_lost_hosts_leave_with_one_request(domain: Domain) -> None:
-    """Version 0.3.0 cannot read so many operators, so it needs format level 4; before, a recovery comes first."""
-    removal = domain.build("host-a", "host-b", "host-a", lost=True)
-    encoded = change_request.CODEC.encode(domain.request(removal))
-    assert change_request.get_required_format_level(approve_request(encoded, ADA)) == 4
-    check_removal_request_size(domain.state, removal, 4, Path("data"))
-    check_removal_request_size(domain.state, domain.build("host-a", lost=True), 3, Path("data"))
-    with pytest.raises(ForbiddenError) as refused:
-        check_removal_request_size(domain.state, removal, 3, Path("data"))
-    assert "keystead domain request --data data recover host-c-module-1; then" in refused.value.next_step
     assert domain.remove("host-a", "host-b", lost=True) == FIRST_HOST_NAMES | list_names("host-b")
 
 

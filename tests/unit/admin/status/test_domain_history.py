@@ -4,7 +4,6 @@ from pathlib import Path
 
 from keystead.admin.status.domain_history import find_risks, measure_directory
 from keystead.core.domain import history_size
-from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.host.system import HostDisk
 from tests.simulators.bounded_domain import SALT_SWITCH, SWITCH, BoundedDomain
 
@@ -14,16 +13,16 @@ def test_the_switch_and_the_drops_cure_a_growing_history(tmp_path, monkeypatch):
     domain = BoundedDomain(1, switches=False)
     domain.disk = HostDisk(tmp_path)
 
-    def judge(level=8):
+    def judge():
         size = measure_directory(tmp_path, domain.state)
-        findings = find_risks(domain.state, size, FormatLevelStatus(level, 8, (), ()), Path("data"))
+        findings = find_risks(domain.state, size, Path("data"))
         return {finding.code: finding.next_step for finding in findings}
 
-    assert (list(judge(level=7)), list(judge())) == ([], ["history-not-bounded"])
+    assert list(judge()) == ["history-not-bounded"]
     domain.rotate(4)
-    assert "upgrade finish" in judge(level=7)["history-too-large"]
     assert "--bounded-history" in judge()["history-too-large"]
     domain.change(SWITCH)
+    domain.change(SALT_SWITCH)
     assert judge() == {}
     retired = [domain.retire() for _ in range(6)]
     assert "--retired-keys" in judge()["history-not-pruned"]
@@ -35,15 +34,12 @@ def test_the_switch_and_the_drops_cure_a_growing_history(tmp_path, monkeypatch):
 def test_the_advice_does_not_leave_a_bounded_history_without_salts():
     domain = BoundedDomain(1, switches=False)
 
-    def judge(level=9):
-        levels = FormatLevelStatus(level, 9, (), ())
-        findings = find_risks(domain.state, history_size.HistorySize(0, 0, 0), levels, Path("data"))
+    def judge():
+        findings = find_risks(domain.state, history_size.HistorySize(0, 0, 0), Path("data"))
         return {finding.code: finding.next_step for finding in findings}
 
-    assert "--salted-branch-ids" not in judge(level=8)["history-not-bounded"]
     assert "--bounded-history --salted-branch-ids" in judge()["history-not-bounded"]
     domain.change(SWITCH)
-    assert judge(level=8) == {}
     assert "change-parameters --salted-branch-ids" in judge()["branch-ids-not-salted"]
     domain.change(SALT_SWITCH)
     assert judge() == {}

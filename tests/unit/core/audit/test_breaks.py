@@ -50,7 +50,7 @@ class AuthenticationService:
         self.stack = ExitStack()
 
     def start(self):
-        opened = [open_authentication_audit_trail(self.parent, KEY, self.parent) for _ in range(2)]
+        opened = [open_authentication_audit_trail(self.parent, KEY) for _ in range(2)]
         self.trails = list(map(self.stack.enter_context, opened))
         self.directory = self.parent / self.trails[0].directory_name
 

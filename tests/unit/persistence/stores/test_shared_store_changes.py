@@ -88,7 +88,7 @@ def test_an_identity_store_whose_key_is_lost_can_be_replaced(repository, hosts):
     with pytest.raises(UnknownSealingKey):
         list_user_names(left, repository)
     with (
-        open_authentication_audit_trail(left, KEY, left) as trail,
+        open_authentication_audit_trail(left, KEY) as trail,
         lock_to_restore_old_version(
             HostDisk(left), SystemRandomness(), repository, ChangeRecorder(trail, AUDIT_EVENT)
         ) as (

@@ -10,7 +10,6 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from msgspec.structs import replace
 
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.principals import Identity, add_access_key, put_identity
 from keystead.core.protocols.authentication import RequestFailure, S3AuthorizationSuccess, StorageRequest
 from keystead.core.protocols.proof import AuthenticationProofIssuer
@@ -34,7 +33,6 @@ class Service:
 
     def __init__(self):
         randomness = SeededRandomness(7, "storage")
-        self.level = MAX_SUPPORTED_FORMAT_LEVEL
         self.credentials = CredentialStore(MemoryDisk(randomness), randomness)
         self.callers = {one: Credentials(*self.credentials.create_root_user(one)) for one in (OWNER, STRANGER)}
         self.verifier = SignatureVerifier(self.credentials)
@@ -44,7 +42,6 @@ class Service:
             lambda: self.credentials.keys_and_settings.bucket_keys,
             [REGION, "eu-west-1"],
             randomness,
-            format_level=lambda: self.level,
         )
         self.record = self.expect_allowed("PUT", "/bucket").record
 

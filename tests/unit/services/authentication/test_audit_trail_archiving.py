@@ -26,7 +26,7 @@ LATER_TIME_MS = 1_000_000
 def trail(tmp_path: Path) -> Iterator[IdentityAuditTrail]:
     """Return the trail as the running service writes it."""
     publish_data_format_level(HostDisk(tmp_path / "domain", public=True), MAX_SUPPORTED_FORMAT_LEVEL)
-    with open_authentication_audit_trail(tmp_path, KEY, tmp_path) as trail:
+    with open_authentication_audit_trail(tmp_path, KEY) as trail:
         yield trail
 
 
@@ -52,7 +52,7 @@ def test_an_audit_file_is_finished_while_others_write(
     assert (archivable_trail.last_finished_file_number, archivable_trail.get_disk_usage().oldest) == (0, 1)
     assert [finish(archivable_trail) for _ in range(3)] == [1, 1, 1]
     trail.record(AUDIT_EVENT)
-    with open_authentication_audit_trail(tmp_path, KEY, tmp_path) as command:
+    with open_authentication_audit_trail(tmp_path, KEY) as command:
         command.record(AUDIT_EVENT)
     trail.record(AUDIT_EVENT)
     assert finish(archivable_trail) == 2
@@ -85,15 +85,6 @@ def test_the_archiver_does_not_wait_for_writers(
     assert finish(archivable_trail) == 0
     stopped.unlock()
     assert finish(archivable_trail) == 1
-
-
-def test_nothing_is_archived_before_the_upgrade_is_finished(
-    trail: IdentityAuditTrail, archivable_trail: ArchivableAuditTrail, tmp_path: Path
-) -> None:
-    """Earlier versions read the same archives, and would take this for a damaged trail."""
-    publish_data_format_level(HostDisk(tmp_path / "domain", public=True), 2)
-    trail.record(AUDIT_EVENT)
-    assert (finish(archivable_trail), archivable_trail.get_disk_usage().oldest) == (0, 0)
 
 
 def test_files_after_a_gap_are_offered_to_the_archiver(trail, archivable_trail, tmp_path):

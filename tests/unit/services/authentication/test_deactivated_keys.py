@@ -14,8 +14,8 @@ from tests.simulators.simulated_host import SeededRandomness, SettableClock
 class Service(IdentityClients):
     """An authentication service that records attempts."""
 
-    def __init__(self, level=6):
-        super().__init__(level)
+    def __init__(self):
+        super().__init__()
         self.clock = SettableClock()
         self.recorder = DeactivatedKeyRecorder(self.trail, self.clock, SeededRandomness(1, "ids"), self.reported.append)
         self.verifier.on_deactivated_key = self.recorder.add
@@ -68,9 +68,3 @@ def test_attempts_leave_the_reserved_space_to_revocations():
     assert service.attempt(key) == []
     assert "reserved" in service.reported[0]
     service.iam.delete_access_key(UserName="eve", AccessKeyId=key[0])
-
-
-def test_nothing_new_is_recorded_until_the_upgrade_is_finished():
-    service = Service(level=5)
-    assert service.attempt(service.create_deactivated_key()) == []
-    assert not any(entry.standing.access_keys for entry in read_audit_trail(service.log)[1])

@@ -32,9 +32,7 @@ class Host:
         state: Any = SimpleNamespace(get_operators_with_permission=lambda _: services)
         self.credentials: Any = SimpleNamespace(file=self.file)
         loop: Any = asyncio.get_running_loop()
-        self.monitor = lag_monitor.LagMonitor(
-            self.credentials, disk, lambda: state, lambda: 8, SimClock(loop), pytest.fail
-        )
+        self.monitor = lag_monitor.LagMonitor(self.credentials, disk, lambda: state, SimClock(loop), pytest.fail)
 
     async def fetch(self, statement: str, _values: object = ()) -> list[tuple[int]]:
         if not self.reaches_primary:

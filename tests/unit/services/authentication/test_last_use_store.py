@@ -82,13 +82,12 @@ def test_a_use_is_recorded_once_an_hour() -> None:
 class Process:
     """A process of an authentication service, on the host with this directory."""
 
-    def __init__(self, directory: Path, level: int = 4) -> None:
+    def __init__(self, directory: Path) -> None:
         self.tracker, self.identities, self.problems = LastUseTracker(), (USER,), []
         self.store = LastUsedTimeSynchronizer(
             self.tracker,
             lambda: self.identities,
             lambda: HostDisk(directory),
-            lambda: level,
             self.problems.append,
             SimpleNamespace(now=lambda: DEFAULT_TIME_MS),
         )
@@ -111,11 +110,6 @@ def test_uses_of_all_processes_survive_a_restart_until_their_key_is_deleted(tmp_
     assert restarted.synchronize_file() == {"ONE": DEFAULT_TIME_MS + 1, "TWO": DEFAULT_TIME_MS}
     restarted.identities = ()
     assert restarted.synchronize_file() == Process(tmp_path).synchronize_file() == {}
-
-
-def test_nothing_is_stored_before_the_upgrade_is_finished(tmp_path: Path) -> None:
-    assert Process(tmp_path, level=3).use("ONE").synchronize_file() == {"ONE": DEFAULT_TIME_MS}
-    assert list(tmp_path.iterdir()) == []
 
 
 def test_a_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:

@@ -40,7 +40,6 @@ from keystead.host.os_errors import convert_os_error
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
 from keystead.host.system import HostDisk
 from keystead.output.result import Dialog
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 _PIECE_BYTES: Final = 1024 * 1024
@@ -129,8 +128,6 @@ def encrypt_and_prove(
 
 
 def _list_regions(data: Path) -> dict[str, str]:
-    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < encrypted_file.MIN_FORMAT_LEVEL_FOR_REGIONS:
-        return {}
     installations = read_region_installations(find_main_data_directory(data)).values()
     return {installation.region: installation.domain for installation in installations}
 

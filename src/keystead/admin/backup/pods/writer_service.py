@@ -17,7 +17,7 @@ from keystead.admin.backup.pods.assembly import Assembly
 from keystead.admin.backup.settings import notices, target_identity
 from keystead.admin.backup.settings.continuous import read_s3_settings
 from keystead.admin.backup.settings.stream_directory import create_stream_directory
-from keystead.backup.full import create, parts, recovery_keys
+from keystead.backup.full import create, recovery_keys
 from keystead.backup.full.scratch import Scratch
 from keystead.backup.shipping.shipper import run_in_thread
 from keystead.backup.state import continuous_files, state_files
@@ -29,6 +29,7 @@ from keystead.backup.target.targets import parse_segment_number
 from keystead.core.backup.catalog import BackupPolicy, Proof
 from keystead.core.backup.notices import BackupChoices
 from keystead.core.failures import FailureCode
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.errors import KeysteadError, NotFoundError, OperatorError
 from keystead.host import service_names
@@ -100,10 +101,8 @@ class WriterService:
         self.problem, self.problem_code = problem, code
 
     def _read_secret(self) -> keys.WriterSecret:
-        if read_data_format_level(HostDisk(self._data / DOMAIN_DIRECTORY)) < parts.MIN_FORMAT_LEVEL_FOR_PARTS:
-            raise OperatorError(
-                "backups wait for the coordinator, or for an upgrade", format_command("upgrade", "status")
-            )
+        if read_data_format_level(HostDisk(self._data / DOMAIN_DIRECTORY)) < MIN_WRITTEN_FORMAT_LEVEL:
+            raise OperatorError("backups wait for the coordinator to start", format_command("status"))
         file = self._root / _SECRET_FILE
         if not file.exists():
             raise NotFoundError(

@@ -29,7 +29,6 @@ from keystead.backup.state.origin import identify_origin
 from keystead.backup.state.state_files import BackupProgress, BackupSettings, S3Settings
 from keystead.backup.target.locations import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store, open_target
 from keystead.backup.target.targets import SegmentStore
-from keystead.core import journal
 from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
@@ -38,16 +37,13 @@ from keystead.host.advice import build_missing_installation_error
 from keystead.host.arguments import parse_time
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import (
-    DOMAIN_DIRECTORY,
     DataDirectory,
     find_shared_services_directory,
     locate_repository,
 )
 from keystead.host.exit_status import ExitStatus
-from keystead.host.system import HostClock, HostDisk
-from keystead.output.formatting import format_command
+from keystead.host.system import HostClock
 from keystead.output.result import Dialog, Remark, Result
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines.engine import is_postgresql_url
 
 FIRST_SEGMENT_TIMEOUT_SECONDS: Final = 30.0
@@ -136,11 +132,6 @@ def start_shipping(
     """
     _require_installation(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
-    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < journal.MIN_FORMAT_LEVEL_FOR_JOURNAL:
-        raise ForbiddenError(
-            "continuous backup is unavailable until the upgrade is finished",
-            format_command("upgrade", "finish", data=data),
-        )
     target = choices.target
     if "://" not in target:
         target = require_target_directory(Path(target), data, has_units=has_units)

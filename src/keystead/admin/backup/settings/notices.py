@@ -16,18 +16,17 @@ from keystead.backup.state.state_files import BackupSettings, S3Settings
 from keystead.backup.target.locations import open_target
 from keystead.backup.target.notices import read_latest_notice, store_notice
 from keystead.backup.target.targets import BackupTarget
-from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupPolicy
+from keystead.core.backup.catalog import BackupPolicy
 from keystead.core.backup.notices import BackupChoices, Notice, OwnNotices, Place, SealedNotice, seal_notice
 from keystead.core.journal import Checkpoint
 from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, RepositoryError, UnreachableError
-from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
+from keystead.host.data_directory import locate_repository
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
-from keystead.host.system import HostClock, HostDisk
+from keystead.host.system import HostClock
 from keystead.output.formatting import format_command
 from keystead.output.result import Remark
 from keystead.persistence.database import Database
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
@@ -98,8 +97,6 @@ def record_choices(
 
     Returns a warning for each target that lacks its notice. Raises OSError.
     """
-    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
-        return []
     in_use = [settings] if former is None else [former, settings]
     own = continuous_files.read_own_notices(data)
     found = filter(None, [continuous_files.read_newer_notice(data), *map(_read_notice, in_use)])

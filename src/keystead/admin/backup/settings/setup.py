@@ -38,7 +38,7 @@ from keystead.backup.state import continuous_files, full_files, state_files
 from keystead.backup.state.known_keys import add_key_file
 from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.locations import open_stream
-from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupEntry, BackupPolicy, Proof
+from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof
 from keystead.core.backup.ways_back import Backup, WayKind, find_ways_back, has_way
 from keystead.core.failures import Failure
 from keystead.errors import (
@@ -46,7 +46,6 @@ from keystead.errors import (
     NotFoundError,
     OperatorError,
     PeerUnavailable,
-    RepositoryError,
     UnreachableError,
     UsageError,
 )
@@ -54,14 +53,11 @@ from keystead.host import service_names
 from keystead.host.data_directory import (
     OBJECT_STORE_DIRECTORY,
     find_shared_services_directory,
-    locate_repository,
 )
 from keystead.host.exit_status import ExitStatus
 from keystead.host.service_user import act_as_owner
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Dialog, Remark, Result
-from keystead.persistence.engines.engine import open_database_context
-from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives import age
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import is_listening, parse_socket_path
@@ -123,7 +119,7 @@ class _GivenKey(NamedTuple):
 
 def set_up_backups(data: Path, options: SetupOptions, dialog: Dialog) -> Result:
     """Start the continuous and the full backups of each region, and wait for the first ones; raises OperatorError."""
-    require_encrypted_backups(data)
+    create.require_installation(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
     continuous.require_usable_target(data, options.target, options.s3_settings, has_units=has_units)
     _require_running_coordinator(data)
@@ -205,7 +201,7 @@ def _set_up_region(
     key: _GivenKey | None,
     has_units: bool,
 ) -> BackupEntry | None:
-    require_encrypted_backups(data)
+    create.require_installation(data)
     _require_running_coordinator(data)
     newer = reverted_setup.check_for_revert(data, target)
     has_ended = newer is not None and newer.end is not None
@@ -419,27 +415,6 @@ def _use_keys(
     # The backup gets this record, so a restored host has it too.
     replaced_keys.record_change(data, removed=removed, trusted=() if key is None else [key.fingerprint])
     return order_backup(data, _update_policy(policy, keys), builder.dialog)
-
-
-def require_encrypted_backups(data: Path) -> None:
-    """Raise OperatorError unless the directory has an installation that may write encrypted backups."""
-    create.require_installation(data)
-    if asyncio.run(_read_format_level(data)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
-        raise ForbiddenError(
-            "encrypted backups are unavailable until the upgrade is finished",
-            format_command("upgrade", "finish", data=data),
-        )
-
-
-async def _read_format_level(data: Path) -> int:
-    # Only the database has the level wherever this command runs.
-    try:
-        async with open_database_context(locate_repository(data)) as database:
-            return await SqlDataFormatLevelRepository(database).read_data_format_level()
-    except RepositoryError as error:
-        raise UnreachableError(
-            f"cannot read the database: {error}", f"check its permissions, and {format_command('status')}"
-        ) from None
 
 
 def require_policy(data: Path) -> BackupPolicy:

@@ -13,15 +13,10 @@ from keystead.admin.backup.settings.notices import act_as_writer
 from keystead.backup.state.continuous_files import read_own_notices
 from keystead.backup.state.state_files import BackupSettings
 from keystead.backup.target.locations import open_stream
-from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable
-from keystead.host.advice import format_command
-from keystead.host.data_directory import DOMAIN_DIRECTORY
-from keystead.host.system import HostDisk
+from keystead.errors import OperatorError, PeerUnavailable
 from keystead.output.result import Remark
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 
-MIN_FORMAT_LEVEL_FOR_ALIASES: Final = 11
 _PROBE_NAME_BYTES: Final = 16
 
 
@@ -39,10 +34,7 @@ def recall_target(data: Path, settings: BackupSettings) -> BackupSettings:
 
 
 def identify_target(data: Path, former: BackupSettings, new: BackupSettings) -> tuple[BackupSettings, list[Remark]]:
-    """Return the new settings with the name of their target in the records, and what the operator must know.
-
-    Raises ForbiddenError for a move that the format level cannot record.
-    """
+    """Return the new settings with the name of their target in the records, and what the operator must know."""
     continued = _name_target(new, former.target_id)
     if (former.target, former.s3) == (new.target, new.s3):
         return continued, []
@@ -56,15 +48,9 @@ def identify_target(data: Path, former: BackupSettings, new: BackupSettings) -> 
         step = "if it is, do not restore from it: it gets no more backups, and may not show that it lacks later keys"
         # Nothing can mark the former place as ended, so the records may as well go on.
         return continued if former.target == new.target else new, [Remark(what, [step])]
-    allows_alias = read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) >= MIN_FORMAT_LEVEL_FOR_ALIASES
     if is_same_place:
-        return continued if allows_alias else new, []
+        return continued, []
     if new.target in {former.target, former.target_id}:
-        if not allows_alias:
-            raise ForbiddenError(
-                f"the backups cannot move to {new.target} in another store until the upgrade is finished",
-                f"choose another bucket or prefix, or run {format_command('upgrade', 'finish', data=data)}",
-            )
         new = _name_target(new, f"{new.target}#{new.written}")
     return new, [Remark(f"the previous target {previous} gets no more backups")]
 

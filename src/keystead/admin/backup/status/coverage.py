@@ -1,24 +1,20 @@
 """Messages about data that the backups do not cover, and about recovery keys on the host."""
 
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from pathlib import Path
 
 from keystead.admin.backup.common.advice import format_setup_command
 from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
 from keystead.admin.common.finding import Finding, Severity
-from keystead.backup.settings.value import MIN_FORMAT_LEVEL_FOR_SETTINGS
 from keystead.backup.state.known_keys import find_keys_on_host
 from keystead.core.backup.drills import STORED_OBJECTS, DrillLog
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import production, schema
 from keystead.host.config.toml_io import load
-from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY
 from keystead.host.endpoint import Endpoint
-from keystead.host.system import HostDisk
 from keystead.output.formatting import format_command, format_time
-from keystead.persistence.domain.domain_directory import read_data_format_level
 
 
 def list_uncovered(
@@ -35,10 +31,7 @@ def list_uncovered(
         uncovered.append("key material in custom key stores")
     uncovered.append("audit trails")
     if configuration := production.find_configuration_directory(data):
-        has_settings = False
-        with suppress(OSError):
-            has_settings = read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) >= MIN_FORMAT_LEVEL_FOR_SETTINGS
-        uncovered.append(f"paths, trust pins and comments in {configuration}" if has_settings else str(configuration))
+        uncovered.append(f"paths, trust pins and comments in {configuration}")
     return uncovered
 
 

@@ -36,7 +36,6 @@ from keystead.host.config import production, schema, toml_io
 from keystead.host.config.service_table import list_database_clients
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.identifiers import DomainId
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines import postgresql, service_users
 from keystead.primitives import pinned_certificates
 from keystead.services.database import etcd, files, patroni
@@ -55,7 +54,6 @@ STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long a new database may take to accept connections."""
 _EMPTY_SERVER_BYTES: Final = 512 * 1024 * 1024
 """The space that etcd and PostgreSQL allocate, and the free space below which the agent reports a full disk."""
-_MIN_FORMAT_LEVEL_FOR_SERVICE_USERS: Final = 4
 _POSTGRESQL_VERSIONS_DIRECTORY: Final = Path("/usr/lib/postgresql")
 _STAGING_DIRECTORY: Final = "own-database"
 """Staging directory for the server's files, in the data directory. It stays, empty, after they are moved."""
@@ -130,8 +128,7 @@ def discard_server() -> None:
 
 def wait_for_service_users(url: str) -> None:
     """Wait until the agent has given each service its own user, because it then ends all other sessions."""
-    if read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY)) >= _MIN_FORMAT_LEVEL_FOR_SERVICE_USERS:
-        asyncio.run(_wait_until_usable(url, service_users.SERVICE_USERS_ENABLED_FILE))
+    asyncio.run(_wait_until_usable(url, service_users.SERVICE_USERS_ENABLED_FILE))
 
 
 def configure_server(data: Path, clients: Collection[str], *, is_first: bool) -> None:

@@ -27,7 +27,7 @@ from keystead.admin.provision.setup.unapplied_options import (
 )
 from keystead.admin.provision.up import read_certificate_names
 from keystead.backup.settings.reading import read_settings
-from keystead.backup.settings.value import MIN_FORMAT_LEVEL_FOR_SETTINGS, InstallationSettings
+from keystead.backup.settings.value import InstallationSettings
 from keystead.backup.state import clones, copy_mark
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.supervisor import first_start, main
@@ -47,7 +47,6 @@ from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
@@ -255,9 +254,6 @@ def read_public_documents(data: Path) -> dict[str, bytes]:
 def write_invitation(root: Path, address: str | None, output: Path, *, as_json: bool) -> int:
     """Write an invitation, and print the command that uses it."""
     invitation = create_invitation(root, address)
-    domain_disk = system.HostDisk(prepend_root_directory(root, production.DOMAIN_DIRECTORY))
-    if read_data_format_level(domain_disk) < MIN_FORMAT_LEVEL_FOR_SETTINGS:
-        invitation = msgspec.structs.replace(invitation, settings=None)
     content = encode_invitation(invitation)
     files.write_new_file(output, content)
     fingerprint = compute_document_fingerprint(content)
