@@ -13,7 +13,7 @@ RECORD = (
 
 def test_rules_are_stored_as_this_record():
     async def scenario(one):
-        await one.call("PUT", "/bucket?cors", body=b"<CORSConfiguration> %b </CORSConfiguration>" % RULE, level=5)
+        await one.call("PUT", "/bucket?cors", body=b"<CORSConfiguration> %b </CORSConfiguration>" % RULE)
         assert (await one.store.get(PATH))[0] == RECORD
 
     run_with_installation(scenario)

@@ -72,7 +72,7 @@ def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> No
     from keystead.admin.backup.pods import drill, keys, recipients
     from keystead.admin.backup.restore.drill import record_drill
     from keystead.admin.backup.settings import replaced_keys
-    from keystead.output.printing import TerminalDialog, print_result
+    from keystead.output.printing import print_result
 
     match request["type"]:
         case "PinRequest":
@@ -90,7 +90,7 @@ def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> No
             pipe.send(message=True)
         case "DrillRequest":
             command_data = pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY)
-            drill.send_expectation(pipe, data, command_data, convert(request, drill.DrillRequest), TerminalDialog())
+            drill.send_expectation(pipe, data, command_data, convert(request, drill.DrillRequest))
         case "DrillRecord":
             print_result(record_drill(data, request["fingerprint"], convert(request, drill.DrillRecord).drill))
             pipe.send(message=True)

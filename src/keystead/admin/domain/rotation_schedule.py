@@ -30,7 +30,7 @@ class ScheduleReport(msgspec.Struct, frozen=True):
 
 
 async def read_schedule() -> ScheduleReport | None:
-    """Ask the coordinator of the working directory; None if it does not answer, as in version 0.8."""
+    """Ask the coordinator of the working directory; None if it does not answer."""
     try:
         schedule = await fetch_rotation_schedule(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))
     except (PeerUnavailable, Refusal):

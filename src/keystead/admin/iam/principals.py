@@ -465,9 +465,8 @@ def translate_store_errors() -> Iterator[None]:
         ) from None
     except errors.NeedsHigherLevel:
         raise errors.ForbiddenError(
-            "services that run an earlier version of Keystead would ignore this change",
-            f"first run {format_command('upgrade', 'finish')}; "
-            f"if the change is still refused, also run {format_command('principal', 'replace-keys')}",
+            "the identity store still has the format of Keystead 0.2, which cannot hold this change",
+            f"first run {format_command('principal', 'replace-keys')}",
         ) from None
     except (errors.FormatError, errors.SealError) as error:
         raise build_unreadable_store_error(error) from None

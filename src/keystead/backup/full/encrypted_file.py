@@ -45,7 +45,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     predecessors: dict[str, int] = {}
     """The last segment of each other stream, as of when this host was restored or copied, or left it."""
     regions: dict[str, str] = {}
-    """The domain of each region of the host, beginning with the first region; empty in backups of format level 5."""
+    """The domain of each region of the host, beginning with the first region; empty if written below format level 6."""
 
 
 class Claims(NamedTuple):
@@ -53,7 +53,7 @@ class Claims(NamedTuple):
 
     predecessors: dict[str, int]
     domain_prefix: str
-    """Empty in backups of format level 5."""
+    """Empty if written below format level 6."""
 
 
 class OpenedHeader(NamedTuple):

@@ -1,4 +1,4 @@
-"""The format of the identity store that versions 0.1 and 0.2 can read (``spec/identity-store.md``, section 2)."""
+"""The format of the identity store that versions 0.1 and 0.2 created (``spec/identity-store.md``, section 2)."""
 
 from typing import Final
 
@@ -18,12 +18,12 @@ def encode_legacy_store(stored: IdentityStore) -> bytes:
     """Encode the identity store in the format of Keystead 0.1 and 0.2.
 
     That format has no creation times. They do not affect permissions, so they are omitted. Raises NeedsHigherLevel if
-    the store uses any other feature that those releases would ignore.
+    the store uses any other feature that the format lacks.
     """
     if stored.policies or stored.ended or stored.issuers or not all(map(_is_legacy_compatible, stored.identities)):
         raise NeedsHigherLevel(
             "The identity store still has the format of Keystead 0.2, which cannot hold the requested change. "
-            "Run keystead upgrade finish first, and then run keystead principal replace-keys."
+            "Run keystead principal replace-keys first."
         )
     return msgspec.msgpack.encode([_get_legacy_fields(identity) for identity in stored.identities])
 

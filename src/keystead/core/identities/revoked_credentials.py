@@ -88,7 +88,7 @@ class _LaterChanges:
 
     def __init__(self, older: IdentityStore, other: IdentityStore) -> None:
         own, theirs = older.history or History(), other.history or History()
-        # Before format level 4 there is no history, and the caller must know that the other version is the later one.
+        # If the older version has no history, the caller must know that the other version is the later one.
         self._changed = ChangedFields(is_unknown=True)
         self.exist = True
         if older.history is not None:

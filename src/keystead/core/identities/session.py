@@ -120,7 +120,7 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
 
 _LEGACY_FIELD_COUNT: Final = 9
-"""Number of fields that a session has in versions 0.1 and 0.2."""
+"""Number of fields that every session has. Later fields are omitted if they have their defaults."""
 SESSION_CODEC: Final[StrictCodec[StsSession]] = StrictCodec(
     StsSession, "a session", build_default_omitting_encoder(StsSession, _LEGACY_FIELD_COUNT)
 )

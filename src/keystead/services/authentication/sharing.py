@@ -106,8 +106,8 @@ class IdentityStoreSynchronizer:
         with report_errors(self._report):
             sealed, key = self.file.read_ciphertext_and_key()
             generation, known_key_id = self.file.parse_generation_number(sealed), derive_key_id(key)
-            # If the store has a history, all peers support requests with a fingerprint. These also return a store that
-            # has diverged without having a higher generation.
+            # A request with a fingerprint also returns a store that has diverged without having a higher generation.
+            # Only a history can tell such a store from an older one.
             has_history = self._credentials.keys_and_settings.history is not None
             fingerprint = compute_fingerprint(sealed) if sealed is not None and has_history else None
             requests = [

@@ -75,8 +75,8 @@ class IdentityStoreFile:
     def save_new_version(self, stored: IdentityStore) -> None:
         """Encrypt the identity store and write it durably to disk.
 
-        A file in the legacy format stays in that format, so that version 0.2 can still read it. Raises NeedsHigherLevel
-        if that format cannot represent the new content.
+        A file in the legacy format stays in that format until its keys are replaced, because the current format needs
+        a new key, which every host must obtain. Raises NeedsHigherLevel if it cannot represent the new content.
         """
         has_keys = self.file.has_key_id_in_header(self.file.ciphertext)
         stored = self.finalize(stored)

@@ -23,7 +23,6 @@ from keystead.host.directory_stamp import write_stamp
 from keystead.host.endpoint import Endpoint, write_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.questions import find_repetition
@@ -80,7 +79,6 @@ def test_who_points_to_the_other_regions_of_a_key(access, monkeypatch, asked, ot
 
 
 def test_revoking_everything_ends_kmip_certificates(access, data):
-    publish_data_format_level(HostDisk(data / "domain"), 4)
     assert run_cli(["kmip", "add-client", "nas", "--output", str(data / "nas"), "--data", str(data)]) == ExitStatus.DONE
     assert "KMIP certificate " in access("revoke", "nas").err
     _, client = CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).identities

@@ -17,7 +17,6 @@ from keystead.core.identities.store import IdentityStore
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.identity_trail import initialize_authentication
@@ -158,14 +157,6 @@ def test_a_syntax_error_in_a_key_set_is_reported_with_its_line_number(shell: She
     assert "line 2, column 3, a comma after the last value" in shell.put("shop.example", "--audience", "keys")[2]
 
 
-def test_newer_fields_wait_for_the_end_of_an_upgrade(shell: Shell, tmp_path: Path) -> None:
-    publish_data_format_level(HostDisk(tmp_path / "domain"), 3)
-    for option in (["--membership-claim", "groups"], ["--accept-access-tokens"]):
-        status, _, told = shell.put("shop.example", "--audience", "keys", *option)
-        assert (status, "upgrade finish" in told, shell.list_issuers()) == (ExitStatus.REFUSED, True, [])
-    assert shell.put("shop.example", "--audience", "keys")[0] == ExitStatus.DONE
-
-
 def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell, tmp_path: Path) -> None:
     def put_role(claim: str) -> tuple[int, str, str]:
         statement = {
@@ -177,7 +168,6 @@ def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell
         (tmp_path / "trust").write_text(json.dumps({"Statement": statement}))
         return shell.run_principal("put", f"role/{claim}", "--trust", str(tmp_path / "trust"))
 
-    publish_data_format_level(HostDisk(tmp_path / "domain"), 4)
     status, _, told = put_role("sub")
     assert (status, "names the provider shop.example" in told) == (ExitStatus.DONE, True)
     assert shell.run_principal("check")[0] == ExitStatus.WAITING
@@ -194,7 +184,6 @@ def test_another_provider_gets_the_roles_of_a_name_only_after_a_yes(shell: Shell
     arn = shell.put("login", "--audience", "keys", "--url", "https://old.example")[1].strip()
     statement = {"Effect": "Allow", "Principal": {"Federated": arn}, "Action": "sts:AssumeRoleWithWebIdentity"}
     statement["Condition"] = {"StringEquals": {"login:sub": "ada", "login:aud": "keys"}}
-    publish_data_format_level(HostDisk(tmp_path / "domain"), 4)
     (tmp_path / "trust").write_text(json.dumps({"Statement": statement}))
     assert shell.run_principal("put", "role/payments", "--trust", str(tmp_path / "trust"))[0] == ExitStatus.DONE
     assert shell.put("login", "--audience", "keys", "--url", "https://old.example")[0] == ExitStatus.DONE
@@ -261,7 +250,6 @@ def test_ending_the_sessions_of_a_mistyped_subject_does_not_report_success(shell
 
 
 def test_reinstating_an_older_identity_store_lists_what_it_undoes(shell: Shell, tmp_path: Path) -> None:
-    publish_data_format_level(HostDisk(tmp_path / "domain"), 4)
     shell.run_principal("put", "user/alice")
     shutil.copytree(tmp_path / "authentication", tmp_path / "backup" / "authentication")
     shell.run_principal("remove", "user/alice")
@@ -270,7 +258,6 @@ def test_reinstating_an_older_identity_store_lists_what_it_undoes(shell: Shell, 
 
 
 def test_reinstating_reports_later_issuers_as_kept(shell: Shell, tmp_path: Path) -> None:
-    publish_data_format_level(HostDisk(tmp_path / "domain"), 4)
     shutil.copytree(tmp_path / "authentication", tmp_path / "backup" / "authentication")
     shell.put("shop.example", "--audience", "keys")
     shell.run_principal("replace-keys")
@@ -289,13 +276,9 @@ def test_checks_and_lists_say_what_they_have_not_read(shell: Shell) -> None:
     assert "not checked: key policies" in shell.run_principal("check")[2]
 
 
-def test_unverified_addresses_need_the_option_each_time_and_a_finished_upgrade(shell: Shell, tmp_path: Path) -> None:
+def test_unverified_addresses_need_the_option_each_time(shell: Shell) -> None:
     issuer, option = ("shop", "--audience", "keys"), "--accept-unverified-email"
-    publish_data_format_level(HostDisk(tmp_path / "domain"), 9)
     shell.put(*issuer, "--subject-claim", "email")
-    status, _, told = shell.put(*issuer, option)
-    assert (status, "upgrade finish" in told) == (ExitStatus.REFUSED, True)
-    publish_data_format_level(HostDisk(tmp_path / "domain"), 10)
     assert "can assume that person's roles" in shell.put(*issuer, option)[2]
     assert shell.list_issuers()[0]["accepts_unverified_email"]
     assert f"{option}: was on, is now off" in shell.put(*issuer)[2]

@@ -17,7 +17,6 @@ from keystead.host.endpoint import read_credentials, write_credentials
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.persistence.stores.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
@@ -212,8 +211,10 @@ def test_the_keys_of_the_identity_store_are_replaced(
     ]
 
 
-def test_an_identity_store_of_an_earlier_version_gets_keys_after_the_upgrade(shell: Shell, data: Path) -> None:
-    """Before it is finished, services of that version read the register."""
+def test_an_identity_store_of_an_earlier_version_gets_all_its_keys_at_once(
+    shell: Shell, data: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Until then, it refuses what its format cannot hold, and names the command."""
     disk = HostDisk(data / "authentication")
     register = CredentialStore(disk, SystemRandomness()).identities
     disk.remove("credentials.sealed")
@@ -221,9 +222,9 @@ def test_an_identity_store_of_an_earlier_version_gets_keys_after_the_upgrade(she
         msgpack.encode(register)
     )
     before = disk.read("credentials.sealed")
-    assert shell.run_for_exit_status("replace-keys") == ExitStatus.REFUSED
+    assert shell.run_for_exit_status("end-sessions", "root") == ExitStatus.REFUSED
+    assert "principal replace-keys" in capsys.readouterr().err
     assert disk.read("credentials.sealed") == before
-    publish_data_format_level(HostDisk(data / "domain"), 3)
     assert shell.run_for_json("replace-keys", "--only", "sessions")["replaced"] == [
         "register",
         "sessions",

@@ -10,7 +10,6 @@ from types import SimpleNamespace
 
 import pytest
 from botocore.exceptions import ClientError
-from msgspec import msgpack
 from msgspec.structs import replace
 
 from keystead.admin.kmip import status
@@ -27,12 +26,10 @@ from keystead.host.config.schema import KmipConfiguration, ServedRegionConfigura
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import AccountId
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.primitives import pinned_certificates
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
-from keystead.services.authentication.store_codec import encode_store
 from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_clients import IdentityClients
 
@@ -47,7 +44,6 @@ def data_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     load_or_create_operator_key(DATA / "authentication" / "operator_key", "authentication", SystemRandomness())
     open_store().create_root_user(AccountId("111122223333"))
-    publish_data_format_level(HostDisk(DATA / "domain", public=True), 4)
 
 
 def open_store():
@@ -208,15 +204,6 @@ def test_a_certificate_of_a_root_user_is_ignored_even_if_it_is_stored():
     store.replace_identities((replace(store.identities[0], certificates=(certificate,)),))
     assert store.find_certificate_holder(certificate.fingerprint, 0) is None
     assert store.list_certificates(0) == ()
-
-
-def test_version_0_3_can_read_the_store_until_the_upgrade_is_finished(capsys):
-    publish_data_format_level(HostDisk(DATA / "domain", public=True), 3)
-    assert run_kmip_command("add-client", "nas", "--output", "nas") != 0
-    assert "upgrade finish" in capsys.readouterr().err
-    assert not Path("nas").exists()
-    (root,) = msgpack.decode(encode_store(open_store().current))[0]
-    assert len(root) == 13
 
 
 def test_the_files_are_written_and_removed_as_the_user_who_runs_the_command(monkeypatch):

@@ -1,4 +1,4 @@
-"""Installations below format level 3 store what version 0.2 reads, and refuse what it would ignore."""
+"""A store of version 0.2 keeps its format until its keys are replaced, and refuses what that format lacks."""
 
 import msgspec
 import pytest

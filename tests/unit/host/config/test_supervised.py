@@ -24,9 +24,7 @@ from keystead.host.config.toml_io import dump, load, replace_fields
 from keystead.host.data_directory import DataDirectory, Installation, RegionDirectory
 from keystead.host.plan import IdentityEndpoint, StartupPlan
 from keystead.host.service_names import HSM_CONFIG_FILE
-from keystead.host.system import HostDisk
 from keystead.output.printing import print_result
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 
 MINIMAL_PLAN = StartupPlan(data="", known_as="localhost", listener=3, regions=(), account_id="")
 PLAN_WITH_EVERY_OPTION = replace(
@@ -195,12 +193,9 @@ def test_a_restored_directory_gets_the_shared_edits_and_the_others_are_named(tmp
     for name, fields in edits.items():
         Path("run", f"{name}.toml").write_text(dump(replace_fields(written[name], fields)))
 
-    publish_data_format_level(HostDisk(original / "domain"), 8)
-    add_settings_to_copy(original, restored)
     print_result(advise_start(restored))
     assert "this backup has no settings" in capsys.readouterr().err
 
-    publish_data_format_level(HostDisk(original / "domain"), 9)
     add_settings_to_copy(original, restored)
     print_result(advise_start(restored))
     told = capsys.readouterr().err

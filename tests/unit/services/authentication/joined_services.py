@@ -54,7 +54,7 @@ class Database:
         self.row: tuple[int, bytes] | None = None
         self.shown: tuple[int, bytes] | None = None
         self.has_histories = True
-        """False for format level 3."""
+        """False for stores that were last changed below format level 4."""
 
     async def fetch(self, _statement, _values=()):
         """Return the row."""
@@ -152,7 +152,7 @@ class Host:
         return self
 
     def _add_to_history(self, stored):
-        """Add a version, as commands do from format level 4 on."""
+        """Add a version, as commands do."""
         if not self.database.has_histories:
             return stored
         return record_change_in_history(self.credentials.current, stored, self.identity.operator, DEFAULT_TIME_MS)

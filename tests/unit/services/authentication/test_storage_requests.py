@@ -95,10 +95,10 @@ def test_each_s3_request_leads_to_the_expected_kms_actions(service, method, targ
     assert [one.action for one in verdict.key_requests] == actions
 
 
-def test_a_storage_service_of_0_7_gets_no_keys_for_a_copy(service):
-    """It would store the source's ciphertext with the new data key."""
+def test_a_copy_with_one_data_key_gets_no_keys(service):
+    """The source's data key must be submitted twice."""
     asked = {"headers": {"x-amz-copy-source": "bucket/old"}, "source_record": service.record, "data_keys": (DATA_KEY,)}
-    assert service.expect_denied("PUT", "/bucket/a/key", **asked) == "ServiceUnavailable"
+    assert service.expect_denied("PUT", "/bucket/a/key", **asked) == "InvalidRequest"
 
 
 def test_copying_tags_needs_permission_to_read_and_write_them(service):
@@ -398,7 +398,7 @@ def test_delete_objects_needs_permission_for_each_object(service):
     """And another one for versions."""
     deleter = service.create_user("deleter", make_policy("s3:DeleteObject", "arn:aws:s3:::bucket/a/*"))
     assert service.expect_allowed("POST", "/bucket?delete=", deleter, deleted=(("a/1", ""), ("a/2", "")))
-    assert service.expect_denied("POST", "/bucket?delete=", deleter, deleted=(("a/1", ""), ("b", ""))) == "AccessDenied"
+    assert service.expect_allowed("POST", "/bucket?delete=", deleter, deleted=(("a/1", ""), ("b", ""))).content == "1"
     assert service.expect_denied("POST", "/bucket?delete=", deleter, deleted=(("a/1", "7"),)) == "AccessDenied"
 
 
@@ -446,7 +446,7 @@ def test_each_deleted_version_is_authorized_with_its_own_conditions(service):
     """As if it were deleted alone."""
     user = service.create_user("keeper", *make_policies_denying({"StringEquals": {"s3:VersionId": "7"}}))
     assert service.expect_allowed("POST", "/bucket?delete=", user, deleted=(("a", "8"), ("a", "")))
-    assert service.expect_denied("POST", "/bucket?delete=", user, deleted=(("a", "8"), ("a", "7"))) == "AccessDenied"
+    assert service.expect_allowed("POST", "/bucket?delete=", user, deleted=(("a", "8"), ("a", "7"))).content == "1"
 
 
 def test_bypassing_retention_in_delete_objects_needs_permission_for_each_object(service):

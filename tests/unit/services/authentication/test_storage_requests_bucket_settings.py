@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.objects.documents import encode_document
 from keystead.primitives.labels import DomainSeparationLabel
-from keystead.primitives.sealing import NONCE_BYTES, unseal
+from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 from tests.unit.services.authentication.storage_authentication import OWNER, STRANGER, Service
 
 PUBLIC_LIST_STATEMENT = {
@@ -135,17 +135,14 @@ def test_a_bucket_policy_may_name_an_idle_action_with_any_resource(service, acti
     change(service, "PUT", "policy", format_policy(statement))
 
 
-def test_before_the_upgrade_is_finished_records_keep_the_released_format(service):
-    service.level, service.record = 3, b""
-    service.record = service.expect_allowed("PUT", "/bucket").record
-    assert (
-        service.expect_denied("PUT", "/bucket?publicAccessBlock=", body=format_block(BlockPublicAcls="true"))
-        == "InvalidRequest"
-    )
-    assert service.expect_denied("DELETE", "/bucket?ownershipControls=") == "InvalidRequest"
-    change(service, "PUT", "encryption", format_encryption(SSEAlgorithm="aws:kms", KMSMasterKeyID="alias/mine"))
+def test_a_record_with_the_six_fields_of_version_0_3_is_read(service):
+    """It has no public access block, and its default key applies without an encryption rule."""
     key, sealed = service.credentials.keys_and_settings.bucket_keys[0].secret, service.record[1:]
     fields = msgspec.msgpack.decode(
         unseal(key, DomainSeparationLabel.BUCKET, sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], b"\x01bucket")
     )
-    assert fields[4:] == ["", f"arn:aws:kms:us-east-1:{OWNER}:alias/mine"]
+    default_key, nonce = f"arn:aws:kms:us-east-1:{OWNER}:alias/mine", bytes(NONCE_BYTES)
+    old = msgspec.msgpack.encode([*fields[:5], default_key])
+    service.record = b"\x01" + nonce + seal(key, DomainSeparationLabel.BUCKET, nonce, old, b"\x01bucket")
+    assert json.loads(service.expect_allowed("PUT", "/bucket/a").key_requests[0].body)["KeyId"] == default_key
+    assert service.expect_denied("GET", "/bucket?publicAccessBlock=") == "NoSuchPublicAccessBlockConfiguration"

@@ -33,7 +33,7 @@ class DrillRequest(Message, frozen=True):
 
     target: str
     takes_warnings: bool = False
-    """Whether warnings may precede the answer. Version 0.10 neither sends nor reads this."""
+    """Always sent as true, because a pod of version 0.11 relays no warnings otherwise."""
 
 
 class _Expectation(Message, frozen=True):
@@ -109,7 +109,7 @@ def _ask_for_expectation(pipe: Pipe, target: str, dialog: Dialog) -> _Expectatio
     return cast("_Expectation", message)
 
 
-def send_expectation(pipe: Pipe, data: Path, command_data: Path, request: DrillRequest, dialog: Dialog) -> None:
+def send_expectation(pipe: Pipe, data: Path, command_data: Path, request: DrillRequest) -> None:
     """Answer a ``DrillRequest`` in the writer's container. Only ``command_data`` has the coordinator's sockets."""
     domain, target = require_installation(data).domain, request.target
     if target and read_policy(data) is None:  # backups are off, but a drill can still test a file
@@ -119,8 +119,7 @@ def send_expectation(pipe: Pipe, data: Path, command_data: Path, request: DrillR
     own = drill.require_own_target(data)
     is_own = target.rstrip("/") in {"", own.target.rstrip("/")}
     source = own if is_own else ReplayOptions(target, None)
-    if request.takes_warnings:
-        dialog = _RelayingDialog(pipe)
+    dialog = _RelayingDialog(pipe)
     check_memory = partial(MemoryCheck(DRILL_IN_POD, dialog).add_database, domain)
     knowledge = drill.read_host(data, source, dialog, check_memory, is_expected=is_own)
     drill.request_upload(data)

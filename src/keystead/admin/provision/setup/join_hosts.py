@@ -25,7 +25,6 @@ from keystead.admin.provision.setup.unapplied_options import (
     refuse_new_options,
     report_unapplied_options,
 )
-from keystead.admin.provision.up import read_certificate_names
 from keystead.backup.settings.reading import read_settings
 from keystead.backup.settings.value import InstallationSettings
 from keystead.backup.state import clones, copy_mark
@@ -60,7 +59,6 @@ _LINK_SERVICE_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(serv
 """Relative to the host's data directory."""
 _SETTINGS_REQUEST: Final = ("host", "settings", "request", "settings")
 _MODULE_PREFIX: Final = "module-"
-_WILDCARD_AND_LOOPBACK_ADDRESSES: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1"})  # noqa: S104 - nothing listens here
 
 
 class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -76,7 +74,7 @@ class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     documents: dict[str, bytes]
     """The domain's public documents by file name."""
     settings: InstallationSettings | None = None
-    """Without secrets. None while hosts of version 0.5, which reject this field, can still join."""
+    """Without secrets. None only in an invitation that was written below format level 6."""
 
 
 class HostJoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -260,28 +258,14 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
     if as_json:
         print_json({"invitation": str(output), "domain": invitation.domain, "fingerprint": fingerprint})
     print_message(f"the fingerprint of {output.name} is {fingerprint}")
-    joining = format_command(
-        "join", output.name, "--fingerprint", fingerprint, *_suggest_join_options(root, invitation)
-    )
+    joining = format_command("join", output.name, "--fingerprint", fingerprint, *_suggest_join_options(root))
     print_message(f"written: {output}; next, on the new host: {joining}")
     return ExitStatus.DONE
 
 
-def _suggest_join_options(root: Path, invitation: Invitation) -> Iterator[str]:
-    """Yield the ``keystead join`` options that give a new host the same client-facing settings as this host.
-
-    Placeholders are uppercase.
-    """
+def _suggest_join_options(root: Path) -> Iterator[str]:
+    """Yield the ``keystead join`` options that the invitation cannot supply. Placeholders are uppercase."""
     yield from ("--start", "--name", "NAME", "--address", f"HOST:{production.LINK_PORT}")
-    file = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.FRONT_END_SERVICE}.toml"
-    front_end = load(file, schema.CryptographyConfiguration) if file.exists() else None
-    if invitation.settings is None and front_end is not None and front_end.tls_cert and front_end.tls_key:
-        yield from ("--host", front_end.host if front_end.host in _WILDCARD_AND_LOOPBACK_ADDRESSES else "HOST")
-        if Path(front_end.tls_cert) == production.CERTIFICATE_FILE:
-            for name in read_certificate_names(prepend_root_directory(root, production.CERTIFICATE_FILE)):
-                yield from ("--tls-name", name)
-        else:
-            yield from ("--tls-cert", front_end.tls_cert, "--tls-key", front_end.tls_key)
     if (
         prepend_root_directory(root, production.STATE_DIRECTORY)
         / service_names.COORDINATOR_SERVICE

@@ -1,6 +1,6 @@
 """Finds stored lifecycle rules that the service would reject, because they can delete more than their owner intends.
 
-Version 0.4 accepts such rules. They are only reported, since nobody but the owner knows what they should select.
+Such rules are only reported, since nobody but the owner knows what they should select.
 """
 
 import asyncio

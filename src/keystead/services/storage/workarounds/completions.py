@@ -49,7 +49,7 @@ class CompletionGuard:
         if not self._is_seaweedfs:
             return
         attempt, _ = await self._store.get(self._attempt_path)
-        # Version 0.5 records no attempts, but each of them leaves a part with the manifest.
+        # An upload from version 0.5 has no record of attempts, but each of them left a part with the manifest.
         if attempt or (has_unlisted_parts and await self._find_versions()):
             raise ServiceError(
                 "NoSuchUpload",

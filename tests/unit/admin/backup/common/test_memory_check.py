@@ -73,14 +73,13 @@ def test_a_drill_on_a_host_warns_first_and_its_advice_works(site, host):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("little_memory")
-@pytest.mark.parametrize("takes_warnings", [False, True])
-def test_the_warning_of_a_pod_reaches_an_operator_whose_version_can_read_it(host, monkeypatch, capsys, takes_warnings):
+def test_the_warning_of_a_pod_reaches_the_operator(host, monkeypatch, capsys):
     monkeypatch.setattr(drill, "wait_for_upload", lambda *_: None)
     answers = io.BytesIO()
-    request = pod_drill.DrillRequest("", takes_warnings)
-    pod_drill.send_expectation(Pipe(io.BytesIO(), answers), host.data, host.data, request, TerminalDialog())
+    request = pod_drill.DrillRequest("", takes_warnings=True)
+    pod_drill.send_expectation(Pipe(io.BytesIO(), answers), host.data, host.data, request)
     capsys.readouterr()
     pipe = Pipe(io.BytesIO(answers.getvalue()), io.BytesIO())
     expected = pod_drill._ask_for_expectation(pipe, "", TerminalDialog())  # noqa: SLF001
     assert expected.knowledge.inventories[0].key_ids == [host.first_key]
-    assert ("without --namespace" in capsys.readouterr().err) == takes_warnings
+    assert "without --namespace" in capsys.readouterr().err

@@ -145,11 +145,11 @@ def test_a_rehearsal_stays_out_of_the_target_of_a_running_original(pods):
     assert "another backup.target" in writer.problem
 
 
-def test_nothing_is_written_that_the_previous_version_could_not_restore(pods):
-    publish_data_format_level(HostDisk(pods.host.data / "domain", public=True), 5)
+def test_nothing_is_written_before_the_coordinator_has_migrated_the_data(pods):
+    publish_data_format_level(HostDisk(pods.host.data / "domain", public=True), 10)
     writer = pods.create_writer()
     assert not writer.run_round()
-    assert "keystead --namespace kms upgrade status" in writer.problem
+    assert "backups wait for the coordinator" in writer.problem
 
 
 def move_backups(pods, site, name):

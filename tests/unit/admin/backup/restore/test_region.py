@@ -311,9 +311,11 @@ def test_one_restore_covers_all_regions_and_names_one_without_backups(site):
     assert site.restore("--data", "new/regions/us-west-2")["region"] == "us-west-2"
 
 
-def test_backups_keep_their_format_until_the_upgrade_is_finished(site):
-    (file,) = site.create_host(level=5).set_up().stream.glob("*.age")
+def test_a_backup_of_version_0_5_is_restored_although_it_names_no_regions(site, monkeypatch):
+    monkeypatch.setattr("keystead.admin.backup.common.writer._list_regions", lambda _data: {})
+    (file,) = site.create_host().set_up().stream.glob("*.age")
     assert b"keystead-domain" not in file.read_bytes()
+    assert site.restore()["gaps"] == []
 
 
 def test_every_kind_of_restore_names_the_revocations_that_it_loses(site, host):

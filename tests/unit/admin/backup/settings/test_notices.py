@@ -20,7 +20,6 @@ from keystead.core.backup.catalog import BackupPolicy
 from keystead.core.backup.notices import BackupChoices, Notice, open_notice, seal_notice
 from keystead.core.journal import Checkpoint
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, SealError
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.persistence.history import lost_changes
 from keystead.primitives import age
 from tests.unit.admin.backup import shipping_host
@@ -33,7 +32,6 @@ OLD_KEY, NEW_KEY = age.Identity(bytes(32)), age.Identity(bytes(range(32)))
 @pytest.fixture
 def snapshot(host):
     """Return the choices of the host's snapshot."""
-    publish_data_format_level(host.documents, 5)
     choices = BackupChoices(str(host.target), ("old",))
     write_policy(host.data, BackupPolicy("", choices.recipients))
     notices.record_choices(host.data, None, host.settings, choices)
@@ -154,7 +152,6 @@ def test_a_notice_under_another_key_is_ignored(host, snapshot):
 
 
 def test_a_notice_that_cannot_be_stored_matters_only_if_there_are_old_settings(host):
-    publish_data_format_level(host.documents, 5)
     shutil.rmtree(host.target)
     assert not notices.record_choices(host.data, None, host.settings, BackupChoices(str(host.target)))
     choices = BackupChoices(str(host.target), ("new",))
@@ -162,11 +159,6 @@ def test_a_notice_that_cannot_be_stored_matters_only_if_there_are_old_settings(h
     message = " ".join([warning.text, *warning.details])
     assert "old settings" in message
     assert "delete" not in message
-
-
-def test_no_notice_is_written_before_the_upgrade_is_finished(host):
-    replace_key(host)
-    assert not list(host.target.glob("*/settings-*"))
 
 
 def test_setup_takes_nothing_from_a_notice_that_would_expose_or_delete_more():

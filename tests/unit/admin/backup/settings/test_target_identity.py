@@ -9,8 +9,6 @@ from keystead.backup.state.continuous_files import read_catalog, read_other_back
 from keystead.errors import ChangesStopped
 from keystead.host import volumes
 from keystead.host.exit_status import ExitStatus
-from keystead.host.system import HostDisk
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from tests.simulators import backup_host
 from tests.simulators.bucket import running_bucket, write_settings
 from tests.unit.admin.backup import commanded_host
@@ -114,13 +112,6 @@ def test_the_end_of_an_old_directory_does_not_end_the_one_that_it_is_copied_into
         for digit in "0f":
             shutil.copy(notice, host.stream / f"{notice.name[:-16]}{digit * 16}")
     assert site.restore()["gaps"] == []
-
-
-@pytest.mark.usefixtures("old", "new")
-def test_a_move_that_the_previous_version_would_not_understand_waits_for_the_upgrade(site, host):
-    publish_data_format_level(HostDisk(host.data / "domain", public=True), 10)
-    assert "upgrade finish" in set_up(host, "new.toml", status=ExitStatus.REFUSED)
-    assert restore(site, "old.toml")["gaps"] == []
 
 
 def test_a_setup_refuses_a_mount_point_in_fstab_without_its_share(site, host, monkeypatch):

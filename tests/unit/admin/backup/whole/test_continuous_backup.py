@@ -21,13 +21,12 @@ from keystead.cli.app import run_cli as run_command
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.errors import ChangesStopped, ForbiddenError, KeysteadError, OperatorError
+from keystead.errors import ChangesStopped, KeysteadError, OperatorError
 from keystead.host.terminal import ExitStatus
 from keystead.output.printing import TerminalDialog, print_result
-from keystead.persistence.domain.domain_directory import DomainTokenFiles, publish_data_format_level
+from keystead.persistence.domain.domain_directory import DomainTokenFiles
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
-from tests.backup_files import start_continuous_backup
 from tests.unit.admin.backup.shipping_host import STREAM_KEY, host, open_users
 
 __all__ = ["host"]
@@ -394,9 +393,6 @@ def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
     restoring = ["restore", str(host.folder / "base"), "--data", str(host.folder / "restored")]
     for options in (["--until", "2030-01-01T00:00Z"], ["--changes-from", str(host.target), "--until", "2030-01-01"]):
         assert run_command([*restoring, *options]) == ExitStatus.USAGE
-    publish_data_format_level(host.documents, 3)
-    with pytest.raises(ForbiddenError, match="until the upgrade is finished"):
-        start_continuous_backup(host.data, host.target)
     assert "hunter2" not in capsys.readouterr().err
     assert settings.read_bytes() == before
     assert not (host.folder / "restored").exists()

@@ -13,14 +13,13 @@ from keystead.admin.backup.common.omissions import describe_missing_settings
 from keystead.admin.provision.existing_host import read_configurations
 from keystead.admin.provision.setup.inherit import apply_settings
 from keystead.backup.settings.reading import read_settings
-from keystead.backup.settings.value import read_settings_file
+from keystead.backup.settings.value import SETTINGS_FILE, read_settings_file
 from keystead.backup.state import continuous_files, state_files
 from keystead.core.backup.catalog import BackupPolicy
 from keystead.host.certificate_store import read_trust
 from keystead.host.config.shared_fields import list_differences, summarize_settings
 from keystead.host.endpoint import read_endpoint_file
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE
 from tests.acceptance.production_hosts import ProductionHost
 from tests.backup_files import write_unencrypted_file
 from tests.certificates import create_localhost_certificate
@@ -133,8 +132,8 @@ def test_an_address_of_the_lost_host_does_not_become_every_address(original, new
 
 
 def test_a_backup_without_settings_asks_for_the_name_that_clients_use(original, new, capsys):
-    (original / STATE / "domain" / DATA_FORMAT_LEVEL_FILE).write_text("5")
-    assert run(f"init --take-over --root {restore_host(original, new)}") == ExitStatus.USAGE
+    (restore_host(original, new) / STATE / "incoming" / SETTINGS_FILE).unlink()
+    assert run(f"init --take-over --root {new}") == ExitStatus.USAGE
     assert "--tls-name" in capsys.readouterr().err
     assert run(f"init --take-over --tls-name keys.example --root {new}") == 0
 

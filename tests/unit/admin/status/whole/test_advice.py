@@ -6,7 +6,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
-import pytest
 from msgspec.structs import replace
 
 from keystead.admin.backup.restore.start_advice import format_start_command
@@ -23,8 +22,6 @@ from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.endpoint import Endpoint, write_endpoint_file
 from keystead.host.service_names import format_monitoring_address
-from keystead.host.system import HostDisk
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.security_module.event_log import EventLog
 from tests.unit.admin.status import examples
 from tests.unit.admin.status.examples import READY, SOUND
@@ -74,12 +71,9 @@ def test_a_backup_that_a_rollback_has_paused_does_not_blame_the_target():
     assert "target" not in step
 
 
-@pytest.mark.parametrize("level", [5, 6])
-def test_the_configuration_is_outside_the_backups_only_if_they_lack_the_settings(tmp_path, level):
-    data = tmp_path / "var/lib/keystead"
-    (data / "domain").mkdir(parents=True)
-    publish_data_format_level(HostDisk(data / "domain", public=True), level)
-    assert (f"{tmp_path}/etc/keystead" in coverage.list_uncovered(data, SOUND.endpoint, None, {})) == (level == 5)
+def test_the_backups_lack_only_a_part_of_the_configuration(tmp_path):
+    uncovered = coverage.list_uncovered(tmp_path / "var/lib/keystead", SOUND.endpoint, None, {})
+    assert f"paths, trust pins and comments in {tmp_path}/etc/keystead" in uncovered
 
 
 def test_the_archiver_of_a_pod_is_judged_like_that_of_a_host():
