@@ -29,6 +29,7 @@ def check_identity_service_listed(data: Path, domain: str) -> bool:
     from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key  # noqa: PLC0415  # slow to import
 
     load_or_create_operator_key(key, IDENTITY_SERVICE, SystemRandomness())
+    finish = ["upgrade", "finish", "--data", str(data)]
     request = ["domain", "request", "--data", str(data)]
     if operator_key := find_first_operator_key(data):
         request += ["--sign-with", str(operator_key), "--yes"]  # the key never leaves this host, so nobody compares it
@@ -36,6 +37,6 @@ def check_identity_service_listed(data: Path, domain: str) -> bool:
     program = find_keystead_executable()
     terminal.try_print_message(
         "roles and AWS IAM stay off, because the domain does not list the identity service",
-        f"to turn them on at the next start, run: {program} {shlex.join(request)}",
+        f"to turn them on at the next start, run: {program} {shlex.join(finish)} && {program} {shlex.join(request)}",
     )
     return False
