@@ -114,10 +114,7 @@ lock: $(PROGRAMS)/.installed ## resolve the newest allowed dependencies and writ
 	cp requirements/dev.lock requirements/test.lock # the next step keeps these versions
 	$(LOCK) pyproject.toml --group test --group check --group schema -o requirements/test.lock
 	$(LOCK) --upgrade pyproject.toml -c requirements/dev.lock -o requirements/run.lock
-	$(LOCK) --upgrade pyproject.toml --extra client -c requirements/dev.lock -o requirements/client.lock
-	$(LOCK) --upgrade pyproject.toml --extra console -c requirements/dev.lock -o requirements/console.lock
 	$(LOCK) --upgrade pyproject.toml --extra hsm -c requirements/dev.lock -o requirements/hsm.lock
-	$(LOCK) --upgrade pyproject.toml --extra s3 -c requirements/dev.lock -o requirements/s3.lock
 	$(LOCK) --upgrade pyproject.toml --extra storage -c requirements/dev.lock -o requirements/storage.lock
 	$(LOCK) --upgrade pyproject.toml --extra traces -c requirements/dev.lock -o requirements/traces.lock
 	$(LOCK) --upgrade --group build -c requirements/dev.lock -o requirements/build.lock

@@ -46,7 +46,7 @@ def render_sbom(source: Path, version: str, commit: str, timestamp: int) -> str:
 
 
 def _list_libraries(source: Path, lock_names: list[str]) -> list[dict[str, Any]]:
-    """Return a component for each package that these lock files pin. An extra without packages has no lock file."""
+    """Return a component for each package that these lock files pin."""
     locks_by_pin: dict[tuple[str, str], list[Path]] = defaultdict(list)
     for lock in sorted((source / "requirements").glob("*.lock")):
         if lock.stem in lock_names:

@@ -32,7 +32,7 @@ buildah add debian /srv/root.tar
 buildah config --env PIP_CERT=/etc/trusted.pem --env PATH=/usr/sbin:/usr/bin debian
 buildah commit debian localhost/debian
 buildah build --pull=never --network=host --ulimit nofile=4096:4096 --ulimit nproc=4096:4096 --tag keystead \
-    --build-arg DEBIAN=localhost/debian --build-arg LOCK=s3 --output /mnt/root --file /media/{_CONTAINERFILE} /media
+    --build-arg DEBIAN=localhost/debian --output /mnt/root --file /media/{_CONTAINERFILE} /media
 buildah inspect --type image keystead > /mnt/image.json
 """
 
@@ -102,7 +102,7 @@ def write_archive(images: Mapping[str, Image], file: Path) -> None:
 
 
 def _build_base() -> Path:
-    inputs = [REPOSITORY / _CONTAINERFILE, REPOSITORY / "requirements" / "s3.lock"]
+    inputs = [REPOSITORY / _CONTAINERFILE, REPOSITORY / "requirements" / "run.lock"]
     return _build_once(f"base-{_hash_files(inputs)}", _run_containerfile)
 
 

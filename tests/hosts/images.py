@@ -23,7 +23,7 @@ STAMP_FILE = "installed"
 _CACHE = REPOSITORY / "build" / "hosts"
 """Caches the packages and the last disk, because installing them takes a minute."""
 _CHECKOUT_PATHS = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "docs", "requirements", "src")
-_LOCKS = ("run", "build", "hsm", "s3", "storage", "patroni")
+_LOCKS = ("run", "build", "hsm", "storage", "patroni")
 _PIP_CONFIGURATION = "[global]\nno-index = true\nfind-links = /opt/packages\n"
 _INSTALL_RELEASE_SCRIPT = f"""
 rm -r /opt/keystead-*

@@ -20,7 +20,6 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, UsageError
 from keystead.host.config.schema import AuditConfiguration
 from keystead.host.config.toml_io import load
-from keystead.host.optional_packages import format_install_command
 from keystead.host.pem_files import load_certificate_chain, open_pem_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.volume_monitor import VolumeMonitor
@@ -115,12 +114,8 @@ def open_archive(location: str, authorities: str = "") -> Archive:
         return DirectoryArchive(Path(location), HostDisk, find_missing_volume)
     if not location.startswith(_S3_SCHEME):
         raise UsageError(f"{location} is neither an archive nor a log collector", _DOCUMENTATION_HINT)
-    try:
-        from keystead.services.archiver.s3 import BucketArchive  # noqa: PLC0415  # an optional dependency
-    except ImportError:
-        raise OperatorError(
-            "archives in S3 need boto3", f"run {format_install_command('s3', 'boto3')}; {_DOCUMENTATION_HINT}"
-        ) from None
+    from keystead.services.archiver.s3 import BucketArchive  # noqa: PLC0415 - boto3 is slow to import
+
     try:
         return BucketArchive(location, authorities)
     except (FormatError, PeerUnavailable) as error:

@@ -1,1 +1,1 @@
-"""The commands for people who use keys. They are ordinary clients of the front end, and need the ``client`` extra."""
+"""The commands for people who use keys. They are ordinary clients of the front end."""

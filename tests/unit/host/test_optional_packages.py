@@ -15,10 +15,12 @@ def test_a_hint_never_names_keystead_with_an_extra(tmp_path: Path, monkeypatch: 
     """An index may have a stranger's package of that name."""
     monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
     (tmp_path / ".venv").mkdir()
-    assert format_install_command("s3", "boto3").endswith("-m pip install boto3")
+    assert format_install_command("hsm", "python-pkcs11").endswith("-m pip install python-pkcs11")
     (tmp_path / "requirements").mkdir()
-    (tmp_path / "requirements" / "s3.lock").touch()
-    assert format_install_command("s3", "boto3").endswith(f"--require-hashes -r {tmp_path}/requirements/s3.lock")
+    (tmp_path / "requirements" / "hsm.lock").touch()
+    assert format_install_command("hsm", "python-pkcs11").endswith(
+        f"--require-hashes -r {tmp_path}/requirements/hsm.lock"
+    )
     source = Path(__file__).parents[3] / "src"
     assert [path for path in source.rglob("*.py") if "install keystead[" in path.read_text()] == []
 
@@ -39,7 +41,7 @@ def test_a_hint_uses_the_installer_of_the_environment(tmp_path, monkeypatch, fil
         (environment / name).write_text(text)
     monkeypatch.setattr(sys, "prefix", str(environment))
     monkeypatch.setattr(sys, "executable", "PYTHON")
-    assert format_install_command("s3", "boto3") == f"{start} boto3"
+    assert format_install_command("hsm", "python-pkcs11") == f"{start} python-pkcs11"
 
 
 def test_traces_that_cannot_be_sent_are_reported_at_startup(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,8 +7,7 @@ from urllib.parse import urlsplit
 from keystead.backup.state.state_files import BackupSettings, S3Settings
 from keystead.backup.target.targets import BackupTarget, DirectoryTarget, SegmentStore
 from keystead.core.backup.segments import derive_stream_id
-from keystead.errors import OperatorError, PeerUnavailable, UsageError
-from keystead.host.optional_packages import format_install_command
+from keystead.errors import PeerUnavailable, UsageError
 
 if TYPE_CHECKING:
     from keystead.backup.target.s3 import BucketTarget
@@ -64,12 +63,8 @@ def open_bucket(
         raise UsageError(
             f"{target} needs credentials", f"specify a file with --s3-settings; see {CONTINUOUS_BACKUP_DOCS_PATH}"
         )
-    try:
-        from keystead.backup.target.s3 import BucketTarget  # noqa: PLC0415 - optional
-    except ImportError:
-        raise OperatorError(
-            "a backup target in S3 needs boto3", f"run {format_install_command('s3', 'boto3')}"
-        ) from None
+    from keystead.backup.target.s3 import BucketTarget  # noqa: PLC0415 - boto3 is slow to import
+
     try:
         prefix = "".join(f"{part}/" for part in (url.path.strip("/"), stream_id) if part)
         return BucketTarget(url.netloc, prefix, s3, max_s3_attempts)
