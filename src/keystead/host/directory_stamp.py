@@ -15,7 +15,7 @@ from typing import Final
 
 from keystead.errors import ForbiddenError
 from keystead.host.birth_time import NS_PER_SECOND, read_birth_time_ns
-from keystead.host.data_directory import DOMAIN_DIRECTORY, GIT_IGNORE_FILE, INSTALLATION_FILE
+from keystead.host.data_directory import GIT_IGNORE_FILE
 from keystead.host.safe_paths import read_shared_file
 
 _LOCK_FILE: Final = "lock"
@@ -47,7 +47,7 @@ def hide_from_git(directory: Path, name: str = "") -> None:
 
 def require_stamp(data: Path) -> None:
     """Raise ForbiddenError if a directory that the user did not name has contents that may be a stranger's."""
-    if has_valid_stamp(data) or _was_started_before_stamps(data) or _is_unused(data):
+    if has_valid_stamp(data) or _is_unused(data):
         return
     option = f"--data {shlex.quote(str(data))}"
     raise ForbiddenError(
@@ -78,28 +78,6 @@ def has_stamp_of_another_directory(data: Path) -> bool:
         return (data / _LOCK_FILE).lstat().st_size > 0 and not has_valid_stamp(data)
     except OSError:
         return False
-
-
-def _was_started_before_stamps(data: Path) -> bool:
-    """Return whether the files are as ``keystead up`` of version 0.4 left them, with an empty lock file."""
-    try:
-        lock = (data / _LOCK_FILE).lstat()
-        domain = (data / DOMAIN_DIRECTORY).lstat()
-        genesis = (data / DOMAIN_DIRECTORY / "genesis").lstat()
-        born_ns = read_birth_time_ns(data / _LOCK_FILE)
-    except OSError:
-        return False
-    if not (_is_own_file(lock) and lock.st_size == 0 and stat.S_ISDIR(domain.st_mode) and _is_own_file(genesis)):
-        return False
-    # An archive can set modes, but it also sets the modification time, which then differs from the creation time.
-    if stat.S_IMODE(lock.st_mode) != _LOCK_FILE_MODE or lock.st_mtime_ns != born_ns:
-        return False
-    if lock.st_ctime_ns == born_ns:
-        # Git applies one umask to all files, so it cannot create a private file beside a public one.
-        return bool(genesis.st_mode & stat.S_IROTH)
-    # After a chmod, modes say nothing. Git creates files in the order of their names, but a first start locks first.
-    installation = data / INSTALLATION_FILE
-    return installation.exists() and born_ns < read_birth_time_ns(installation)
 
 
 def _is_unused(data: Path) -> bool:

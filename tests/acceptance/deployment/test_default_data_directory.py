@@ -36,9 +36,8 @@ def test_a_restored_directory_is_trusted_and_a_copy_after_one_start(tmp_path: Pa
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", ["4", "*"], ids=["without a stamp", "last"])
-def test_the_directory_of_a_release_is_trusted(tmp_path: Path, release: str) -> None:
-    program = find_last_release_file(f"{release}/program.tar.xz")
+def test_the_directory_of_the_last_release_is_trusted(tmp_path: Path) -> None:
+    program = find_last_release_file("*/program.tar.xz")
     subprocess.run(["tar", "-xf", program], check=True)
     command = [sys.executable, "-m", "keystead", "up", "--port", "0"]
     environment = {"PYTHONPATH": str(tmp_path)}

@@ -33,14 +33,13 @@ CLONE = (
 
 @pytest.fixture(autouse=True)
 def original(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return a directory without a stamp, as version 0.4 creates it."""
+    """Return a directory without a stamp."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("KEYSTEAD_DATA", raising=False)
     directory = DataDirectory(tmp_path / "original")
     directory.prepare()
     os.close(directory.lock())
     HostDisk(directory.path / "domain", public=True).write("genesis", b"genesis")
-    wait_for_later_file_times(directory.path / "lock")
     (directory.path / "installation.toml").touch()
     return directory.path
 
@@ -94,18 +93,17 @@ def test_a_copy_is_refused_until_it_is_stamped(original: Path, copy: str, *, has
     require_stamp(DATA)
 
 
-@pytest.mark.parametrize("has_stamp", [False, True])
-def test_the_original_is_accepted_also_after_a_move(original: Path, *, has_stamp: bool) -> None:
-    if has_stamp:
-        write_stamp(original)
+def test_the_original_is_accepted_also_after_a_move(original: Path) -> None:
+    write_stamp(original)
     original.rename(DATA)
     require_stamp(DATA)
 
 
-def test_a_directory_from_before_stamps_is_accepted_after_chmod(original: Path) -> None:
+def test_a_directory_without_a_stamp_has_to_be_named_once(original: Path) -> None:
     original.rename(DATA)
-    remove_access_of_others()
-    require_stamp(DATA)
+    with pytest.raises(ForbiddenError, match=REFUSAL) as refusal:
+        require_stamp(DATA)
+    assert "keystead up --data keystead-data" in refusal.value.next_step
 
 
 def test_the_stamps_survive_chmod_but_not_an_edit(original: Path, monkeypatch: pytest.MonkeyPatch) -> None:
