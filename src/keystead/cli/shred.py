@@ -107,11 +107,10 @@ def verify(  # noqa: PLR0913, options of a command
         typer.Option(
             "--format",
             metavar="NUMBER",
-            min=1,
+            min=2,
             max=2,
-            help="Format of the statement. 2 is recommended: it explains the erasure in plain words, and gives dates. "
-            "Older verifiers read only 1.",
-            show_default="1",
+            help="Format of the statement. Only 2 is written. Statements of format 1 still verify.",
+            show_default="2",
         ),
     ] = None,
     note: Annotated[
@@ -159,7 +158,6 @@ def verify(  # noqa: PLR0913, options of a command
             "ask the operators for a statement; a receipt needs --data, or --domain-directory and --domain",
         )
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    finder = None if statement_format in {None, 1} else find_claims
     cluster = get_selected_cluster()
     fetch_record = None if cluster is None else partial(fetch_key_record, cluster)
     raise typer.Exit(
@@ -168,7 +166,7 @@ def verify(  # noqa: PLR0913, options of a command
             receipt,
             statement=statement,
             notes=note or (),
-            find_claims=finder,
+            find_claims=find_claims,
             fetch_record=fetch_record,
             as_json=as_json,
         )

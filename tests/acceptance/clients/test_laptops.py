@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from keystead.admin.domain.shred_receipts import build_statement
 from keystead.cli.app import build_cli, run_cli
 from keystead.cli.platforms import CLIENT_COMMANDS, run_client_cli
+from keystead.core.keys.erasure_text import Claims
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.console_data import OWNER_PRIVATE_KEY, encode_owner_public_key
 from tests.acceptance.probes import wait_until
@@ -141,7 +142,7 @@ def test_an_imported_profile_opens_the_console(laptop: Laptop, service: Service,
 
 def test_a_statement_is_verified_with_the_client_alone(laptop: Laptop) -> None:
     domain = BoundedDomain().shred_new_key().rotate()
-    statement = build_statement(domain.make_receipt(), domain.read_directory(), ["給与"])
+    statement = build_statement(domain.make_receipt(), domain.read_directory(), ["給与"], Claims())
     (laptop.home / "erasure.txt").write_bytes(statement.replace(b"\n", b"\r\n"))
     assert "給与" in laptop.run(f"shred verify erasure.txt --domain {domain.state.domain.hex()}").decode()
 

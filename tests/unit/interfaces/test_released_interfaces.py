@@ -34,6 +34,8 @@ ACCEPTED_CHANGES: set[tuple[str, str]] = {
     ("command/backup/settle/--not-rotated", "entry"),
     ("command/backup/settle/--rotated", "entry"),
     ("command/backup/settle/argument 1", "entry"),
+    ("command/shred/verify/--format", "default"),
+    ("command/shred/verify/--format", "minimum"),
 }
 """Each changed entry and fact. The breaking changes of this version must list them all."""
 

@@ -147,13 +147,13 @@ def verify_receipt(
     *,
     statement: Path | None = None,
     notes: Sequence[str] = (),
-    find_claims: ClaimsFinder | None = None,
+    find_claims: ClaimsFinder = lambda *_: Claims(),
     fetch_record: RecordReader | None = None,
     as_json: bool,
 ) -> int:
     """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it.
 
-    ``statement`` names a new file for a customer, with these notes. With ``find_claims``, it has format 2.
+    ``statement`` names a new file for a customer, with these notes and the dates from ``find_claims``.
     ``fetch_record`` is for a data directory that does not lead to the database.
     """
     if source.directory is None and source.domain is not None:
@@ -184,7 +184,7 @@ def verify_receipt(
     report = msgspec.structs.replace(report, key_record=key_record)
     if statement is not None:
         data = source.data if source.directory is None else None
-        claims = find_claims(receipt, data, body, domain) if find_claims else None
+        claims = find_claims(receipt, data, body, domain)
         files.write_new_file(statement, build_statement(encoded, domain, notes, claims))
     return _print_report(report, statement, as_json=as_json)
 
@@ -206,10 +206,8 @@ def _print_report(report: ReceiptReport, statement: Path | None, *, as_json: boo
     return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
 
 
-def build_statement(
-    receipt: bytes, domain: DomainDirectory, notes: Sequence[str], claims: Claims | None = None
-) -> bytes:
-    """Return the statement for a receipt, in format 2 if it has claims; raises OperatorError."""
+def build_statement(receipt: bytes, domain: DomainDirectory, notes: Sequence[str], claims: Claims) -> bytes:
+    """Return the statement for a receipt; raises OperatorError."""
     if not statements.are_valid_notes(notes):
         raise errors.UsageError(
             "a --note is empty, too long or has a control character, or there are too many",
@@ -220,8 +218,7 @@ def build_statement(
         for predecessor, successor in domain.iter_verified_tokens():
             promises = domain.read_promises_to_install_token(predecessor, successor)
             tokens.append(statements.InstalledToken(successor.base, successor.encoded, promises))
-        fields = (receipt, domain.genesis, tuple(tokens), tuple(notes))
-        proof = statements.ErasureProof(*fields) if claims is None else statements.ProofWithClaims(*fields, claims)
+        proof = statements.ProofWithClaims(receipt, domain.genesis, tuple(tokens), tuple(notes), claims)
         return statements.encode_statement(proof, statements.verify_proof(proof, domain.domain))
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(

@@ -59,7 +59,7 @@ def finish_erasures(data: Path, approval: Approval, output: Path, options: drop.
 
 def _advise_statement(receipt: WrittenReceipt, data: Path) -> Remark:
     statement = Path(receipt.file).with_suffix(".txt")
-    command = format_command("shred", "verify", receipt.file, "--statement", statement, "--format", "2", data=data)
+    command = format_command("shred", "verify", receipt.file, "--statement", statement, data=data)
     return Remark(f"to verify a receipt, and write a statement for a customer: {command}")
 
 

@@ -37,10 +37,16 @@ def directory(tmp_path_factory):
     return folder
 
 
+def convert_to_format_1(content, domain):
+    """Return the statement in the format that customers still have, but that nothing writes any more."""
+    newer = statements._decode_proof(content)  # noqa: SLF001 - to leave out its claims
+    proof = statements.ErasureProof(newer.receipt, newer.genesis, newer.tokens, newer.notes)
+    return statements.encode_statement(proof, statements.verify_proof(proof, domain))
+
+
 @pytest.fixture(scope="module")
 def content(directory):
-    domain = DomainDirectory(HostDisk(directory, public=True), DOMAIN)
-    return build_statement(bytes.fromhex(FIXTURE["receipt"]), domain, ["Acme"])
+    return convert_to_format_1(build_format_2(directory, Claims()), DOMAIN)
 
 
 def test_format_1_never_changes(content):
@@ -96,6 +102,7 @@ def test_away_from_the_host_only_a_possible_time_of_the_receipt_is_claimed(
     os.utime(receipt, (0, marked // 1000 + 1 + days_after_marking * 86_400))
     verify = ["shred", "verify", "--domain-directory", str(directory), "--domain", DOMAIN.hex(), str(receipt)]
     assert run_cli([*verify, "--format", "2"]) == ExitStatus.USAGE
+    assert run_cli([*verify, "--format", "1", "--statement", str(file)]) == ExitStatus.USAGE
     assert run_cli([*verify, "--format", "2", "--statement", str(file)]) == ExitStatus.DONE
     claims = statements.verify_statement(file.read_bytes(), DOMAIN).claims
     assert claims == Claims(completed_by=marked // statements.DAY_MS if is_known else 0)
@@ -161,7 +168,8 @@ def test_promises_do_not_make_a_forged_token_valid():
     domain = BoundedDomain(modules=1).shred_new_key().rotate()
     receipt, module = domain.make_receipt(), domain.hosts[0].module.identity
     domain.retire()
-    proof = statements._decode_proof(build_statement(receipt, domain.read_directory(), []))  # noqa: SLF001 - likewise
+    content = build_statement(receipt, domain.read_directory(), [], Claims())
+    proof = statements._decode_proof(content)  # noqa: SLF001 - likewise
     token = flip_last_bit(proof.tokens[-1].token)
     promise = sign_promise_to_install_domain_token(
         domain.state.domain, decode_body(token).predecessor, hash_token(token), module.id, module.signing
@@ -202,7 +210,9 @@ def test_a_statement_is_written_and_checked_with_a_domain_directory(directory, c
     assert run_cli([*write, "two\nlines"]) == ExitStatus.USAGE
     assert run_cli([*write, "Acme"]) == ExitStatus.DONE
     assert run_cli([*write, "Other"]) == ExitStatus.REFUSED
-    assert file.read_bytes() == content
+    assert statements.verify_statement(file.read_bytes(), DOMAIN).claims is not None
+    assert run_cli([*verify, str(file)]) == ExitStatus.DONE
+    file.write_bytes(content)
     assert run_cli([*verify, str(file)]) == ExitStatus.DONE
     file.write_bytes(content.replace(b"does not cover", b"covers"))
     assert run_cli([*verify, str(file)]) == ExitStatus.REFUSED
@@ -211,7 +221,7 @@ def test_a_statement_is_written_and_checked_with_a_domain_directory(directory, c
 def test_no_statement_is_written_for_a_forged_receipt(directory):
     domain = DomainDirectory(HostDisk(directory, public=True), DOMAIN)
     with pytest.raises(errors.ForbiddenError):
-        build_statement(flip_last_bit(bytes.fromhex(FIXTURE["receipt"])), domain, [])
+        build_statement(flip_last_bit(bytes.fromhex(FIXTURE["receipt"])), domain, [], Claims())
 
 
 @pytest.mark.slow
@@ -224,7 +234,9 @@ def test_old_receipts_outlive_pruning_and_their_signers():
     domain.remove(domain.hosts[0])
     domain.rotate(3)
     for receipt in receipts:
-        content = build_statement(receipt, domain.read_directory(), [])
+        content = convert_to_format_1(
+            build_statement(receipt, domain.read_directory(), [], Claims()), domain.state.domain
+        )
         assert statements.verify_statement(content, domain.state.domain).receipt == receipt
         assert b"whoever has their old disks" in content
 
@@ -234,7 +246,9 @@ def test_a_pending_erasure_is_not_called_complete(tmp_path, capsys):
     domain = BoundedDomain(modules=3).shred_new_key()
     domain.remove(domain.hosts[-1])
     receipt = domain.rotate().make_receipt()
-    (tmp_path / "file").write_bytes(build_statement(receipt, domain.read_directory(), []))
+    (tmp_path / "file").write_bytes(
+        convert_to_format_1(build_statement(receipt, domain.read_directory(), [], Claims()), domain.state.domain)
+    )
     status = run_cli(["shred", "verify", str(tmp_path / "file"), "--domain", domain.state.domain.hex()])
     assert status == ExitStatus.WAITING
     assert "NOT complete" in capsys.readouterr().out
