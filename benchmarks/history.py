@@ -14,6 +14,7 @@ from keystead.persistence.domain.domain_directory import DomainDirectory
 from tests.acceptance.backup.shipped_changes import run
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.service import Service, modify_repository, running_keystead
+from tests.acceptance.unbounded_domains import create_unbounded_installation
 
 ROTATIONS: Final = 173
 _COMMANDS: Final = ("status", "domain show", "rotation status", "principal list", "audit verify")
@@ -34,14 +35,14 @@ class _FollowingOperator(DomainOperator):
 
 def measure(options: Options) -> list[Figure]:
     """Return the processor time of each command and of the services, and its ratio to a new installation."""
-    with (
-        TemporaryDirectory(prefix="keystead-") as name,
-        running_keystead(Path(name, "data"), "--no-bounded-history") as service,
-    ):
-        young = measure_costs(service, options.seconds)
-        rotate_repeatedly(service, ROTATIONS)
-        old = measure_costs(service, options.seconds)
-        size = sum(file.stat().st_size for file in service.data.glob("domain/*"))
+    with TemporaryDirectory(prefix="keystead-") as name:
+        data = Path(name, "data")
+        create_unbounded_installation(data)
+        with running_keystead(data) as service:
+            young = measure_costs(service, options.seconds)
+            rotate_repeatedly(service, ROTATIONS)
+            old = measure_costs(service, options.seconds)
+            size = sum(file.stat().st_size for file in service.data.glob("domain/*"))
     figures = [Figure(name=name, value=old[name], unit="s of CPU", ratio=old[name] / young[name]) for name in old]
     return [*figures, Figure(name=f"domain documents after {ROTATIONS} rotations", value=size / 1e6, unit="MB")]
 

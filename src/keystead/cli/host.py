@@ -59,10 +59,10 @@ StrictOption = Annotated[
     bool, typer.Option(help="Whether modules refuse to start on a host that cannot protect their memory.")
 ]
 BoundedHistoryOption = Annotated[
-    bool | None,
+    bool,
     typer.Option(
-        "--bounded-history/--no-bounded-history",
-        help="Whether a new installation prunes the tokens of old rotations. Upgrade partner regions first.",
+        "--bounded-history",
+        help="Require a domain that prunes the tokens of old rotations. Every new installation has one.",
         show_default="bounded",
     ),
 ]
@@ -364,7 +364,7 @@ def up(  # noqa: PLR0913, options of a command
     port: Annotated[
         int, typer.Option(min=0, max=65535, help="The port to listen on; 0 picks a free port.")
     ] = DEFAULT_PORT,
-    bounded_history: BoundedHistoryOption = None,
+    bounded_history: BoundedHistoryOption = False,  # noqa: ARG001 - read from the given options
     dev: Annotated[
         bool,
         typer.Option(
@@ -521,7 +521,6 @@ def up(  # noqa: PLR0913, options of a command
         derives_identity_port=dev and identity_port is None,
         is_identity_optional=not identity,
         is_development=dev,
-        has_bounded_history=bounded_history,
         identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=kmip),
@@ -557,7 +556,7 @@ def init(  # noqa: PLR0913, options of a command
             help="After a restore: take over the HSMs, backup target, audit archive and object store without asking.",
         ),
     ] = False,
-    bounded_history: BoundedHistoryOption = None,
+    bounded_history: BoundedHistoryOption = False,  # noqa: ARG001 - read from the given options
     quorum: Annotated[
         int | None,
         typer.Option(
@@ -671,7 +670,6 @@ def init(  # noqa: PLR0913, options of a command
         identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=kmip),
-        has_bounded_history=bounded_history is not False,
         quorum=quorum or len(operator_key or ()) // 2 + 1,
         recovery_keys=tuple(file.absolute() for file in recovery_key or ()),
         takes_over=take_over,

@@ -79,8 +79,6 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
     """The hardware security module of each module of a first start; empty without HSMs."""
     operators: Mapping[str, str] = {}
     """Key files of the human operators, by name. If empty, one operator gets a new key in the data directory."""
-    has_bounded_history: bool = True
-    """Whether the domain of a new installation prunes its history. An added region follows the first one."""
     quorum: int | None = None
     """Number of human operators who must sign a change of the domain; None for all."""
     hosts: tuple[str, ...] = ()

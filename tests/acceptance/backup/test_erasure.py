@@ -29,6 +29,7 @@ from tests.acceptance.domain_operator import DomainOperator, remove_delay_before
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import modify_repository, run_keystead_command, running_keystead
 from tests.acceptance.shifted_clock import shift_clock
+from tests.acceptance.unbounded_domains import create_unbounded_installation
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180), pytest.mark.xdist_group("erasure")]
@@ -506,7 +507,8 @@ def require_new_receipt_for_second_replica(host, key, data):
 
 
 def test_a_switched_installation_prunes_its_history_and_keeps_its_receipts(tmp_path):
-    with running_host(tmp_path, "--no-bounded-history") as host:
+    create_unbounded_installation(tmp_path / "keystead-data")
+    with running_host(tmp_path) as host:
         host.set_up_backups()
         host.run("shred finish --yes")
         host.run("upgrade finish")
@@ -544,10 +546,13 @@ def test_a_switched_installation_prunes_its_history_and_keeps_its_receipts(tmp_p
     assert not (tmp_path / "restored/coordinator/pruned-tokens").exists()
 
 
-@pytest.mark.parametrize(("options", "is_bounded"), [((), True), (("--no-bounded-history",), False)])
-def test_an_added_region_inherits_the_kind_of_history(tmp_path, options, is_bounded):
+@pytest.mark.parametrize("is_bounded", [True, False])
+def test_an_added_region_inherits_the_kind_of_history(tmp_path, is_bounded):
     data = tmp_path / "data"
-    for arguments in (options, ("--region", "us-east-1", "--region", "eu-west-1")):
+    if not is_bounded:
+        create_unbounded_installation(data)
+        assert run_keystead_command("up", "--data", str(data), "--bounded-history").returncode == ExitStatus.USAGE
+    for arguments in ((), ("--region", "us-east-1", "--region", "eu-west-1")):
         with running_keystead(data, *arguments) as service:
             service.stop()
     for region in (data, data / "regions/eu-west-1"):

@@ -4,7 +4,7 @@ import json
 import re
 import shutil
 from base64 import b64decode
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 
 import pytest
 
@@ -23,12 +23,12 @@ from tests.acceptance.namespace import Namespace
 from tests.acceptance.production_hosts import run_json_command
 from tests.acceptance.service import get_postgresql_server
 from tests.acceptance.throttling import retry_when_throttled
+from tests.acceptance.unbounded_domains import creating_unbounded_domains
 from tests.effort import SOAK_MULTIPLIER
 from tests.forking.programs import get_keystead_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 MODULES, ROTATIONS = (6, 100) if SOAK_MULTIPLIER else (2, 12)
-HISTORY_OPTION = "--no-bounded-history" if SOAK_MULTIPLIER else "--bounded-history"
 """The soak has the largest history, and the short version one with gaps."""
 MAX_KUBERNETES_OBJECT_BYTES = 1024 * 1024
 
@@ -45,7 +45,8 @@ def test_a_full_installation_is_backed_up_drilled_restored_joined_and_rotated(si
     target.mkdir()
     init = ("init", "--operator-key", site.key, "--name", "a", "--database")
     lost = site.create_host("lost")
-    user = lost.provision(*init, create_database(), "--modules", str(MODULES), HISTORY_OPTION)
+    with creating_unbounded_domains() if SOAK_MULTIPLIER else nullcontext():
+        user = lost.provision(*init, create_database(), "--modules", str(MODULES))
     StoppedDomain(lost.state, site.key).rotate(ROTATIONS)
     user |= quotas.fill_identity_store(lost.state)
     start_without_delays(lost)

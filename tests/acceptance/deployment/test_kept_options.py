@@ -58,7 +58,7 @@ def test_a_restart_keeps_a_generated_certificate_and_refuses_what_would_not_appl
     for options in (("--tls-name=localhost", "--bounded-history"), ()):
         with running_keystead(data, *options) as service:
             assert service.endpoint.startswith("https://")
-    for option in ("--no-bounded-history", "--tls-name=other.example", "--audit-keep=1"):
+    for option in ("--tls-name=other.example", "--audit-keep=1"):
         refused = run_keystead_command("up", "--data", str(data), "--port", "0", option)
         assert (refused.returncode, option.partition("=")[0] in refused.stderr) == (ExitStatus.USAGE, True)
 

@@ -32,6 +32,7 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
+from tests.acceptance.unbounded_domains import create_unbounded_installation, creating_unbounded_domains
 from tests.forking.programs import get_service_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.timeout(3_600)]
@@ -194,7 +195,8 @@ def test_after_ten_years_a_first_key_is_erased_and_hosts_are_restored_joined_and
 
 def test_after_200_rotations_the_advised_switch_ends_the_growth(site):
     host = site.create_host("first")
-    site.user = site.provision(host, "--modules", "6", "--no-bounded-history")
+    with creating_unbounded_domains():
+        site.user = site.provision(host, "--modules", "6")
     StoppedDomain(host.state, site.key).rotate(200)
     site.start(host)
     site.request(host, "change-parameters", "--retirement", "1s")
@@ -233,8 +235,7 @@ def test_piled_up_domain_keys_are_reported_until_one_command_has_dropped_them(si
 @pytest.mark.real_processes
 def test_up_starts_on_one_core_with_a_history_at_which_rotation_pauses(tmp_path):
     data = tmp_path / "data"
-    with running_keystead(data, "--no-bounded-history"):
-        pass
+    create_unbounded_installation(data)
     StoppedDomain(data, str(data / "operator" / "operator_key")).rotate(ROTATIONS_UNTIL_PAUSE)
     state = read_domain(DomainDocumentLocation(data=data)).state
     assert measure_directory(data / "domain", state).pauses_automatic_rotation

@@ -25,6 +25,8 @@ ACCEPTED_CHANGES: set[tuple[str, str]] = {
     ("chart/backup/storage/storageClassName", "default"),
     ("chart/backup/upload", "default"),
     ("chart/backup/target", "pattern"),
+    ("command/init/--no-bounded-history", "entry"),
+    ("command/up/--no-bounded-history", "entry"),
     ("command/login/--client-secret", "entry"),
     ("command/backup/continuous/--s3-settings", "entry"),
     ("command/backup/continuous/--to", "entry"),

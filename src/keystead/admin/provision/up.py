@@ -73,8 +73,6 @@ class UpOptions(HostSettings, frozen=True, kw_only=True):
     """Whether to ignore ``identity_port``, and use a fixed offset from the front end's port or else any free port."""
     is_identity_optional: bool = False
     """Whether to run no identity service if an existing domain does not list it."""
-    has_bounded_history: bool | None = None
-    """Whether a new domain prunes its history; None for the default."""
     is_development: bool = False
     """Whether a first start allows its account to call DescribeDomain, and accepts a chosen access key."""
     tls_names: tuple[str, ...] = ()
@@ -253,17 +251,13 @@ def _check_names_of_generated_certificates(data: Path, options: UpOptions) -> No
                 )
 
 
-def _reject_unfitting_history_option(directory: DataDirectory, options: UpOptions) -> None:
-    """Raise UsageError unless the option describes the domain as it is, or as its first start made it."""
+def _require_bounded_history(directory: DataDirectory) -> None:
     from keystead.admin.domain import documents  # noqa: PLC0415  # slow to import
-    from keystead.core.domain.genesis import verify_genesis_document  # noqa: PLC0415
 
     domain = documents.read_domain(documents.DomainDocumentLocation(data=directory.path))
-    states = (domain.state, verify_genesis_document(domain.genesis))
-    if all(state.parameters.has_bounded_history != options.has_bounded_history for state in states):
+    if not domain.state.parameters.has_bounded_history:
         raise UsageError(
-            "--bounded-history and --no-bounded-history apply only to a new installation, "
-            f"and this one's history is {'not bounded' if options.has_bounded_history else 'bounded'}",
+            "--bounded-history does not change an existing installation, and this one's history is not bounded",
             "omit the option; to change that, see docs/how-to/bound-the-history.md",
         )
 
@@ -295,8 +289,8 @@ def build_plan(
     regions = tuple(dict.fromkeys((region, *directory.list_additional_regions(), *options.regions)))
     check_account_and_regions(account, regions)
     directory.check_new_regions(regions)
-    if installation is not None and options.has_bounded_history is not None:
-        _reject_unfitting_history_option(directory, options)
+    if installation is not None and "--bounded-history" in options.given:
+        _require_bounded_history(directory)
     if installation is not None and (warning := clone_checks.find_machine_warning(directory.path)):
         print_message(f"warning: {warning.what}", warning.next_step)
     _check_files(options)
@@ -336,7 +330,6 @@ def build_plan(
         metrics_port=options.metrics_port,
         storage=storage,
         identity=identity,
-        has_bounded_history=options.has_bounded_history is not False,
         is_development=options.is_development,
         tls_names=options.tls_names,
         command_line=options.command_line,

@@ -233,12 +233,11 @@ async def prepare_database(url: str, location: RegionDirectory) -> None:
 
 
 def _choose_domain_settings(plan: StartupPlan) -> DomainSettings:
-    """Let an added region follow the first one, whose partners may be unable to read a newer kind of history."""
+    """Let an added region follow the first one, whose history may not be bounded yet."""
     data = Path(plan.data)
     first_region = DataDirectory(data).read_installation()
     if first_region is None:
-        is_bounded = plan.has_bounded_history
-        return DomainSettings(has_bounded_history=is_bounded, has_salted_branch_ids=is_bounded)
+        return genesis.SETTINGS_OF_NEW_INSTALLATIONS
     settings = load_pinned_domain(str(data / DOMAIN_DIRECTORY), first_region.domain).state.parameters
     return msgspec.structs.replace(settings, retirement_ms=genesis.DEFAULT_DOMAIN_SETTINGS.retirement_ms)
 

@@ -31,6 +31,7 @@ from keystead.primitives.openssh import OperatorKey, verify_sshsig
 from keystead.primitives.signatures import IdentityKey, verify
 
 SSHSIG_NAMESPACE: Final = "keystead.genesis.v1"
+SETTINGS_OF_NEW_INSTALLATIONS: Final = DomainSettings(has_bounded_history=True, has_salted_branch_ids=True)
 DEFAULT_DOMAIN_SETTINGS: Final = DomainSettings()
 
 

@@ -39,8 +39,6 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
     identity_tls_key: Annotated[
         Path | None, Option("--identity-tls-key", service_names.IDENTITY_SERVICE, "tls_key")
     ] = None
-    has_bounded_history: bool = True
-    """Whether a new domain prunes its history."""
     quorum: int | None = None
     """Number of operators who must sign a change of a new domain."""
     start: bool = False

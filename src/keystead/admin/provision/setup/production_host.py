@@ -263,7 +263,6 @@ def build_first_start_plan(
         modules=options.modules,
         devices=tuple(map(service_names.read_hsm_configuration, options.devices)),
         operators={name: str(file) for name, file in operators.items()},
-        has_bounded_history=options.has_bounded_history,
         quorum=options.quorum,
         name=options.name,
         hosts=tuple(map(pods.format_host_name, pod_services)) if DEPLOYMENT_TARGETS[options.layout].has_pods else (),

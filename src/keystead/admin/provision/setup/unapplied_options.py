@@ -231,8 +231,7 @@ def _compare_operators(options: HostOptions, keys: Sequence[Path]) -> Iterator[C
     yield Comparison(
         "--operator-key", are_known, f"use {format_command('domain', 'request', 'add-operator')}; see {_OPERATORS_PAGE}"
     )
-    has_same_history = state.parameters.has_bounded_history == options.has_bounded_history
-    yield Comparison("--bounded-history", has_same_history, "see docs/how-to/bound-the-history.md")
+    yield Comparison("--bounded-history", state.parameters.has_bounded_history, "see docs/how-to/bound-the-history.md")
     rule = state.rules.constitutional
     is_followed = isinstance(rule, OperatorThreshold) and rule.count == options.quorum
     yield Comparison(
