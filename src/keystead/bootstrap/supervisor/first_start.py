@@ -61,7 +61,7 @@ _SERVICES_SHARED_BY_REGIONS: Final = frozenset({service_names.AUTHENTICATION_SER
 _ALLOW_DESCRIBE_DOMAIN_POLICY: Final = (
     '{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":["*","keystead:DescribeDomain"],"Resource":"*"}}'
 )
-"""A service control policy that restricts nothing. DescribeDomain is allowed only if a policy names it (ADR 0066)."""
+"""A service control policy that restricts nothing. DescribeDomain is allowed only if a policy names it."""
 
 
 class InitialOperator(msgspec.Struct, frozen=True):

@@ -1,5 +1,8 @@
 """The outermost process of ``keystead up``: holds the directory lock and the sockets, and restarts the supervisor.
 
+Trials and tests run without systemd, and a bug in a lone supervisor would be an outage. The listening sockets stay open
+here, so new connections wait while the supervisor restarts.
+
 It does so little that almost nothing in it can fail. When it exits, the supervisor and all services exit too. A new
 supervisor starts only after all processes of the previous one have exited.
 

@@ -45,7 +45,7 @@ def _always_require_permissions(*permissions: RequiredPermission) -> Permissions
 
 
 get_shred_key_permissions: Final = _always_require_permissions(RequiredPermission("keystead:ShredKey", 0))
-"""ShredKey has its own permission, which ``kms:*`` does not include (ADR 0012)."""
+"""ShredKey has its own permission, which ``kms:*`` does not include (``spec/shredding.md``)."""
 get_suspend_key_permissions: Final = _always_require_permissions(RequiredPermission("keystead:SuspendKey", 0))
 """SuspendKey has its own permission, because it can destroy a key: a suspended key is lost if its owner loses the
 private key.

@@ -10,7 +10,7 @@ from keystead.core.policy.request import ANY_KEY_WILDCARD, WILDCARD_FOR_MULTI_RE
 from keystead.errors import ServiceError
 
 DESCRIBE_DOMAIN_ACTION: Final = "keystead:DescribeDomain"
-"""An account has this permission only if the operators grant it explicitly (ADR 0066)."""
+"""An account has this permission only if the operators grant it explicitly (``spec/domain-description.md``)."""
 SHRED_ACTION: Final = "keystead:ShredKey"
 ERASE_ACTION: Final = "keystead:ShredAccountKey"
 """Named exactly in an identity policy, this extends its ShredKey to the keys whose policies the account may change."""
