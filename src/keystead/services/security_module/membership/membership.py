@@ -285,7 +285,7 @@ class Membership:
         from ``encrypt_secrets_for_new_member`` propagate.
         """
         record, current = self._get_record_and_current_domain()
-        # Only a listed member that has installed this token gets the keys, so an abandoned token leaks none (ADR 0025).
+        # Only a listed member that has installed this token gets the keys, so an abandoned token leaks none (ADR 0011).
         member = release.verify_member_installed_token(current.state, current.hash, statement)
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(record.token).body)
         identity = self._state_store.identity
