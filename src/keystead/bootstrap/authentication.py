@@ -166,9 +166,7 @@ class _AuthenticationProcess:
             self._clock,
             log.create_throttled_logger("register_not_shared"),
         )
-        self._archived_trail = open_trail_for_archiver(
-            directory, identity.key, Path(configuration.regions[0].domain_directory)
-        )
+        self._archived_trail = open_trail_for_archiver(directory, identity.key)
 
         self._authenticator = Authenticator(self._credentials, frozenset(domains), self._randomness)
         self._deactivated_keys = DeactivatedKeyRecorder(

@@ -389,7 +389,6 @@ class _LeaderComponents:
             schema.SqlDataFormatLevelRepository(database), clients, coordinator.ledger, warn
         )
         self.undeleter = KeyUndeleter(coordinator.ledger, reader, writer, clients, clock)
-        self.undeleter.get_newest_level = self._levels.get_newest_format_readable_by_module
         self.handler = server.RequestHandler(
             coordinator, self._installers, rotation.handler, discarder, self._levels, self.undeleter
         )
@@ -409,11 +408,9 @@ class _LeaderComponents:
             domain_directory.DomainTokenFiles(archive),
         )
         self.sweeper = key_maintenance.KeySweeper(reader, writer, clients, log.info)
-        self.sweeper.get_newest_level = self._levels.get_newest_format_readable_by_module
         self._forwarded_changes = forwarded_changes.ForwardedChangeWriter(
             writer,
             clients,
-            self._levels.get_newest_format_readable_by_module,
             lambda: coordinator.ledger.newest[0].members,
             warn,
         )

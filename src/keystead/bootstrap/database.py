@@ -3,7 +3,6 @@
 import asyncio
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
@@ -22,7 +21,7 @@ from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain.domain_directory import DomainDirectory, read_data_format_level
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.postgresql import PostgresqlDatabase
 from keystead.primitives.process_hardening import harden_process
 from keystead.services.database.agent import Agent
@@ -33,9 +32,6 @@ from keystead.services.database.health_monitor import DISK_STATUS_REQUEST
 from keystead.services.database.patroni import READER_USER, SUPERUSER
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
-
-_MIN_FORMAT_LEVEL_FOR_PEER_QUERIES: Final = 4
-"""From this format level on, agents may ask each other for more than their host details, such as disk usage."""
 
 
 def serve(config: Path) -> int:
@@ -94,9 +90,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
                 folders.public, lambda: "primary" in agent.monitor.standings.values(), clock, log
             ),
             agent.monitor.watch_servers(agent.list_hosts),
-            agent.monitor.watch_disks(
-                lambda: domain.list_other_database_agents() if domain.do_all_hosts_support_queries() else {}
-            ),
+            agent.monitor.watch_disks(domain.list_other_database_agents),
         )
         running = [tasks.create_task(loop) for loop in loops]
         await wait_for_stop_signal()
@@ -126,19 +120,6 @@ class _LocalDomainView:
         except (Refusal, OSError) as error:
             self._log.log_throttled("error", "domain_directory_not_followed", reason=str(error))
         return self._directory.state
-
-    def do_all_hosts_support_queries(self) -> bool:
-        """Return whether every host's database agent is new enough to answer queries, such as for its disk usage.
-
-        This is known from the format level, which is raised only after all hosts have been upgraded.
-        """
-        try:
-            return (
-                read_data_format_level(HostDisk(Path(self._configuration.domain_directory)))
-                >= _MIN_FORMAT_LEVEL_FOR_PEER_QUERIES
-            )
-        except (OperatorError, OSError):
-            return False
 
     def list_other_database_agents(self) -> dict[str, str]:
         """Return the addresses of the other hosts' database agents, by host name.

@@ -8,7 +8,6 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
-from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.authentication.audit_trail import ArchivableAuditTrail, IdentityAuditTrail
 
@@ -35,18 +34,7 @@ def open_authentication_audit_trail(directory: Path, key: OperatorKey) -> Iterat
         log.close_without_truncating()
 
 
-def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivableAuditTrail:
-    """Open the authentication service's audit trail so that the archiver can read and remove its files.
-
-    The archiver also asks for the format level, which is read from ``domain_directory``.
-    """
-    trail_directory, domain_disk = (
-        directory / format_audit_trail_directory_name(derive_operator_id(key.public_key)),
-        HostDisk(domain_directory, public=True),
-    )
-    return ArchivableAuditTrail(
-        lambda: HostDisk(trail_directory),
-        HostLog(trail_directory),
-        key,
-        lambda: read_data_format_level(domain_disk),
-    )
+def open_trail_for_archiver(directory: Path, key: OperatorKey) -> ArchivableAuditTrail:
+    """Open the authentication service's audit trail so that the archiver can read and remove its files."""
+    trail_directory = directory / format_audit_trail_directory_name(derive_operator_id(key.public_key))
+    return ArchivableAuditTrail(lambda: HostDisk(trail_directory), HostLog(trail_directory), key)

@@ -78,7 +78,7 @@ RANDOM_BYTES_IN_CONNECTION_NONCE: Final = 12
 can read.
 """
 _FORMAT_LEVEL_PREFIX_IN_NONCE: Final = b"ksl"
-"""Precedes the format level in a client's nonce, to tell it apart from the random nonce of version 0.1.0."""
+"""Precedes the format level in a client's nonce, to tell it apart from a nonce that is all random."""
 
 
 def build_nonce_with_format_level(random_bytes: bytes) -> bytes:
@@ -87,8 +87,7 @@ def build_nonce_with_format_level(random_bytes: bytes) -> bytes:
     The nonce ends with the newest format level (version of the data formats) that the client can read. ``random_bytes``
     must be RANDOM_BYTES_IN_CONNECTION_NONCE long.
 
-    Embedding the level keeps older modules working: version 0.1.0 accepts any 16 bytes, and sends random ones. TLS 1.3
-    uses the same technique (RFC 8446, section 4.1.3).
+    TLS 1.3 embeds a version in a nonce in the same way (RFC 8446, section 4.1.3).
     """
     return random_bytes + _FORMAT_LEVEL_PREFIX_IN_NONCE + bytes((MAX_SUPPORTED_FORMAT_LEVEL,))
 
@@ -96,7 +95,8 @@ def build_nonce_with_format_level(random_bytes: bytes) -> bytes:
 def parse_advertised_format_level(nonce: bytes) -> int:
     """Return the newest version of the data formats (format level) that a security module's client can read.
 
-    The client advertises this level in the last bytes of the nonce that it sends when it connects.
+    The client advertises this level in the last bytes of the nonce that it sends when it connects. A client that
+    advertises none counts as the oldest, so that the level cannot be raised while it is connected.
     """
     return (
         nonce[-1]
@@ -106,45 +106,41 @@ def parse_advertised_format_level(nonce: bytes) -> int:
 
 
 class PermittedFormatLevel:
-    """The format level that a security module may write, as reported by coordinators.
+    """The format level that a process may write: its floor, or a higher level that a coordinator has reported.
 
     The level never decreases. A malicious coordinator can raise it early: older modules then reject some records and a
     downgrade becomes impossible, but no key is lost.
     """
 
-    def __init__(self) -> None:
-        self._level: int | None = None
+    def __init__(self, floor: int = MIN_SUPPORTED_FORMAT_LEVEL) -> None:
+        """The default keeps the audit trail of an authentication service in audit format 1, which it depends on."""
+        self._level = floor
+        self._is_reported = False
 
     @property
-    def level(self) -> int | None:
-        """The format level; None until a coordinator has reported it."""
+    def level(self) -> int:
+        """The highest format level that is known to be permitted."""
         return self._level
 
     def raise_to(self, level: int) -> None:
         """Allow this process to write data formats up to this format level. The level never decreases."""
-        self._level = max(level, self._level or MIN_SUPPORTED_FORMAT_LEVEL)
+        self._level, self._is_reported = max(level, self._level), True
 
     def allows(self, level: int) -> bool:
-        """Whether the module may write this version of the data formats (``level``).
-
-        Only the oldest version is allowed until a coordinator has reported the current format level.
-        """
-        return level <= (self._level or MIN_SUPPORTED_FORMAT_LEVEL)
-
-    def is_known_to_be_below(self, level: int) -> bool:
-        """Whether a coordinator has reported the current format level, and that is lower than ``level``."""
-        return self._level is not None and self._level < level
+        """Whether the process may write this version of the data formats (``level``)."""
+        return level <= self._level
 
     def require_at_least(self, level: int) -> None:
         """Check that the module may write this version of the data formats (``level``).
 
-        Raises NeedsHigherLevel if an upgrade must be finished first, and NotReady if no coordinator has reported the
-        current format level yet.
+        Raises NeedsHigherLevel if an upgrade must be finished first, and NotReady if the level is above the floor and
+        no coordinator has reported the current one yet.
         """
-        if self._level is None:
+        if self.allows(level):
+            return
+        if not self._is_reported:
             raise NotReady("no coordinator has told this security module yet which data formats it may write")
-        if not self.allows(level):
-            raise NeedsHigherLevel(
-                "This request needs a data format that earlier versions of Keystead cannot read. "
-                "Finish the upgrade of the service first: keystead upgrade finish"
-            )
+        raise NeedsHigherLevel(
+            "This request needs a data format that earlier versions of Keystead cannot read. "
+            "Finish the upgrade of the service first: keystead upgrade finish"
+        )

@@ -34,6 +34,6 @@ class ChangeResultReporter:
             raise
 
     async def _report(self, outcome: WorkItemResult, code: str) -> None:
-        # The message of a successful outcome is its ticket. Modules issue none for a use, or below format level 5.
+        # The message of a successful outcome is its ticket. Modules issue none for a use.
         if outcome.message:
             await self._modules.report_change_result(outcome.message, code)

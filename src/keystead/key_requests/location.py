@@ -16,7 +16,7 @@ from keystead.core.operations.lookup import (
     SearchPage,
     TaggedKeysPage,
 )
-from keystead.core.operations.paging import MIN_FORMAT_LEVEL_FOR_SHORT_PAGES, count_records_that_fit
+from keystead.core.operations.paging import count_records_that_fit
 from keystead.core.operations.references import AliasReference, KeyIdReference, KeyReference
 from keystead.core.operations.slow_requests import is_slow_request
 from keystead.core.protocols.module_session.work import WorkItem
@@ -153,25 +153,24 @@ class KeyRecordLoader:
                 return tuple(found), ()
             case KeysPage():
                 found = await reader.list_keys(page.account, page.region, page.after, page.limit + 1)
-                return await self._shorten_page(found), ()
+                return _shorten_page(found), ()
             case lookups.RetirableGrantsPage():
                 name = read_unverified_claims(proof).existing_principals.get(page.principal, page.principal)
                 found = await reader.list_keys_with_retirable_grants(page.region, name, page.start, page.limit + 1)
-                return await self._shorten_page(found), ()
+                return _shorten_page(found), ()
             case SearchPage():
                 return await (
                     find_tagged_keys(reader, page) if isinstance(page, TaggedKeysPage) else search_keys(reader, page)
                 )
             case lookups.AliasesPage():
                 named = await reader.list_aliases(page.account, page.region, page.after, page.limit + 1)
-                records = await self._shorten_page([record for _, record in named])
+                records = _shorten_page([record for _, record in named])
                 return records, tuple([name for name, _ in named[: len(records)]])
 
-    async def _shorten_page(self, records: list[KeyRecord]) -> tuple[KeyRecord, ...]:
-        needed = count_records_that_fit(records) + 1
-        if needed < len(records) and await self._reader.read_data_format_level() >= MIN_FORMAT_LEVEL_FOR_SHORT_PAGES:
-            return tuple(records[:needed])
-        return tuple(records)
+
+def _shorten_page(records: list[KeyRecord]) -> tuple[KeyRecord, ...]:
+    """Return the records that fit into a frame, and one more, which tells the module that the list goes on."""
+    return tuple(records[: count_records_that_fit(records) + 1])
 
 
 async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:

@@ -253,15 +253,6 @@ def dearmor(text: str) -> bytes:
     return decode_base64("".join(lines[len(begin) : -len(end)]))
 
 
-def uses_ssh_keygen_defaults(namespace: str, signature: bytes) -> bool:
-    """Whether an SSHSIG signature has the defaults of ``ssh-keygen``: SHA-512 and an empty reserved field.
-
-    Keystead 0.1.0 can verify only such signatures. Raises FormatError if this is not an SSHSIG signature.
-    """
-    parsed = _parse_signature(namespace, signature)
-    return (parsed.reserved, parsed.algorithm) == (b"", _SHA512)
-
-
 def _parse_signature(namespace: str, signature: bytes) -> _SshSignature:
     """Split an SSHSIG signature into its fields; raises FormatError."""
     reader = SshReader(signature)

@@ -25,7 +25,7 @@ class ArchivableTrail(Protocol):
 
     @property
     def format_level(self) -> int:
-        """The installation's format level; 0 if it is not known yet."""
+        """The format level that archivers are told."""
 
     @property
     def last_finished_file_number(self) -> int:

@@ -215,7 +215,8 @@ class JournalShipper:
             recipients=() if self.was_rolled_back else recipients,
             is_proved=is_proved,
         )
-        if report != self._published and await write_stream_report(self._context.database, report):
+        if report != self._published:
+            await write_stream_report(self._context.database, report)
             self._published = report
 
     async def check_for_gap(self) -> bool:

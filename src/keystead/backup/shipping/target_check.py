@@ -41,7 +41,7 @@ async def examine_target(
         first_seen = known[stream_id].first_seen if stream_id in known else now
         directories[stream_id] = replace(directory, first_seen=first_seen)
     # After the listing, because a host that has just joined reports before it stores a full backup.
-    reports = await read_stream_reports(context.database) or []
+    reports = await read_stream_reports(context.database)
     records = replace(records, joined_streams={report.stream_id for report in reports})
     comparison = compare_with_target(directories, readings, records)
     return TargetReport(catalog.target, records.stream_id, now, directories, listing_error, comparison)

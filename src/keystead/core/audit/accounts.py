@@ -17,8 +17,6 @@ from keystead.core.ports import Buffer
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, decode_caller_claims, encode_caller_claims
 from keystead.primitives.cache import cache_results
 
-MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP: Final = 3
-"""Lowest format level at which modules separate audit records by account, as LookupEvents requires."""
 _ARN_ACCOUNT_INDEX: Final = 4
 _PRE_AUTHORIZATION_ERRORS: Final = frozenset(
     {"AccessDeniedException", "LimitExceededException", "NotFoundException", "ThrottlingException"}

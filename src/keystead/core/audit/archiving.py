@@ -20,7 +20,6 @@ from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, verify_s
 MAX_CHUNK_BYTES: Final = 256 * 1024
 """Limit for the content of one response. Reading more at once would delay customers' requests."""
 ACKNOWLEDGEMENT_SIGNATURE_NAMESPACE: Final = "keystead.archived.v1"
-MIN_FORMAT_LEVEL_FOR_COMPRESSION: Final = 7
 _DAY_MS: Final = 86_400_000
 _MIN_FREE_DISK_FRACTION: Final = 0.15
 
@@ -62,11 +61,11 @@ class HashChainHeadRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class FormatLevelRequest(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Request for the installation's format level. The response is FormatLevelResponse."""
+    """Request for the format level, which only archivers of 0.11 send. The response is FormatLevelResponse."""
 
 
 class FormatLevelResponse(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The format level; 0 if the service has not learned it yet."""
+    """The highest format level that the service knows to be permitted."""
 
     level: NonNegativeInt
 

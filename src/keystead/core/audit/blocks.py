@@ -51,8 +51,6 @@ RESULTS_CONTEXT_KEY: Final = "results"
 """Like PARAMETERS_CONTEXT_KEY, for the IDs in the response to a change."""
 APPROVERS_CONTEXT_KEY: Final = "approved-by"
 """The entry that names the operators who approved a change. It is never copied from a proof either."""
-MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS: Final = 6
-"""Lowest format level at which audit records name access keys and the parameters of changes."""
 
 NonNegativeInt = Annotated[int, Meta(ge=0)]
 DISCARD_DAMAGE_ACTION: Final = "Keystead.DiscardDamagedKey"
@@ -64,7 +62,7 @@ class ModuleAuditFileHeader(msgspec.Struct, frozen=True, array_like=True, tag=1)
     """The first block of a module's audit file. A module starts a new file at startup and when one is full."""
 
     version: Literal[1, 2]
-    """Version 2 groups audit records by account, and requires format level 3."""
+    """Version 2 groups audit records by account."""
     ed25519: Bytes32
     """This and ``mldsa65`` are the module's public keys, from which its ID is derived."""
     mldsa65: Annotated[bytes, Meta(min_length=1952, max_length=1952)]
@@ -194,7 +192,7 @@ class GroupedRecordBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc
 
 
 class ConfirmationBlock(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """States that each earlier change is confirmed or corrected, except for those listed. Requires format level 5."""
+    """States that each earlier change is confirmed or corrected, except for those listed."""
 
     unconfirmed: tuple[RecordBlock, ...]
     """Copies of the records of the changes whose results the module still awaits. They do not count as records."""
@@ -209,16 +207,14 @@ ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AuditRecordsForAccount]] = StrictCodec(
 )
 
 
-def encode_audited_claims(
-    claims: CallerClaims, parameters: str = "", results: str = "", *, with_access_keys: bool = True
-) -> bytes:
+def encode_audited_claims(claims: CallerClaims, parameters: str = "", results: str = "") -> bytes:
     """Encode the facts (claims) about an authenticated caller, keeping only those that audit trails record.
 
     Omits the caller's policies and tags, and the information about which other principals exist. These are long, and
     say nothing about the use of keys.
     """
     attached = claims.attached
-    names = _RECORDED_CONDITION_KEYS + ACCESS_KEY_CONTEXT_KEYS if with_access_keys else _RECORDED_CONDITION_KEYS
+    names = _RECORDED_CONDITION_KEYS + ACCESS_KEY_CONTEXT_KEYS
     context = {name: claims.context[name] for name in names if name in claims.context}
     if parameters:
         context[PARAMETERS_CONTEXT_KEY] = parameters

@@ -8,7 +8,6 @@ from typing import Final
 
 from keystead import errors
 
-MIN_FORMAT_LEVEL_FOR_CORRECTIONS: Final = 5
 NOT_STORED_PREFIX: Final = "NotStored:"
 """Precedes the error code of a change that the database refused."""
 MAYBE_STORED_PREFIX: Final = "MaybeStored:"

@@ -20,9 +20,8 @@ from keystead.core.audit.reading import (
     derive_writer_id,
     read_header,
 )
-from keystead.core.audit.unstored_changes import MIN_FORMAT_LEVEL_FOR_CORRECTIONS
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write
-from keystead.core.format_level import PermittedFormatLevel
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL, PermittedFormatLevel
 from keystead.core.ports import AppendOnlyLog, LogDiskUsage
 from keystead.primitives.digest import Mac
 from keystead.primitives.labels import DomainSeparationLabel
@@ -87,8 +86,8 @@ class AuditTrail:
     ) -> None:
         """Continue the audit trail on disk; raises OperatorError if it belongs to another process.
 
-        ``permitted`` gives the newest data formats that a module may write (its format level); the default is the
-        oldest level. ``changes`` names the operations whose records need a confirmation.
+        ``permitted`` is a module's format level. Without it, the trail stays in audit format 1, as that of an
+        authentication service must. ``changes`` names the operations whose records need a confirmation.
         """
         self._log = log
         self._signer = signer
@@ -107,7 +106,7 @@ class AuditTrail:
         self.last_record_time = 0
         self._changes = changes
         self.has_confirmations = False
-        """Whether the audit trail states which changes were confirmed, as it does from format level 5."""
+        """Whether the audit trail states which changes were confirmed. A module begins to at its first record."""
         self.unconfirmed: dict[str, blocks.RecordBlock] = {}
         """The records of the changes whose results are awaited, oldest first. The caller adds and removes them."""
         self._has_failed = False
@@ -198,12 +197,9 @@ class AuditTrail:
         return self._uses, self._digest
 
     @property
-    def records_access_keys(self) -> bool:
-        """Whether a module's records name access keys and the parameters of changes.
-
-        They also do while the format level is unknown, or each restart would leave a gap. Version 0.5 ignores them.
-        """
-        return not self._permitted.is_known_to_be_below(blocks.MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS)
+    def _is_module_trail(self) -> bool:
+        """Whether the trail gets per-account hash chains and confirmations, which only those of modules have."""
+        return self._permitted.allows(MIN_WRITTEN_FORMAT_LEVEL)
 
     def record(self, block: blocks.RecordBlock) -> None:
         """Append a block of audit records, and sync it to disk.
@@ -211,7 +207,7 @@ class AuditTrail:
         Raises ``NotWrittenDown`` if the disk is full or broken.
         """
         self.enable_per_account_hash_chains()
-        if not self.has_confirmations and self._permitted.allows(MIN_FORMAT_LEVEL_FOR_CORRECTIONS):
+        if not self.has_confirmations and self._is_module_trail:
             self.record_confirmations()
         if self._size >= MAX_AUDIT_FILE_BYTES:
             self._finish_audit_file()
@@ -233,11 +229,11 @@ class AuditTrail:
         return blocks.ConfirmationBlock(tuple(self.unconfirmed.values()))
 
     def enable_per_account_hash_chains(self) -> None:
-        """Switch to one hash chain per account, as soon as the installation allows that newer file format.
+        """Switch a module's audit trail from audit format 1 to one hash chain per account, unless that is done.
 
         Raises ``NotWrittenDown`` if the audit trail cannot be written.
         """
-        if self._accounts.version > 1 or not self._permitted.allows(accounts.MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP):
+        if self._accounts.version > 1 or not self._is_module_trail:
             return
         self._finish_audit_file()
         if self._part == 1 and not self.breaks.is_broken(1):
@@ -246,7 +242,7 @@ class AuditTrail:
         else:
             since = self.last_record_time + 1 if self._uses or self.breaks.extent.breaks else 0
             self._accounts = accounts.AccountHashChainTracker(2, {}, since)
-        # A restarted module does not know the format level at first, and continues in the format of its last file.
+        # A restarted module continues in the format of its last file.
         # Another file in the old format would hide all events so far from lookups, so store the switch right away.
         if self._part:
             self._start_audit_file()
@@ -254,12 +250,9 @@ class AuditTrail:
     def get_account_chain_head(self, account: str) -> blocks.HashChainHead:
         """Return the head (newest link) of an account's hash chain in a module's audit trail.
 
-        Raises NeedsHigherLevel or NotReady if the module may not write per-account hash chains yet, and
-        ``NotWrittenDown`` if a disk write fails.
+        Raises ``NotWrittenDown`` if a disk write fails.
         """
         self.enable_per_account_hash_chains()
-        if self._accounts.version == 1:
-            self._permitted.require_at_least(accounts.MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP)
         return self._accounts.get_chain_head(account)
 
     @property
@@ -298,8 +291,8 @@ class AuditTrail:
 
     @property
     def format_level(self) -> int:
-        """The installation's format level; 0 if it is not known yet."""
-        return self._permitted.level or 0
+        """The format level that archivers are told. It is never below the floor."""
+        return max(self._permitted.level, MIN_WRITTEN_FORMAT_LEVEL)
 
     @property
     def last_finished_file_number(self) -> int:

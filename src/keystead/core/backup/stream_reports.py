@@ -7,7 +7,6 @@ import msgspec
 
 from keystead.core.backup.comparison import Directory
 
-MIN_FORMAT_LEVEL_FOR_STREAM_REPORTS: Final = 6
 MAX_REPORT_AGE_MS: Final = 180_000
 """A working host reports every minute. The rest allows for clocks that differ."""
 

@@ -463,14 +463,10 @@ def _warn_of_outdated_hsm_backups(renewing: Collection[Member]) -> Iterator[str]
 def _warn_of_changed_settings(before: DomainState, change: change_request.ReplaceDomainSettings) -> Iterator[str]:
     if change.parameters.retirement_ms < before.parameters.retirement_ms:
         yield "a shorter retirement leaves less time to notice that a key is still needed"
-    upgrade = (
-        "first upgrade partner regions, recovery computers, "
-        "and all other computers that verify this domain or its receipts"
-    )
     if change.parameters.has_salted_branch_ids and not before.parameters.has_salted_branch_ids:
-        yield f"cannot be undone, and versions before 0.9 cannot read a history with salted branch IDs: {upgrade}"
+        yield "salted branch IDs cannot be undone"
     elif change.parameters.has_bounded_history and not before.parameters.has_bounded_history:
-        yield f"cannot be undone, and versions before 0.8 cannot read a bounded history: {upgrade}"
+        yield "a bounded history cannot be undone"
         yield "without salted branch IDs, a restored domain can then repeat a drop, and match that drop's receipts"
 
 

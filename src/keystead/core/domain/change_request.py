@@ -15,18 +15,14 @@ from keystead.core.domain.quorum import QuorumRules, RequestKind
 from keystead.core.domain.state import DomainSettings, Member, Operator, Permission, omit_unused_switches
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.identifiers import AccountId, KeyId, OperatorId, Region, key_id_from_arn
-from keystead.primitives.openssh import OperatorKey, uses_ssh_keygen_defaults
+from keystead.primitives.openssh import OperatorKey
 
 SSHSIG_NAMESPACE: Final = "keystead.change-request.v1"
 CHANGE_REQUEST_TYPE_NAME: Final = "keystead change request"
 MAX_OPERATORS_PER_HOST: Final = 8
-"""Maximum number of operators in a request that adds a host. Below format level 4, the same maximum applies to a
-request that removes hosts, however many it removes.
-"""
+"""Maximum number of operators in a request that adds a host."""
 MAX_KEYS_PER_DISCARD: Final = 256
 MAX_KEYS_PER_UNDELETION: Final = 256
-MIN_FORMAT_LEVEL_FOR_BOUNDED_HISTORY: Final = 8
-MIN_FORMAT_LEVEL_FOR_SALTED_BRANCH_IDS: Final = 9
 _YEAR_10000_MS: Final = 253_402_300_800_000
 """Later dates could not be shown to the operators who sign."""
 
@@ -232,7 +228,7 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
 
 
 def omit_empty_field_from_add_host(fields: list[Any]) -> None:
-    """Remove ``other_members`` from an encoded AddHost if it is empty, because Keystead 0.2 has no such field."""
+    """Remove ``other_members`` from an encoded AddHost if it is empty, as the signed form requires."""
     if not fields[-1]:
         fields.pop()
 
@@ -362,39 +358,6 @@ class ApprovedRequest(msgspec.Struct, frozen=True, array_like=True):
 APPROVED_REQUEST_CODEC: Final[DocumentCodec[ApprovedRequest]] = DocumentCodec(
     ApprovedRequest, "keystead approved change request", 1
 )
-
-
-def get_required_format_level(approved: ApprovedRequest) -> int:
-    """Return the lowest format level at which all services can read and verify this request; raises FormatError.
-
-    Domain tokens contain the request, so every process that verifies domain tokens must be able to read it.
-    """
-    change = CODEC.decode(approved.request).change
-    if isinstance(change, ReplaceDomainSettings) and change.parameters.has_salted_branch_ids:
-        return MIN_FORMAT_LEVEL_FOR_SALTED_BRANCH_IDS
-    if isinstance(change, ReplaceDomainSettings) and change.parameters.has_bounded_history:
-        return MIN_FORMAT_LEVEL_FOR_BOUNDED_HISTORY
-    listed = change.operators if isinstance(change, AddHost) else []
-    listed = [change.operator] if isinstance(change, AddOperator) else listed
-    granted = {permission for operator in listed for permission in operator.permissions}
-    if Permission.KMIP in granted or (
-        isinstance(change, RemoveHost) and len(change.operators) > MAX_OPERATORS_PER_HOST
-    ):
-        return 4
-    has_several_modules = isinstance(change, AddHost) and bool(change.other_members)
-    if Permission.IDENTIFY in granted or isinstance(change, RemoveHost) or has_several_modules:
-        return 3
-    is_new = isinstance(change, AddHost | ReplaceDomainAttributes) or Permission.LINK in granted
-    members = (
-        change.members
-        if isinstance(change, RecoverDomain)
-        else [change.member]
-        if isinstance(change, AddMember)
-        else []
-    )
-    is_new = is_new or any(member.hsm_rsa_modulus for member in members)
-    is_unusual = not all(uses_ssh_keygen_defaults(SSHSIG_NAMESPACE, entry.signature) for entry in approved.signatures)
-    return 2 if is_new or is_unusual else 1
 
 
 def deduplicate_signatures(signatures: Iterable[OperatorSignature]) -> tuple[OperatorSignature, ...]:

@@ -140,7 +140,7 @@ class AcceptedDomainToken(msgspec.Struct, frozen=True, kw_only=True):
     releases: Mapping[ModuleId, bytes] = msgspec.field(default_factory=dict)
     """Each module's signed statement, in response to that request, that it will not install the token."""
     version: int = 0
-    """Unverified. A host with Keystead 0.7 does not report it."""
+    """Unverified."""
 
 
 class TokenRepository(Protocol):

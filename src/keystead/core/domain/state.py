@@ -347,7 +347,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 
 def omit_empty_field_from_state(fields: list[Any]) -> None:
-    """Remove the unused fields from an encoded state that earlier versions of Keystead do not have."""
+    """Remove the unused optional fields from an encoded state, as its signed form requires."""
     names = DomainState.__struct_fields__
     omit_unused_switches(fields[names.index("parameters")])
     while len(fields) > names.index("placement") and not any(fields[-1]):
@@ -355,7 +355,7 @@ def omit_empty_field_from_state(fields: list[Any]) -> None:
 
 
 def omit_unused_switches(settings: list[Any]) -> None:
-    """Remove the false switches from the end of encoded settings, because earlier versions lack those fields."""
+    """Remove the false switches from the end of encoded settings, as their signed form requires."""
     while settings[-1] is False:
         settings.pop()
 

@@ -27,7 +27,7 @@ class Ending(msgspec.Struct, frozen=True):
     held_until: Time = 0
     """When the key is marked if Keystead keeps running; 0 if there is no hold."""
     may_be_outdated: bool | msgspec.UnsetType = msgspec.UNSET
-    """Set if the key is kept because a change to it may be lost. Version 0.8 would not keep it."""
+    """Set if the key is kept because a change to it may be lost."""
     has_signers: bool | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -39,7 +39,7 @@ class Endings(msgspec.Struct):
     named: list[Ending] = []
     other_counts: dict[EndingKind, int] = {}
     others: list[Ending] = []
-    """The kinds that version 0.8 does not know. In ``named``, they would make it take the whole row for damaged."""
+    """The stored format keeps these kinds out of ``named``."""
 
     @property
     def earliest_expiry(self) -> int:

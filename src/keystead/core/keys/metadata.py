@@ -41,15 +41,6 @@ _FIELD_COUNT_ADDED_SINCE_FORMAT: Final = {
     METADATA_FORMAT_V7: 1,
 }
 """How many trailing fields each format omits, of those from ``left_under`` to ``rule_repeated``."""
-KMIP_HISTORY_FORMAT_LEVEL: Final = 5
-"""The format level that metadata of format 6 needs."""
-TOMBSTONE_FORMAT_LEVEL: Final = 6
-"""The format level that metadata of format 7 needs."""
-_LEVEL_BY_FORMAT: Final = {
-    METADATA_FORMAT_V6: KMIP_HISTORY_FORMAT_LEVEL,
-    METADATA_FORMAT_V7: TOMBSTONE_FORMAT_LEVEL,
-    METADATA_FORMAT_V8: 9,
-}
 MAX_SIGNERS_PER_KEY: Final = 2
 EXTERNAL_ORIGIN: Final = "EXTERNAL"
 """The origin of keys with imported material."""
@@ -312,9 +303,9 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     kmip_imported_id: ImportedId | None = None
     """The Unique Identifier that the KMIP object had on another server, and keeps here. It never changes."""
     kmip_deleted_by: Literal["client", "administrator"] | None = None
-    """Who has scheduled the deletion of the KMIP object; None if nobody has, or if the format level was too low."""
+    """Who has scheduled the deletion of the KMIP object; None if nobody has, or if it was not recorded."""
     tombstone: Tombstone | None = None
-    """Why ``shredded`` was set; None if it was not, or if the format level was too low or unknown."""
+    """Why ``shredded`` was set; None if it was not, or if the cause was not recorded."""
     rule_repeated: TimestampMs = 0
     """When the owner set the same rule again, so close to its age limit that a new ``since`` would have moved that."""
 
@@ -389,22 +380,6 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
                 return self.kmip.value if kind == "kmip_value" else self.kmip.attributes
             case _:
                 return b""
-
-
-def get_required_format_level(metadata: KeyMetadata) -> int:
-    """Return the lowest format level (data format version of the deployment) that allows writing this metadata."""
-    is_damaged = metadata.origin != EXTERNAL_ORIGIN and not all(
-        version.has_material for version in metadata.all_versions
-    )
-    is_handed_over = metadata.suspended is not None and metadata.suspended.is_material_handed_to_owner
-    is_new = is_handed_over or metadata.is_in_built_in_key_store or metadata.format != METADATA_FORMAT_V1
-    if metadata.format in _LEVEL_BY_FORMAT:
-        return _LEVEL_BY_FORMAT[metadata.format]
-    if metadata.kmip is not None:
-        return 4
-    if metadata.signers:
-        return 3
-    return 2 if is_damaged or is_new else 1
 
 
 def convert_to_oldest_format(metadata: KeyMetadata) -> KeyMetadata:

@@ -5,13 +5,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from keystead.core.format_level import MIN_SUPPORTED_FORMAT_LEVEL
 from keystead.core.keys.metadata import (
     KeyMetadata,
     KeyVersion,
     convert_to_oldest_format,
     encode_metadata,
-    get_required_format_level,
 )
 from keystead.core.keys.record import (
     KMIP_ATTRIBUTES_ATTACHMENT,
@@ -116,14 +114,8 @@ def write_metadata(
 
     The change also stores ``tokens`` (encrypted key material) and ``attachments`` (such as the policy or tags).
     ``replaced`` is the key's current record, or None for a new key.
-
-    If the new metadata needs a newer data format than the current record does, the deployment must already allow that
-    format. Otherwise this raises the errors of ``Vault.require_format_level``.
     """
     metadata = convert_to_oldest_format(metadata)
-    level = get_required_format_level(metadata)
-    if level > (MIN_SUPPORTED_FORMAT_LEVEL if replaced is None else get_required_format_level(replaced.metadata)):
-        vault.require_format_level(level)
     digests: dict[str, Any] = {
         kind: compute_attachment_digest(content)
         for kind, content in attachments.items()

@@ -75,9 +75,6 @@ class KeyReader(Protocol):
                 results.append(error)
         return results
 
-    async def read_data_format_level(self) -> int:
-        """Return the installation's format level."""
-
     async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return up to ``limit`` key records whose IDs come after ``after``, sorted by ID.
 

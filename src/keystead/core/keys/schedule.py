@@ -9,8 +9,6 @@ from keystead.core.encoding import Milliseconds
 from keystead.core.keys.metadata import DAY_MS, KeyMetadata, get_rule_dates
 
 MIN_HOLD_DAYS: Final = 30
-SCHEDULE_DETAILS_FORMAT_LEVEL: Final = 9
-"""A module that cannot read this level knows only ``KeyDates``, and no ``HoldTerms``."""
 
 
 class HoldTerms(msgspec.Struct, frozen=True, array_like=True):
@@ -52,7 +50,7 @@ class KeySchedule(KeyDates, frozen=True):
 
     @property
     def dates(self) -> KeyDates:
-        """The part that a coordinator of version 0.8 reads."""
+        """The part that answers ``ReadSchedules``."""
         return KeyDates(self.age_limit, self.disuse, self.hold_ms, self.deletion, self.is_pending_deletion)
 
     @property

@@ -16,7 +16,7 @@ from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.attachments import decode_aliases
 from keystead.core.keys.imported import find_expired_versions, remove_material
 from keystead.core.keys.kmip import list_name_and_owner_index_entries
-from keystead.core.keys.metadata import DAY_MS, TOMBSTONE_FORMAT_LEVEL, KeyMetadata, Tombstone, get_destruction_date
+from keystead.core.keys.metadata import DAY_MS, KeyMetadata, Tombstone, get_destruction_date
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -28,7 +28,7 @@ from keystead.core.keys.record import (
 from keystead.core.keys.schedule import build_schedule
 from keystead.core.keys.vault import Vault
 from keystead.core.tokens.envelope import join_length_prefixed
-from keystead.errors import EndNotDue, NeedsHigherLevel, NotAgreed, NotReady
+from keystead.errors import EndNotDue, NotAgreed
 from keystead.identifiers import ModuleId
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
@@ -156,7 +156,7 @@ def _build_deletion_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> Ke
         vault,
         key,
         attachments=build_removal_of_aliases_and_grants(key.metadata),
-        **build_metadata_update_for_shredding(vault, build_tombstone(key.metadata), now),
+        **build_metadata_update_for_shredding(build_tombstone(key.metadata), now),
     )
     return KeyTransaction((change,), build_alias_removals(key))
 
@@ -169,32 +169,16 @@ def build_tombstone(metadata: KeyMetadata) -> Tombstone:
     return Tombstone("deletion", metadata.deletion, metadata.rule)
 
 
-def build_metadata_update_for_shredding(vault: Vault, tombstone: Tombstone, marked_at: int) -> dict[str, Any]:
-    """Return the metadata changes that mark a key for shredding, with ``marked_at`` as the timestamp.
-
-    Raises NotReady for a deletion while the module does not know whether it may record the cause.
-    """
+def build_metadata_update_for_shredding(tombstone: Tombstone, marked_at: int) -> dict[str, Any]:
+    """Return the metadata changes that mark a key for shredding, with ``marked_at`` as the timestamp."""
     return {
         "shredded": marked_at,
-        "tombstone": tombstone if _can_record_cause(vault, tombstone) else None,
+        "tombstone": tombstone,
         "state": "Disabled",
         "deletion": 0,
         "deletion_window": 0,
         "rule": None,
     }
-
-
-def _can_record_cause(vault: Vault, tombstone: Tombstone) -> bool:
-    try:
-        vault.require_format_level(TOMBSTONE_FORMAT_LEVEL)
-    except NeedsHigherLevel:
-        return False
-    except NotReady:
-        # A tombstone without a cause is final. That suits shredding, which need not wait for a coordinator.
-        if tombstone.cause == "deletion":
-            raise
-        return False
-    return True
 
 
 def build_removal_of_aliases_and_grants(metadata: KeyMetadata) -> dict[str, bytes]:

@@ -275,9 +275,6 @@ class Vault(Protocol):
         An altered encapsulation, or one for another key, yields an unrelated secret (FIPS 203, implicit rejection).
         """
 
-    def require_format_level(self, level: int) -> None:
-        """Raise NeedsHigherLevel or NotReady unless records of this format level may be written."""
-
     def decrypt_metadata(self, sealed: bytes) -> bytes:
         """Decrypt sealed key metadata; raises RecordError if this domain did not seal it."""
 

@@ -21,12 +21,10 @@ T = TypeVar("T")
 _MARKER_FORMAT_WITHOUT_CHECKSUM: Final = "1"
 """For markers whose positions are ids or names, in lists that cover a whole account."""
 _MARKER_FORMAT_WITH_CHECKSUM: Final = "2"
-"""For markers with a checksum, in lists that belong to one key. Release 0.1.0 used offsets in these lists."""
+"""For markers with a checksum, in lists that belong to one key."""
 _CHECKSUM_BYTES: Final = 6
 MAX_RECORD_BYTES_PER_PAGE: Final = 6 * 1024 * 1024
 """Such a page and one more record fit into a frame. Front ends and modules must agree on this number."""
-MIN_FORMAT_LEVEL_FOR_SHORT_PAGES: Final = 8
-"""A module of an earlier version would report a shortened page as the last one."""
 
 
 class PageSize(NamedTuple):
@@ -72,8 +70,7 @@ def get_page_size(operation: str, limit: int | None) -> int:
 def encode_marker(operation: str, position: str) -> str:
     """Return the pagination marker for a position in a list.
 
-    The position must be an id or name, and the code that decodes the marker must validate it. Front ends and modules of
-    release 0.1.0 use the same format.
+    The position must be an id or name, and the code that decodes the marker must validate it.
     """
     return _encode_base64url(f"{_MARKER_FORMAT_WITHOUT_CHECKSUM}/{operation}/{position}".encode())
 

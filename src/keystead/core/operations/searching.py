@@ -93,7 +93,7 @@ def _add_rotations(
 
 def _describe_rotation(context: OperationContext, key: VerifiedKeyRecord) -> extension.RotationOfKey:
     rotation, metadata = extension.RotationOfKey(), key.metadata
-    # A front end of version 0.8 sends no policy, and that of a rolled-back key may allow what has since been denied.
+    # A front end may leave out the policy, and that of a rolled-back key may allow what has since been denied.
     if POLICY_ATTACHMENT not in key.attachments or ROLLED_BACK_ATTACHMENT in key.attachments:
         return rotation
     key = replace(key, metadata=replace(metadata, grants=b""))  # no grant can allow these actions, so none is loaded

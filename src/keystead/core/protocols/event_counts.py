@@ -12,8 +12,6 @@ from keystead.core.encoding import Milliseconds, ModuleIdField, StrictCodec
 from keystead.core.protocols.signed import SignedMessageCodec
 from keystead.primitives.labels import DomainSeparationLabel
 
-MIN_FORMAT_LEVEL_FOR_COUNTING: Final = 4
-"""Event readers of earlier versions neither count events nor find the failed ones."""
 TIME_SLOT_DURATION_MS: Final = 900_000
 """Events are counted by quarter of an hour, so that a period can start at a full hour in every time zone."""
 MAX_PERIODS_PER_QUERY: Final = 1_000

@@ -15,8 +15,6 @@ MAX_OPENING_MESSAGE_BYTES: Final = 96
 MAX_SECURITY_MODULES_PER_MESSAGE: Final = 1024
 """Limit on the members named in a request, and on the members' signed promises in a response."""
 MAX_HOSTS: Final = 256
-MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY: Final = 3
-"""Lowest format level at which link services exchange the addresses of hosts."""
 
 CLOCK_SERVICE_NAME: Final = "clock"
 """Name of the service through which a host reports its time (``services.link.readiness``)."""
@@ -68,7 +66,7 @@ class DomainVersionResponse(msgspec.Struct, frozen=True, array_like=True, tag=3)
 
 
 class CheckpointResponse(DomainVersionResponse, frozen=True, array_like=True, tag=5):
-    """The response to a DomainVersionRequest for a pruned version. Since format level 8.
+    """The response to a DomainVersionRequest for a pruned version.
 
     ``version`` is the requested version, but ``token`` and ``promises`` are those of the successor of ``base``.
     """
@@ -90,7 +88,7 @@ class HostAddress(msgspec.Struct, frozen=True, array_like=True):
 
 
 class HostList(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The hosts that the sender knows. Since format level 3."""
+    """The hosts that the sender knows."""
 
     own: HostAddress | None
     """The sender itself, if it knows its own address. The receiver knows its name."""

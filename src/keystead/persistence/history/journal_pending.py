@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from keystead.core import journal
 from keystead.core.array_patches import build_patch
-from keystead.core.format_level import get_level_of_schema_revision
 from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyChange, KeyTransaction
 from keystead.errors import ChangesStopped
 from keystead.identifiers import KeyId
@@ -32,15 +31,14 @@ class ChangeRecorder:
 
     def __init__(self) -> None:
         self._has_journal = False
-        self._format_level = 0
 
     async def build_event(
         self, change: KeyTransaction, transaction: Transaction, *, records_use: bool
     ) -> journal.RecordedChange:
         """Return the journal's form of a change. Call this before the change is written."""
-        if records_use and await self._can_record_uses_and_patches(transaction):
+        if records_use:
             return journal.KeysUsedEvent(change)
-        if _has_many_grants(change) and await self._can_record_uses_and_patches(transaction):
+        if _has_many_grants(change):
             return await _build_grants_event(change, transaction)
         return journal.KeysChangedEvent(change)
 
@@ -50,7 +48,7 @@ class ChangeRecorder:
         """Return a list with the SQL statement that records a change in the journal.
 
         After running it, pass the row counts to ``require_journal_rows_inserted``. The list is empty while the database
-        lacks the journal's tables: during an upgrade, a front end may start before the coordinator that creates them.
+        lacks the journal's tables: an old backup has none until its schema is upgraded.
         """
         if not await self._can_record(transaction):
             return []
@@ -68,9 +66,7 @@ class ChangeRecorder:
         """
         if not uses or not await self._can_record(transaction):
             return
-        has_own_type = await self._can_record_uses_and_patches(transaction)
-        event_type = journal.KeysUsedEvent if has_own_type else journal.KeysChangedEvent
-        rows = [(journal.CHANGE_CODEC.encode(event_type(KeyTransaction((use,)))),) for use in uses]
+        rows = [(journal.CHANGE_CODEC.encode(journal.KeysUsedEvent(KeyTransaction((use,)))),) for use in uses]
         statement = _build_insert_of_changes(round_up_row_count(rows))
         await execute_journal_statements([(statement, flatten_rows(rows))], transaction)
 
@@ -78,12 +74,6 @@ class ChangeRecorder:
         if not self._has_journal:
             self._has_journal = await has_journal(transaction)
         return self._has_journal
-
-    async def _can_record_uses_and_patches(self, transaction: Transaction) -> bool:
-        if self._format_level < journal.MIN_FORMAT_LEVEL_FOR_USES_AND_PATCHES:
-            revisions = await transaction.fetch(SELECT_INSTALLED_REVISIONS)
-            self._format_level = get_level_of_schema_revision(revisions[0][0])
-        return self._format_level >= journal.MIN_FORMAT_LEVEL_FOR_USES_AND_PATCHES
 
 
 @cache

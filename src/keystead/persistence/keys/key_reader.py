@@ -5,7 +5,6 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import cache
 from typing import Any, Final
 
-from keystead.core.format_level import get_level_of_schema_revision
 from keystead.core.keys.kmip import format_owner_index_entry
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -29,7 +28,6 @@ from keystead.core.keys.repository import (
 from keystead.errors import KeyRolledBack, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, key_arn
 from keystead.persistence.database import Queries, Rows
-from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 from keystead.persistence.value_lists import build_placeholders, flatten_rows, round_up_row_count
 
 ROW_KIND_FOR_ROLLED_BACK_KEY: Final = ROLLED_BACK_ATTACHMENT
@@ -190,10 +188,6 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
             else:
                 targets[AliasQuery(row[5], row[6], row[1])] = row[0]
         return [_build_query_result(query, targets, rows_by_key) for query in queries]
-
-    async def read_data_format_level(self) -> int:
-        """Return the installation's format level."""
-        return get_level_of_schema_revision((await self._database.fetch(SELECT_INSTALLED_REVISIONS))[0][0])
 
     async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return a page of an account's keys, ordered by key ID; raises RecordError for a malformed row."""

@@ -87,13 +87,10 @@ class ArchivedTrail:
         self.missing_count, self._module = 0, status.module
 
     async def _choose_compression(self) -> bool:
-        is_allowed = await self._source.is_compression_allowed()
         if self._compress is None:
-            # Other programs may read an archive that an earlier version has begun.
+            # Other programs may read an archive that was begun without compression.
             self._compress = await asyncio.to_thread(self._archive.is_compressed)
-        if self._compress is None and is_allowed is None:
-            raise PeerUnavailable("a new archive waits until the coordinator has told the module the format level")
-        return bool(is_allowed) and self._compress is not False
+        return self._compress is not False
 
     def read(self, part: int) -> bytes | None:
         """Return an archived audit file, or None if the archive does not have it. Blocks."""

@@ -2,7 +2,6 @@
 
 from keystead.core.audit import archiving
 from keystead.core.ports import Network
-from keystead.errors import FormatError
 from keystead.transport.clients.audit_trail_client import query_audit_trail
 
 
@@ -19,15 +18,6 @@ class ModuleTrailClient:
         return await query_audit_trail(
             self._network, self.address, archiving.TrailStatusRequest(), archiving.TrailStatus
         )
-
-    async def is_compression_allowed(self) -> bool | None:
-        """Return whether the format level allows compressed archives; None if the module does not know it yet."""
-        request = archiving.FormatLevelRequest()
-        try:
-            response = await query_audit_trail(self._network, self.address, request, archiving.FormatLevelResponse)
-        except FormatError:  # the module is of version 0.6
-            return False
-        return response.level >= archiving.MIN_FORMAT_LEVEL_FOR_COMPRESSION if response.level else None
 
     async def read(self, part: int) -> bytes:
         """Return the content of a finished audit file, including any zero padding at its end."""

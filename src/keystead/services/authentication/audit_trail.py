@@ -137,22 +137,10 @@ def _lock_directory(disk: LockableDirectory, *, patient: bool) -> Iterator[None]
 class ArchivableAuditTrail(MultiProcessAuditTrail):
     """The archiver's view of the trail. It has its own file handles, because the writer runs on other threads."""
 
-    def __init__(
-        self,
-        lock: Callable[[], LockableDirectory],
-        log: AppendOnlyLog,
-        key: OperatorKey,
-        level: Callable[[], int],
-    ) -> None:
-        """``level`` returns the format level, which the archiver asks for."""
+    def __init__(self, lock: Callable[[], LockableDirectory], log: AppendOnlyLog, key: OperatorKey) -> None:
+        """``lock`` opens the directory whose lock the writers of the trail hold."""
         super().__init__(log, OperatorKeySigner(key))
         self._lock = lock
-        self._level = level
-
-    @property
-    def format_level(self) -> int:
-        """The installation's format level."""
-        return self._level()
 
     def rotate_file_if_old(self, now: int) -> None:
         """Finish the current audit file if its first record is old.

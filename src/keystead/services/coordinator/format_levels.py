@@ -8,8 +8,6 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple, Protocol
 
-from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, get_required_format_level
-from keystead.core.domain.domain_token import BODY_CODEC, CODEC
 from keystead.core.domain.state import DomainState, MemberRole
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Disk
@@ -21,7 +19,7 @@ from keystead.core.protocols.module_session.messages import (
     SupportedFormatLevelsResponse,
     UseFormatLevel,
 )
-from keystead.errors import NeedsHigherLevel, PeerUnavailable, ProcessesTooOld, Refusal, RepositoryError
+from keystead.errors import PeerUnavailable, ProcessesTooOld, Refusal, RepositoryError
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.coordinator.installation.coordinator import EventLogger
@@ -128,11 +126,6 @@ class DataFormatUpgrader:
             ),
         )
 
-    def get_newest_format_readable_by_module(self, module: ConnectedModule) -> int:
-        """Return the newest data format level that this security module can read; 0 if it has not reported one."""
-        greeting = module.greeting
-        return 0 if greeting is None else self._get_format_level_of_module(greeting.module, greeting.incarnation)
-
     async def increase_data_format_level(self, level: int) -> coordination.FormatLevelStatus:
         """Allow services to write the newer data formats of this level, and return the new status.
 
@@ -149,25 +142,6 @@ class DataFormatUpgrader:
         await self._repository.increase_data_format_level(level)
         self._report("format_level_raised", number=level)
         return await self.read_status()
-
-    async def require_format_level_for_request(
-        self, request: coordination.InstallDomainTokenRequest | coordination.AbandonDomainTokenRequest
-    ) -> None:
-        """Reject a request to change the domain if it uses a data format that is not enabled yet.
-
-        Until an upgrade is finished, services may still run an older Keystead version that could not verify such a
-        request. Raises NeedsHigherLevel in that case, FormatError if the request is malformed, and RepositoryError if
-        the database fails.
-        """
-        if isinstance(request, coordination.InstallDomainTokenRequest):
-            approved = BODY_CODEC.decode(CODEC.decode(request.token).body).approved
-        else:
-            approved = APPROVED_REQUEST_CODEC.decode(request.approved)
-        if get_required_format_level(approved) > await self._repository.read_data_format_level():
-            raise NeedsHigherLevel(
-                "this change request uses a feature that services running an older Keystead version cannot read. "
-                "Finish the upgrade first: keystead upgrade finish"
-            )
 
     def _collect_format_levels_by_service(
         self, state: DomainState, connected: Mapping[ModuleId, bytes]

@@ -31,8 +31,6 @@ from keystead.services.coordinator.installation.coordinator import EventLogger
 
 POLL_INTERVAL_SECONDS: Final = 0.5
 """An account's first S3 upload can take this much longer, because it waits until its default key is stored."""
-_MIN_FORMAT_LEVEL_FOR_FORWARDED_CHANGES: Final = 3
-"""Modules that cannot read this format level do not support ReadForwardedChanges."""
 
 
 class ForwardedChangeWriter:
@@ -42,17 +40,15 @@ class ForwardedChangeWriter:
         self,
         writer: KeyWriter,
         modules: Iterable[ConnectedModule],
-        newest_level: Callable[[ConnectedModule], int],
         members: Callable[[], Iterable[Member]],
         report: EventLogger,
     ) -> None:
-        """``modules`` yields the current modules; ``newest_level`` returns the newest format level that one reads.
+        """``modules`` yields the current modules.
 
         ``members`` returns the members of the domain, whose signatures are accepted.
         """
         self._writer = writer
         self._modules = modules
-        self._newest_level = newest_level
         self._members = members
         self._report = report
         self._last_written: dict[bytes, int] = {}
@@ -66,7 +62,7 @@ class ForwardedChangeWriter:
 
     async def _write_all(self, module: ConnectedModule) -> None:
         greeting = module.greeting
-        if greeting is None or self._newest_level(module) < _MIN_FORMAT_LEVEL_FOR_FORWARDED_CHANGES:
+        if greeting is None:
             return
         try:
             while True:

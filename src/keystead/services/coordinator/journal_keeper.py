@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Final, Literal, Protocol
 
-from keystead.core import journal, metrics
+from keystead.core import metrics
 from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.common_metrics import Sample
 from keystead.core.domain import change_request
@@ -23,7 +23,6 @@ from keystead.persistence.history.lost_changes import (
     compare_with_journal_copy,
     summarize_losses,
 )
-from keystead.persistence.schema import SqlDataFormatLevelRepository
 
 JOURNAL_POLL_INTERVAL_SECONDS: Final = 0.25
 """A change that the database loses sooner than this after its commit may go unnoticed."""
@@ -140,17 +139,7 @@ class JournalManager:
     async def _append_pending_changes(self) -> bool:
         if not await self._journal.has_pending_changes():
             return False
-        is_in_use = await self._journal.read_newest() is not None
-        if (
-            is_in_use
-            or await SqlDataFormatLevelRepository(self._database).read_data_format_level()
-            >= journal.MIN_FORMAT_LEVEL_FOR_JOURNAL
-        ):
-            return await self._journal.sequence_pending_changes(self._clock.now())
-        # Keep no journal during an unfinished upgrade. A downgrade drops the journal's tables, and a host's copy would
-        # then look like evidence that the database has lost changes.
-        await self._journal.discard_pending()
-        return False
+        return await self._journal.sequence_pending_changes(self._clock.now())
 
     async def _copy_new_entries(self) -> bool:
         """Copy a batch of new entries; return whether there are more."""

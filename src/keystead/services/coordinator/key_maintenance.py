@@ -9,9 +9,7 @@ reject a key as soon as it is due for deletion, and a key that is due for rotati
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, Protocol
-
-from msgspec.structs import astuple
+from typing import Final, NamedTuple, Protocol
 
 from keystead.core.clock_gaps import OBSERVATION_INTERVAL_SECONDS, ClockHistory
 from keystead.core.clocks import MAX_HOST_SKEW_MS
@@ -21,7 +19,7 @@ from keystead.core.failing_work import FAILING_WORK
 from keystead.core.keys.endings import Endings, find_endings
 from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
-from keystead.core.keys.schedule import SCHEDULE_DETAILS_FORMAT_LEVEL, KeySchedule
+from keystead.core.keys.schedule import KeySchedule
 from keystead.core.keys.scheduled_deletion import DELETION_CONFIRMATION_CODEC
 from keystead.core.ports import Clock
 from keystead.core.protocols.module_session import messages
@@ -37,6 +35,7 @@ from keystead.errors import (
 from keystead.identifiers import KeyId
 from keystead.persistence.keys.held_keys import ClockRecord, HeldKeys
 from keystead.primitives.digest import sha256
+from keystead.services.coordinator.format_levels import ConnectedModule
 from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
 from keystead.services.coordinator.key_holds import KeyHolds
@@ -48,11 +47,9 @@ PAUSE_AS_MULTIPLE_OF_WORK_TIME: Final = 2.0
 """Delay after each page, as a multiple of the time that the page took."""
 _REST_AS_MULTIPLE_OF_SWEEP_TIME: Final = 5.0
 """Keeps the uses of keys that are due soon from causing one sweep after another."""
-SCHEDULES_FORMAT_LEVEL: Final = 8
-"""A module that cannot read this level closes the connection at ReadSchedules."""
 _MODULE_POLL_SECONDS: Final = 0.1
 _NOT_READY_RETRY_SECONDS: Final = 2.0
-"""Long enough for a module that has just started to learn the format level, which is sent every second."""
+"""A module of 0.11 deletes no key until it has learned the format level, which is sent every second."""
 _MIN_DELAY_AFTER_FAILURE_SECONDS: Final = 10.0
 _MIN_KEY_ID: Final = KeyId("")
 _UNEXPECTED_RESPONSE_MESSAGE: Final = "the module sent an unexpected response"
@@ -105,7 +102,7 @@ class KeySweeper:
         self,
         reader: SealedMetadataReader,
         writer: KeyWriter,
-        modules: Iterable[ModuleControlConnection],
+        modules: Iterable[ConnectedModule],
         report: EventLogger,
     ) -> None:
         """Iterating over ``modules`` yields the modules that are currently configured."""
@@ -116,14 +113,12 @@ class KeySweeper:
         self.check_key: Callable[[KeyId], Awaitable[None]] | None = None
         """Blocks a key if it was rolled back."""
         self.holds: KeyHolds | None = None
-        self.get_newest_level: Callable[[Any], int] = lambda _: SCHEDULE_DETAILS_FORMAT_LEVEL
-        """Returns the newest format level that a module reads."""
 
     async def run(self) -> None:
         """Sweep periodically until cancelled. A failed sweep is reported."""
         now = asyncio.get_running_loop().time
         while True:
-            await self._wait_for_module_with_schedules()
+            await self._wait_for_connected_module()
             began = now()
             try:
                 await self.sweep()
@@ -135,13 +130,9 @@ class KeySweeper:
             FAILING_WORK.end_sweep()
             await self._wait_for_next_sweep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0), rest_seconds)
 
-    async def _wait_for_module_with_schedules(self) -> None:
-        while not self._list_modules_with_schedules():  # noqa: ASYNC110 - no event announces a module's level
+    async def _wait_for_connected_module(self) -> None:
+        while not any(module.greeting for module in self._modules):  # noqa: ASYNC110 - no event announces a connection
             await asyncio.sleep(_MODULE_POLL_SECONDS)
-
-    def _list_modules_with_schedules(self) -> list[ModuleControlConnection]:
-        modules = [module for module in self._modules if self.get_newest_level(module) >= SCHEDULES_FORMAT_LEVEL]
-        return sorted(modules, key=self.get_newest_level, reverse=True)  # newer modules tell more
 
     async def follow_clock(self, holds: KeyHolds) -> None:
         """Follow the clock until cancelled, and tell the modules what they need to report the end of a hold."""
@@ -152,10 +143,9 @@ class KeySweeper:
             await asyncio.sleep(OBSERVATION_INTERVAL_SECONDS)
 
     async def _announce(self, module: ModuleControlConnection, request: messages.UseHoldTerms, holds: KeyHolds) -> None:
-        if self.get_newest_level(module) >= SCHEDULE_DETAILS_FORMAT_LEVEL:
-            with suppress(PeerUnavailable, Refusal):
-                response = await module.send_admin_request(request)
-                holds.note_requests(messages.expect_response(messages.RefusedKeysResponse, response).keys)
+        with suppress(PeerUnavailable, Refusal):
+            response = await module.send_admin_request(request)
+            holds.note_requests(messages.expect_response(messages.RefusedKeysResponse, response).keys)
 
     async def _wait_for_next_sweep(self, seconds: float, rest_seconds: float) -> None:
         if self.holds is None:
@@ -193,8 +183,8 @@ class KeySweeper:
 
     async def end_key_unless_held(self, key_id: KeyId) -> None:
         """Sweep one key, so that its undeletion does not depend on when the sweep runs; raises KeysteadError."""
-        with suppress(TimeoutError):  # just after a start, no module has reported its level yet
-            await asyncio.wait_for(self._wait_for_module_with_schedules(), _NOT_READY_RETRY_SECONDS)
+        with suppress(TimeoutError):  # just after a start, no module is connected yet
+            await asyncio.wait_for(self._wait_for_connected_module(), _NOT_READY_RETRY_SECONDS)
         record = await self._read_current_record(key_id)
         if record is not None:
             await self._delete_due_keys_in_page([(key_id, record.head)], HeldKeys())
@@ -202,12 +192,10 @@ class KeySweeper:
     async def _delete_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]], held: HeldKeys) -> int:
         """Delete the keys in this page that are due, or add them to ``held``. Return how many were deleted."""
         heads = tuple(head for _, head in page)
-        modules = self._list_modules_with_schedules()
-        if not modules:
-            raise PeerUnavailable("no security module of version 0.8 or later responds")
-        witness, response = await call_first_available_module(modules, messages.AttestDue(heads))
+        witness, response = await call_first_available_module(self._modules, messages.AttestDue(heads))
         statements = messages.expect_response(messages.KeysDueForDeletionResponse, response).statements
-        schedules = await self._read_schedules(witness, heads)
+        response = await witness.send_admin_request(messages.ReadFullSchedules(heads))
+        schedules = messages.expect_response(messages.FullSchedulesResponse, response).schedules
         if not len(heads) == len(statements) == len(schedules):
             raise FormatError(_UNEXPECTED_RESPONSE_MESSAGE)
         # Read the clock after the module has, so that a jump in the middle of a sweep is noticed.
@@ -220,16 +208,6 @@ class KeySweeper:
             elif clock is None and statement:
                 deleted += await self._delete_due_key(key, may_mark=True)
         return deleted
-
-    async def _read_schedules(
-        self, module: ModuleControlConnection, heads: tuple[bytes, ...]
-    ) -> Sequence[KeySchedule | None]:
-        if self.get_newest_level(module) >= SCHEDULE_DETAILS_FORMAT_LEVEL:
-            response = await module.send_admin_request(messages.ReadFullSchedules(heads))
-            return messages.expect_response(messages.FullSchedulesResponse, response).schedules
-        response = await module.send_admin_request(messages.ReadSchedules(heads))
-        schedules = messages.expect_response(messages.SchedulesResponse, response).schedules
-        return [None if dates is None else KeySchedule(*astuple(dates)) for dates in schedules]
 
     async def _end_or_hold_key(
         self, key: _ExaminedKey, schedule: KeySchedule, clock: ClockRecord, held: HeldKeys
@@ -318,7 +296,7 @@ class KeySweeper:
         for module in [module for module in self._modules if module is not witness] or [witness]:
             try:
                 response = await _call_when_ready(module, messages.EndDue(head, attachments, statement))
-                # Asked to remove the expired material of a held key, a module of version 0.7 marks the key.
+                # A domain's only module goes by its clock, which may have passed the key's own date by now.
                 if isinstance(response, messages.ScheduledDeletionResponse) and (
                     may_mark or not any(change.ends for change in response.change.keys)
                 ):

@@ -22,7 +22,6 @@ from keystead.persistence.history.key_index import IndexedKey, KeyIndex
 from keystead.persistence.history.lost_changes import summarize_losses
 from keystead.persistence.keys.key_writer import SqlKeyWriter
 from keystead.persistence.keys.rewrapping import SqlKeysToRewrapReader
-from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.journal_keeper import LOST_CHANGES_ADVICE, ThrottledLog
 
@@ -171,9 +170,7 @@ class KeyRollbackMonitor:
 
     async def _follow_journal(self) -> bool:
         """Bring the index up to the journal's newest entry; return False if it cannot be compared with the keys."""
-        level = await SqlDataFormatLevelRepository(self._database).read_data_format_level()
-        # At lower levels, the journal cannot tell a use of a key from a change.
-        if level < journal.MIN_FORMAT_LEVEL_FOR_USES_AND_PATCHES or await summarize_losses(self._database):
+        if await summarize_losses(self._database):
             return False
         newest = await self._journal.read_newest()
         before = progress = await self._index.read_progress()

@@ -118,7 +118,7 @@ class TamperAlarmMonitor:
             self._process_alarm(response)
 
     async def _recall_alarm(self, module: ModuleControlConnection, alarm: TamperAlarmResponse) -> None:
-        """Learn what earlier leaders knew. If the module cannot tell, as in version 0.8, the alarm counts as new."""
+        """Learn what earlier leaders knew. If the module cannot tell, the alarm counts as new."""
         with suppress(PeerUnavailable, Refusal):
             response = await module.send_admin_request(ReadAlarmAge())
             if isinstance(response, AlarmAgeResponse):

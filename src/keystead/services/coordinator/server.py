@@ -50,10 +50,6 @@ class RequestHandler:
             return await self._rotations.read_schedule()
         if self._undeleter is not None and isinstance(request, coordination.UndeleteKeysRequest):
             return coordination.AcceptedResponse(await self._undeleter.undelete_keys(request.approved))
-        if self._levels is not None and isinstance(
-            request, coordination.InstallDomainTokenRequest | coordination.AbandonDomainTokenRequest
-        ):
-            await self._levels.require_format_level_for_request(request)
         return await self._handle_domain_request(request)
 
     async def _handle_domain_request(self, request: coordination.Request) -> coordination.Response:

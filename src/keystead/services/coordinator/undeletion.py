@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -40,8 +39,6 @@ class KeyUndeleter:
         self._clock = clock
         self.check_key: Callable[[KeyId], Awaitable[None]] | None = None
         """Blocks a key if it was rolled back."""
-        self.get_newest_level: Callable[[Any], int] = lambda _: 0
-        """Returns the newest format level that a module reads."""
 
     async def undelete_keys(self, approved: bytes) -> int:
         """Undelete the keys of an approved request one at a time, and return the domain version.
@@ -120,8 +117,7 @@ class KeyUndeleter:
         A verdict on the record stands. Otherwise a module that has just restarted would overrule one that knows better.
         """
         failure: errors.KeysteadError = errors.PeerUnavailable("no module is configured")
-        # A module of version 0.8 would remove a held key's aliases and grants.
-        for module in sorted(self._modules, key=self.get_newest_level, reverse=True):
+        for module in self._modules:
             try:
                 return module, await module.send_admin_request(request)
             except (errors.DeletionIsFinal, errors.PromiseBroken, errors.RecordError, errors.StateMismatch):

@@ -182,12 +182,7 @@ class DomainVersionSynchronizer:
         self._announce_hosts(self._exchanges)
 
     def _announce_hosts(self, exchanges: Iterable["DomainSyncConnection"]) -> None:
-        """Send the known host addresses to each host that does not have the current list yet.
-
-        Does nothing until the upgrade to version 0.3 is finished, because earlier versions cannot read such a list.
-        """
-        if self._documents.format_level < links.MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY:
-            return
+        """Send the known host addresses to each host that does not have the current list yet."""
         announcement = self.hosts.list_addresses_for_peers()
         for exchange in exchanges:
             if exchange.announced_hosts != announcement:

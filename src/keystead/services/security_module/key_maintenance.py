@@ -226,7 +226,6 @@ def apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, n
         RecordError: the key's record is outdated, is incomplete or cannot be decrypted.
         FormatError, SignatureError: the second module's confirmation is invalid.
         NoDomain: the module has not joined a domain.
-        NotReady: the module does not know the format level yet.
     """
     key = module.vault.open_record(KeyRecord(request.head, {}, request.attachments))
     state = module.membership.installed_domain.state

@@ -6,8 +6,6 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.audit import accounts
-from keystead.core.audit.blocks import MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS
 from keystead.core.audit.breaks import read_restore_time
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import Permission
@@ -18,8 +16,6 @@ from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
 from keystead.core.protocols import event_counts
 from keystead.core.protocols.event_counts import SIGNED_COUNT_QUERY_CODEC, CountPermit, CountQuery
 from keystead.core.protocols.event_lookup import (
-    ACCESS_KEY_ATTRIBUTE,
-    HAS_ERROR_ATTRIBUTE,
     LOOKUP_AUTHORIZATION_CODEC,
     EventPageRequest,
     LookupPermit,
@@ -164,16 +160,9 @@ class SecurityModule:
     def _sign_event_query_authorization(self, wanted: EventPageRequest | CountQuery, expires: int) -> bytes:
         module, sign = self.identity.id, self.identity.signing.sign_ed25519
         if isinstance(wanted, CountQuery):
-            self.vault.permitted_level.require_at_least(event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING)
             if "/" in wanted.user_name:
                 self.vault.permitted_level.require_at_least(event_counts.MIN_FORMAT_LEVEL_FOR_EXACT_CALLERS)
             return SIGNED_COUNT_QUERY_CODEC.encode(CountPermit(module, expires, wanted), sign)
-        if wanted.query.attribute == ACCESS_KEY_ATTRIBUTE:
-            self.vault.permitted_level.require_at_least(MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS)
-        is_by_error = wanted.query.attribute == HAS_ERROR_ATTRIBUTE
-        self.vault.permitted_level.require_at_least(
-            event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING if is_by_error else accounts.MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP
-        )
         return LOOKUP_AUTHORIZATION_CODEC.encode(LookupPermit(module, expires, wanted), sign)
 
     def report_device_failure(self, reason: str) -> None:

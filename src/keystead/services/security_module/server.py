@@ -82,8 +82,7 @@ class ModuleHandler(ChannelHandler):
             # requests.
             if operator not in module.serve_operators:
                 raise NotPermitted("the sender lacks the 'serve' permission, which is required to submit KMS requests")
-            _, client_level = module.client_levels[self._connection]
-            return module.executor.execute_frame(content, operator, client_level, now)
+            return module.executor.execute_frame(content, operator, now)
         if kind not in {REWRAP_FRAME_TYPE, DOMAIN_KEY_USAGE_FRAME_TYPE}:
             raise FormatError("the frame contains an unknown kind of content")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).

@@ -7,7 +7,7 @@ from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, DeletedK
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys import undeletion
 from keystead.core.keys.kmip import list_name_and_owner_index_entries
-from keystead.core.keys.metadata import DAY_MS, TOMBSTONE_FORMAT_LEVEL
+from keystead.core.keys.metadata import DAY_MS
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.keys.shredding import compute_shredding_progress
 from keystead.core.keys.states import is_deleted_or_shredded
@@ -21,7 +21,7 @@ _TICKET_BYTES: Final = 16
 
 
 def inspect_deletion(module: SecurityModule, request: messages.InspectDeletion, now: int) -> messages.DeletionResponse:
-    """Report whether and when a key was deleted; raises DeletionIsFinal, NeedsHigherLevel, RecordError."""
+    """Report whether and when a key was deleted; raises DeletionIsFinal, RecordError."""
     key = _open_current_record(module, request.record, now)
     metadata = key.metadata
     if not is_deleted_or_shredded(metadata, now):
@@ -32,7 +32,7 @@ def inspect_deletion(module: SecurityModule, request: messages.InspectDeletion, 
 
 
 def inspect_erasure(module: SecurityModule, request: messages.InspectErasure, now: int) -> messages.ErasureResponse:
-    """Report what a marked key waits for; raises NeedsHigherLevel, RecordError."""
+    """Report what a marked key waits for; raises RecordError."""
     key = _open_current_record(module, request.record, now)
     if not key.metadata.shredded:
         return messages.ErasureResponse(is_marked=False)
@@ -89,7 +89,6 @@ def undelete_key(module: SecurityModule, request: messages.UndeleteKey, now: int
 
 
 def _open_current_record(module: SecurityModule, record: KeyRecord, now: int) -> VerifiedKeyRecord:
-    module.vault.require_format_level(TOMBSTONE_FORMAT_LEVEL)
     key = module.vault.open_record(record)
     # Stops the repository (T6) from presenting the tombstone from before the owner shredded the key (L3).
     module.executor.reject_outdated_key_record(key.metadata, now)

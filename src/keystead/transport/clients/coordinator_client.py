@@ -86,7 +86,7 @@ async def fetch_format_levels(
     If ``raise_to`` is given, the coordinator first increases the level to that number. If some process does not support
     it, this raises ProcessesTooOld.
 
-    Raises PeerUnavailable if the coordinator does not respond, or runs version 0.1.0, which does not know this request.
+    Raises PeerUnavailable if the coordinator does not respond.
     """
     request = (
         coordination.GetFormatLevelRequest() if raise_to is None else coordination.RaiseFormatLevelRequest(raise_to)
@@ -102,7 +102,7 @@ async def fetch_rotation_status(network: Network, address: str) -> coordination.
 
 
 async def fetch_rotation_schedule(network: Network, address: str) -> coordination.RotationSchedule:
-    """Return the state of automatic rotation. Raises Refusal, or PeerUnavailable, also for version 0.8."""
+    """Return the state of automatic rotation; raises Refusal or PeerUnavailable."""
     async with _Connection() as connection:
         await connection.connect(network, address)
         request = coordination.RotationScheduleRequest()

@@ -56,7 +56,7 @@ def read_included_segments(result: Candidate) -> dict[str, int]:
 
     async def read() -> dict[str, int]:
         async with engine.open_database_context(str(result.scratch.database)) as database:
-            return {report.stream_id: report.segment_number for report in await read_stream_reports(database) or ()}
+            return {report.stream_id: report.segment_number for report in await read_stream_reports(database)}
 
     if result.summary.changes is None:  # no replay has upgraded the schema
         return {}

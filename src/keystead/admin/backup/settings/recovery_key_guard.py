@@ -60,7 +60,7 @@ def refuse_missing_file_on_this_host(file: Path) -> None:
 def _list_keys_of_recorded_backups(data: Path) -> set[str]:
     """Return the fingerprints for which any host or job has recorded backups; raises RepositoryError."""
     copies = run_on_database(locate_repository(data), read_backups_of_all_jobs)
-    streams = run_on_database(locate_repository(data), read_stream_reports) or []
+    streams = run_on_database(locate_repository(data), read_stream_reports)
     return set().union(*(copy.recipients for copy in copies), *(stream.recipients for stream in streams))
 
 

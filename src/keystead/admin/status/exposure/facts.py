@@ -164,7 +164,7 @@ class Survey:
             ((first_backup,),) = await database.fetch(_SELECT_FIRST_ENCRYPTED_BACKUP)
             job_backups = await read_backups_of_all_jobs(database)
             newest_files = await read_newest_backup_of_each_job(database)
-            reports = await read_stream_reports(database) or []
+            reports = await read_stream_reports(database)
         self._first_backup = min(self._first_backup, first_backup or exposure.NEVER)
         self._backups += [exposure.Backup(backup.taken, backup.recipients) for backup in job_backups]
         self.job_recipients.update(newest_files[-1].recipients if newest_files else ())

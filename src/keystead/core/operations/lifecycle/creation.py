@@ -1,7 +1,5 @@
 """CreateKey."""
 
-from contextlib import suppress
-
 from msgspec.structs import replace
 
 from keystead.core.keys.attachments import encode_tags
@@ -31,7 +29,6 @@ from keystead.core.keys.specs import (
     UNSUPPORTED_KEY_SPECS,
     get_key_usages,
 )
-from keystead.core.keys.vault import Vault
 from keystead.core.keys.versions import build_key_version
 from keystead.core.operations.access.policies import validate_key_policy
 from keystead.core.operations.access.tags import validate_tags
@@ -47,8 +44,8 @@ from keystead.core.policy.key_policy import build_default_policy
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.protocols.key_store_requests import BACKING_KEY_CODEC
 from keystead.core.protocols.proof import Claims
-from keystead.errors import FormatError, NeedsHigherLevel, NotReady, ServiceError
-from keystead.identifiers import MIN_FORMAT_LEVEL_FOR_VERSION_4_KEY_IDS, KeyId, format_key_id
+from keystead.errors import FormatError, ServiceError
+from keystead.identifiers import KeyId, format_key_id
 from keystead.primitives.digest import hash_with_label
 from keystead.primitives.labels import DomainSeparationLabel
 
@@ -190,24 +187,9 @@ def derive_key_id(context: OperationContext, proof: Claims, *, multi_region: boo
     digest = hash_with_label(DomainSeparationLabel.KEY_ID, context.account.encode(), context.region.encode(), proof.id)
     raw = bytearray(proof.issued.to_bytes(6, "big") + digest[:10])
     if not multi_region:
-        raw[6] = raw[6] & 0x0F | _choose_uuid_version(context.vault) << 4
+        raw[6] = raw[6] & 0x0F | 0x40  # UUID version 4 as at AWS, because Terraform refuses versions above 5
         raw[8] = raw[8] & 0x3F | 0x80
     return format_key_id(raw, multi_region=multi_region)
-
-
-def _choose_uuid_version(vault: Vault) -> int:
-    """Return the version that a key id shows: 4 as at AWS, because Terraform refuses versions above 5.
-
-    While modules of version 0.8 may run, it is 7 as in theirs. If two modules derived different ids, a replay would
-    create a second key, and a custom key store would be asked for two. An id is for life, so a module that does not
-    know the format level yet assumes that the upgrade is finished.
-    """
-    try:
-        with suppress(NotReady):
-            vault.require_format_level(MIN_FORMAT_LEVEL_FOR_VERSION_4_KEY_IDS)
-    except NeedsHigherLevel:
-        return 7
-    return 4
 
 
 def _validate_key_parameters(

@@ -4,7 +4,6 @@ A use is recorded at most once per ``LAST_USED_RESOLUTION_MS``, so the reported 
 never too late.
 """
 
-from contextlib import suppress
 from typing import Any, Final, get_args
 
 from msgspec import structs
@@ -15,19 +14,15 @@ from keystead.core.keys.metadata import (
     KeyMetadata,
     LastUseOfKeyVersion,
     ShreddingRule,
-    get_required_format_level,
 )
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.request_ids import derive_event_id, format_request_id
-from keystead.errors import NeedsHigherLevel, NotReady
 
 USAGE_TRACKED_OPERATIONS: Final[frozenset[str]] = frozenset(get_args(shapes.KeyLastUsageTrackingOperation))
 """Operations that count as uses of a key."""
-_MIN_FORMAT_LEVEL_TO_TRACK_KEY_VERSIONS: Final = 2
-"""The format level needed to record the uses of older versions."""
 
 
 def get_key_last_usage(
@@ -106,22 +101,9 @@ def _update_last_use_of_key_versions(
             version not in known or _is_last_used_time_outdated(context, known[version].used)
         ):
             recorded[version] = LastUseOfKeyVersion(version, context.now, operation, context.claims.id)  # type: ignore[arg-type]
-    if recorded == known or not _can_store_last_use_per_version(context, metadata):
+    if recorded == known:
         return {}
     return {"old_uses": tuple([use for _, use in sorted(recorded.items())])}
-
-
-def _can_store_last_use_per_version(context: OperationContext, metadata: KeyMetadata) -> bool:
-    """Whether the format level is high enough to store when each older key version was last used.
-
-    If it is too low, as during an upgrade, the time is not recorded, but the request must still succeed.
-    """
-    if get_required_format_level(metadata) >= _MIN_FORMAT_LEVEL_TO_TRACK_KEY_VERSIONS:
-        return True
-    with suppress(NeedsHigherLevel, NotReady):
-        context.vault.require_format_level(_MIN_FORMAT_LEVEL_TO_TRACK_KEY_VERSIONS)
-        return True
-    return False
 
 
 def _build_last_usage(metadata: KeyMetadata, now: int) -> shapes.KeyLastUsageData:

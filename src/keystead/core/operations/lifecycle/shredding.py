@@ -57,7 +57,7 @@ def build_change_to_shred_key(context: OperationContext, key: VerifiedKeyRecord,
         context,
         key,
         attachments=build_removal_of_aliases_and_grants(key.metadata),
-        **build_metadata_update_for_shredding(context.vault, Tombstone("request"), marked),
+        **build_metadata_update_for_shredding(Tombstone("request"), marked),
     )
     return KeyTransaction((change,), build_alias_removals(key))
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from keystead.core.keys.description import describe_key_metadata, to_api_timestamp
 from keystead.core.keys.kmip import build_index_changes, drop_taken_names, is_from_kmip_client
-from keystead.core.keys.metadata import DAY_MS, KMIP_HISTORY_FORMAT_LEVEL, KeyMetadata
+from keystead.core.keys.metadata import DAY_MS, KeyMetadata
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.shredding import require_not_suspended
@@ -20,7 +20,7 @@ from keystead.core.operations.context import (
 )
 from keystead.core.operations.key_stores import is_key_store_connected
 from keystead.core.protocols.aws_json import shapes
-from keystead.errors import NeedsHigherLevel, ServiceError
+from keystead.errors import ServiceError
 
 MIN_PENDING_WINDOW_DAYS: Final = 7
 MAX_PENDING_WINDOW_DAYS: Final = 30
@@ -106,12 +106,8 @@ def schedule_key_deletion(
 def _identify_kmip_deleter(
     context: OperationContext, metadata: KeyMetadata
 ) -> Literal["client", "administrator"] | None:
-    """Return the party that deletes a KMIP object; None for other keys, and while older services cannot read it."""
+    """Return the party that deletes a KMIP object; None for other keys."""
     if metadata.kmip is None:
-        return None
-    try:
-        context.vault.require_format_level(KMIP_HISTORY_FORMAT_LEVEL)
-    except NeedsHigherLevel:
         return None
     return "client" if is_from_kmip_client(context.claims) else "administrator"
 

@@ -90,7 +90,7 @@ class Ingest(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class SkipToCheckpoint(msgspec.Struct, frozen=True, array_like=True, tag=70):
-    """Like Ingest, for a module whose next token is pruned. Since format level 8."""
+    """Like Ingest, for a module whose next token is pruned."""
 
     base: bytes
     """The token before ``token``."""
@@ -194,8 +194,6 @@ class ReadPromised(msgspec.Struct, frozen=True, array_like=True, tag=17):
     """Requests the domain token that the module has promised to install, or else the installed one.
 
     Response: DomainTokenResponse.
-
-    Version 0.2.0 rejects this request once the token is installed.
     """
 
 
@@ -227,8 +225,6 @@ class ReadForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22)
     """Requests the key changes that services caused on behalf of customers, after a sequence number.
 
     Response: QueuedKeyChangesResponse.
-
-    Sent only to modules that can read format level 3.
     """
 
     after: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]

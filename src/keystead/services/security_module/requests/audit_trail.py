@@ -32,14 +32,11 @@ def build_audit_block(
     outcomes: Sequence[WorkItemResult],
     batches: Sequence[tuple[RequestWithDecryptedKeys, tuple[AuditDataForBatchItems, ...]]],
     now: int,
-    *,
-    is_detailed: bool,
 ) -> RecordBlock | None:
     """Return the block of audit records for these requests; None if there is nothing to record.
 
     ``verified``, ``opened`` and ``outcomes`` each have one entry per request: its result after authentication, after
-    loading its keys, and after execution. ``batches`` has the per-item results of batch operations. With
-    ``is_detailed``, the records name access keys and the parameters of changes.
+    loading its keys, and after execution. ``batches`` has the per-item results of batch operations.
 
     Requests without a valid proof of authentication are omitted. So are requests that the front end will resubmit:
     those that need a custom key store first, had outdated records or unconfirmed new key material, or arrived before
@@ -56,12 +53,12 @@ def build_audit_block(
         caller_index = caller_indexes.get(shared_claims)
         if caller_index is None:
             caller_index = len(callers)
-            if is_detailed and request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
+            if request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
                 # Not shared, as the parameters differ.
                 callers.append(_encode_claims_of_change(request, with_keys, outcome))
             else:
                 caller_indexes[shared_claims] = caller_index
-                callers.append(_encode_claims(shared_claims, is_detailed))
+                callers.append(_encode_claims(shared_claims))
         found = next((found for batch, found in batches if batch is with_keys), ()) if batches else ()
         if not found:
             indexes, contexts = _collect_keys_and_contexts(with_keys, outcome, request.item.body, keys)
@@ -79,9 +76,9 @@ def _encode_claims_of_change(
     return encode_audited_claims(request.claims, parameters, encode_results(outcome.body))
 
 
-@cache_results("audited_claims", lambda audited, claims, _: 150 + len(audited) + len(claims))
-def _encode_claims(shared_claims: bytes, with_access_keys: bool) -> bytes:  # noqa: FBT001 - the cache takes no keywords
-    return encode_audited_claims(decode_caller_claims(shared_claims), with_access_keys=with_access_keys)
+@cache_results("audited_claims", lambda audited, claims: 150 + len(audited) + len(claims))
+def _encode_claims(shared_claims: bytes) -> bytes:
+    return encode_audited_claims(decode_caller_claims(shared_claims))
 
 
 class _KeyIndex:

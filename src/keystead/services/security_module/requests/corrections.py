@@ -33,7 +33,7 @@ class UnconfirmedChanges:
         self, verified: AuthenticatedRequest, opened: RequestWithDecryptedKeys, outcome: WorkItemResult, now: int
     ) -> WorkItemResult:
         """Return the outcome of a recorded change, with a ticket if the front end has yet to store something."""
-        block = build_audit_block([verified], [opened], [outcome], (), now, is_detailed=self._trail.records_access_keys)
+        block = build_audit_block([verified], [opened], [outcome], (), now)
         if block is None or outcome.code:
             return outcome
         # The encoding of a secret body relies on an outcome without a message.

@@ -21,7 +21,6 @@ from typing import Final, TypeVar, cast
 
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import DomainState
-from keystead.core.format_level import MIN_SUPPORTED_FORMAT_LEVEL
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.context import AuditDataForBatchItems
@@ -82,8 +81,6 @@ T = TypeVar("T")
 U = TypeVar("U")
 E = TypeVar("E")
 INTERNAL_ERROR_CODE: Final = "KMSInternalException"
-_MIN_FORMAT_LEVEL_TO_CONFIRM_COMMITS: Final = 4
-"""Front ends that support only an earlier format level cannot confirm new key material, so they are not asked to."""
 BATCH_CPU_BUDGET_SECONDS: Final = 0.01
 """CPU time after which a frame's batch operations return unfinished, so that the module can serve other clients."""
 BATCH_TIMEOUT_SECONDS: Final = 0.05
@@ -203,11 +200,10 @@ class RequestExecutor:
         except (ServiceError, OutdatedRecord):
             raise RecordError("the supplied key record is outdated: the module has seen a newer one") from None
 
-    def execute_frame(self, content: Buffer, audience: OperatorId, client_level: int, now: int) -> bytearray:
+    def execute_frame(self, content: Buffer, audience: OperatorId, now: int) -> bytearray:
         """Execute the requests in one message from a front end, and return the encoded response.
 
-        The caller must wipe the returned buffer. ``client_level`` is the highest format level that the sender supports.
-        After an exception, none of the requests gets a response.
+        The caller must wipe the returned buffer. After an exception, none of the requests gets a response.
 
         Raises:
             FormatError: the message is malformed.
@@ -221,7 +217,6 @@ class RequestExecutor:
         # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
             records.mark_records_committed(self._material_guard)
-        material_guard = self._material_guard if client_level >= _MIN_FORMAT_LEVEL_TO_CONFIRM_COMMITS else None
 
         def build_error_outcome(index: int, error: Exception) -> WorkItemResult:
             return self._convert_error_to_outcome(work.items[index], error)
@@ -235,7 +230,10 @@ class RequestExecutor:
         decoded = apply_stage_to_each_item(decode_authenticated_request, verified, WorkItemResult, build_error_outcome)
         self._count_operations(decoded)
         with_keys = apply_stage_to_each_item(
-            lambda item: load_keys(item, records, material_guard, now), decoded, WorkItemResult, build_error_outcome
+            lambda item: load_keys(item, records, self._material_guard, now),
+            decoded,
+            WorkItemResult,
+            build_error_outcome,
         )
         batches: list[tuple[RequestWithDecryptedKeys, tuple[AuditDataForBatchItems, ...]]] = []
         is_time_up = _TimeBudgetForBatchOperations(self._clock).is_exhausted
@@ -249,9 +247,7 @@ class RequestExecutor:
             outcomes = apply_stage_to_each_item(execute, with_keys, WorkItemResult, build_error_outcome)
             self._log_refusals()
             # Record before responding, so that not even a compromised front end can use a key without a trace (M25).
-            block = build_audit_block(
-                verified, with_keys, outcomes, batches, now, is_detailed=self._trail.records_access_keys
-            )
+            block = build_audit_block(verified, with_keys, outcomes, batches, now)
             if block is not None:
                 self._trail.record(block)
             self._queue_writes_of_forwarded_requests(with_keys, outcomes)
@@ -269,9 +265,6 @@ class RequestExecutor:
         outcomes: list[WorkItemResult],
         now: int,
     ) -> None:
-        # A front end sends its report to every module, and those of earlier versions would close the connection.
-        if not self._trail.has_confirmations:
-            return
         for index, request in enumerate(opened):
             if type(request) is RequestWithDecryptedKeys and request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
                 authenticated = cast("AuthenticatedRequest", verified[index])
@@ -328,9 +321,6 @@ class RequestExecutor:
         Encoding wipes the result's secrets, so it is done before the next request runs. A batch request is also
         appended to ``batches``, with the results of its items.
         """
-        if not self._trail.has_confirmations and request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
-            # Only the level tells whether the change gets a ticket. Without one, a refused change is recorded as done.
-            self.dependencies.vault.require_format_level(MIN_SUPPORTED_FORMAT_LEVEL)
         self._rsa_keys.request_id = request.claims.id
         try:
             result = authorize_and_execute_request(request, now, self._state, self.dependencies, is_time_up)

@@ -150,7 +150,7 @@ class RequestWithDecryptedKeys(msgspec.Struct, frozen=True, gc=False):
 
 
 def load_keys(
-    decoded: DecodedRequest, records: KeyRecordDecryptor, material_guard: KeyMaterialCommitTracker | None, now: int
+    decoded: DecodedRequest, records: KeyRecordDecryptor, material_guard: KeyMaterialCommitTracker, now: int
 ) -> RequestWithDecryptedKeys:
     """Decrypt the key records that the request needs.
 
@@ -165,10 +165,9 @@ def load_keys(
         if error.code != OUTDATED_RECORDS_ERROR_CODE or not _is_listing(decoded):
             raise
         keys = records.decrypt_records_for_list_operation(item.keys)
-    if material_guard is not None:
-        for key in keys:
-            if material_guard.must_wait_for_commit(decoded.operation.name, key, now):
-                raise ServiceError(UNCONFIRMED_MATERIAL_ERROR_CODE)
+    for key in keys:
+        if material_guard.must_wait_for_commit(decoded.operation.name, key, now):
+            raise ServiceError(UNCONFIRMED_MATERIAL_ERROR_CODE)
     return RequestWithDecryptedKeys(
         decoded.claims,
         decoded.operation,

@@ -18,7 +18,7 @@ from functools import partial
 from itertools import count
 from typing import Final, TypeAlias
 
-from keystead.core.format_level import PermittedFormatLevel
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL, PermittedFormatLevel
 from keystead.core.keys import vault
 from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER, KeyMetadata, KeyVersion, Suspension
 from keystead.core.keys.record import KeyRecord, KeyTokenChange, VerifiedKeyRecord, verify_key_record
@@ -63,8 +63,6 @@ from keystead.services.security_module.vault.key_tokens import KeyMaterialCipher
 from keystead.services.security_module.vault.rsa_keys import RsaKeys
 
 SYMMETRIC_KEY_BYTES: Final = SECRET_KEY_BYTES_BY_SPEC["SYMMETRIC_DEFAULT"]
-_MIN_FORMAT_LEVEL_FOR_BATCH_CIPHERTEXTS: Final = 2
-"""The format level from which the ciphertexts of a batch may share one derived message key (a *series*)."""
 _MAX_NONCES_PER_RANDOM_READ: Final = 64
 _ZEROED_KEY: Final = bytes(SYMMETRIC_KEY_BYTES)
 KeyTokenParts: TypeAlias = tuple[DomainKeyId, bytes, bytes, bytes]
@@ -166,7 +164,7 @@ class DomainVault:
         self._nonces: list[bytes] = []
         """Unused random nonces, drawn for the current message."""
         self._nonces_per_draw = 1
-        self.permitted_level = PermittedFormatLevel()
+        self.permitted_level = PermittedFormatLevel(MIN_WRITTEN_FORMAT_LEVEL)
         """The format level of the records that may be written."""
 
     @property
@@ -232,10 +230,9 @@ class DomainVault:
     def cache_derived_keys_during_batch(self) -> Iterator[None]:
         """Within the ``with`` block, derive one encryption key per key version instead of one per ciphertext.
 
-        Batch operations use this. The ciphertexts then have a newer format, so this has no effect until the upgrade
-        that allows that format is finished.
+        Batch operations use this. The ciphertexts that share a derived key are called a *series*.
         """
-        self._series = {} if self.permitted_level.allows(_MIN_FORMAT_LEVEL_FOR_BATCH_CIPHERTEXTS) else None
+        self._series = {}
         try:
             yield
         finally:
@@ -385,13 +382,6 @@ class DomainVault:
     def decapsulate(self, key: VerifiedKeyRecord, encapsulated: bytes) -> bytearray:
         """Return the shared secret; raises SealError if the encapsulation has the wrong length."""
         return self._get_private_key(key).decapsulate(encapsulated)
-
-    def require_format_level(self, level: int) -> None:
-        """Check that the installation has been upgraded far enough to write data formats of this ``level``.
-
-        Raises NeedsHigherLevel if it has not, and NotReady if the module does not know the permitted level yet.
-        """
-        self.permitted_level.require_at_least(level)
 
     def encrypt_metadata(self, written: bytes) -> vault.SealedKeyMetadata:
         """Return the metadata record, sealed under the newest domain key."""
